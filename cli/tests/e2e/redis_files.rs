@@ -126,12 +126,12 @@ fn redis_data_comes_and_goes_by_files() {
     assert_eq!(ask(&mut ours_live, "LB.RANK game ann"), rank);
 }
 
-/// A node of a new cluster with a causal keyspace in database 2. Returns its addresses for etcd and Redis clients.
-fn start_causal(dir: &Path, name: &str) -> (Process, String, String) {
+/// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis clients.
+fn start_carts(dir: &Path, name: &str, level: &str) -> (Process, String, String) {
     let [clients, peers, redis_clients] = [free_address(), free_address(), free_address()];
     let path = |suffix: &str| dir.join([name, suffix].concat()).to_str().unwrap().to_owned();
     let (config, data, log) = (path(".toml"), path(""), path(".log"));
-    let declaration = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
+    let declaration = format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nselect = 2\nlevel = {level}\n");
     std::fs::write(&config, declaration).unwrap();
     let listen = ["--listen-client", &clients, "--listen-peer", &peers, "--listen-redis", &redis_clients];
     let node = ["serve", "--name", name, "--data", &data, "--config", &config].into_iter().chain(listen);
@@ -140,16 +140,53 @@ fn start_causal(dir: &Path, name: &str) -> (Process, String, String) {
     (process, clients, redis_clients)
 }
 
+fn open(address: &str) -> Connection {
+    let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
+    ask(&mut connection, "SELECT 2");
+    connection
+}
+
+#[test]
+fn a_backup_of_many_parts_shows_one_moment_while_clients_write() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let level = "'linearizable'\nparts = 8\ndurability = 'memory'";
+    let (_old, clients, address) = start_carts(dir.path(), "old", level);
+    let (_new, _, new_address) = start_carts(dir.path(), "new", level);
+    let (mut old, mut new) = (open(&address), open(&new_address));
+    // Transactions across parts work once the node has said which cluster version it supports.
+    for connection in [&mut old, &mut new] {
+        let set = ["MSET", "a", "0", "b", "0", "c", "0"].map(Bytes::from);
+        assert!((0..100_000).any(|_| connection.ask(&set) == Reply::OK));
+    }
+    let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
+    for _ in 0..3 {
+        let saved = std::thread::scope(|scope| {
+            let save = ["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"];
+            let saving = scope.spawn(move || run(&save));
+            while !saving.is_finished() {
+                let Reply::Integer(count) = ask(&mut old, "INCR first") else { panic!("it is a counter") };
+                ask(&mut old, &format!("MSET a {count} b {count} c {count}"));
+            }
+            saving.join().unwrap()
+        });
+        assert!(saved.status.success(), "{}", said(&saved));
+        let loaded = run(&["snapshot", "load", &file, "--to", &new_address, "--replace"]);
+        assert!(loaded.status.success(), "{}", said(&loaded));
+        let [first, a, b, c] = ["first", "a", "b", "c"].map(|key| ask(&mut new, &format!("INCRBY {key} 0")));
+        assert!(a == b && b == c, "half of a transaction: {a:?}, {b:?}, {c:?}");
+        assert!(
+            first == a || first == ask(&mut new, "INCR a"),
+            "{first:?} and {a:?} are from different moments"
+        );
+    }
+}
+
 #[test]
 fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let open = |address: &str| {
-        let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
-        ask(&mut connection, "SELECT 2");
-        connection
-    };
-    let (_old, clients, address) = start_causal(dir.path(), "old");
+    let (_old, clients, address) = start_carts(dir.path(), "old", "'causal'");
     let mut old = open(&address);
     for line in ["SADD cart apple pear", "SREM cart pear", "INCRBY visits 3", "INCR visits", "ZADD top 5 ann"]
     {
@@ -158,7 +195,7 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     let saved = run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]);
     assert!(saved.status.success(), "{}", said(&saved));
-    let (_new, _, address) = start_causal(dir.path(), "new");
+    let (_new, _, address) = start_carts(dir.path(), "new", "'causal'");
     let loaded = run(&["snapshot", "load", &file, "--to", &address]);
     assert!(loaded.status.success(), "{}", said(&loaded));
     let mut new = open(&address);

@@ -66,7 +66,8 @@ impl Dataset {
         self.eviction.is_some_and(exceeds) && !self.must_evict()
     }
 
-    /// Evicts up to `limit` keys until the data is within its limit. Returns the effects, which were applied.
+    /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may end earlier. Returns
+    /// the effects, which were applied.
     pub fn evict(&mut self, now: UnixMs, seed: u64, limit: usize) -> Vec<Effect> {
         let (mut rng, mut effects) = (Rng::new(seed), Vec::new());
         self.undo_log.uses.begin(now.0, rng.next_u64());
@@ -76,10 +77,12 @@ impl Dataset {
             let mut edit =
                 Edit { dataset: self, database, now, seed: 0, arguments: &[], effects: &mut effects };
             // A leaderboard goes with its scores.
-            for scores in leaderboard::scores_of(&edit.view(), &key) {
-                edit.make(Change::Delete { key: scores });
+            let mut keys = leaderboard::scores_of(&edit.view(), &key);
+            keys.push(key);
+            if keys.iter().any(|key| edit.dataset.promises.lock(key).is_some()) {
+                break;
             }
-            edit.make(Change::Delete { key });
+            keys.into_iter().for_each(|key| _ = edit.make(Change::Delete { key }));
         }
         effects
     }
@@ -93,6 +96,7 @@ impl Dataset {
             let tries = if policy.takes_any() { SAMPLES } else { TRIES };
             let counts = |entry: &Entry| policy.takes_any() || entry.expires_at_ms.is_some();
             let all = (0..tries).filter_map(|_| self.random_key(rng));
+            let all = all.filter(|(_, key, _)| self.promises.lock(key).is_none());
             all.filter(|(.., entry)| counts(entry)).take(SAMPLES).collect()
         };
         let worth = |(.., entry): &(u16, &Bytes, &Entry)| match policy {

@@ -78,7 +78,7 @@ pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
 pub use quorate_redis_script::{STEPS_MAX, Supervisor};
-pub use request::{OptimisticRequest, PartRequest, Request, Response, Watched};
+pub use request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
 pub use room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, ProcessMemory, VALUE_LEN_MAX_BYTES};
 pub use rows::{MARKS, TABLES};
 pub use slot::{SLOTS, has_tag, slot};

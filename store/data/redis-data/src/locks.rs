@@ -16,7 +16,7 @@ use crate::effect::Change;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, decode_whole};
-use quorate_types::{Term, layout};
+use quorate_types::{Term, bug, layout};
 use std::collections::BTreeMap;
 
 pub(crate) const PROMISE: u8 = 1;
@@ -73,6 +73,7 @@ impl Promises {
     /// Those in the database of the libraries.
     pub(crate) fn of(database: &Database) -> Promises {
         let mut promises = Promises::default();
+        bug!(LocksNotLoaded, return promises);
         for (name, entry) in database.iter() {
             if let Value::Text(text) = &entry.value {
                 promises.add(name, text.bytes());

@@ -15,7 +15,7 @@ use quorate_pubsub::{Kind, Message};
 use quorate_resp::Reply;
 use quorate_types::bug;
 use quorate_types::codec::{Reader, Write, encode_list};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that a promise locks, and whether it writes them.
 fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
@@ -155,6 +155,22 @@ impl Dataset {
             }
         }
         effects
+    }
+
+    /// Ends all promises of a part in a backup, so that it contains exactly the committed transactions. `decided` collects
+    /// the decisions. Call this for all parts at one moment, the last part first, because the last one decides.
+    pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
+        decided.extend(self.promises.decisions().keys());
+        bug!(BackupIgnoresPromises, return);
+        for id in self.promises().collect::<Vec<_>>() {
+            self.finish(id, decided.contains(&id));
+        }
+    }
+
+    /// Whether a promise locks any key.
+    #[must_use]
+    pub fn has_locks(&self) -> bool {
+        !self.promises.lock_nothing()
     }
 
     /// Records that this part has decided to commit a transaction, whose promises in these other parts take place now.

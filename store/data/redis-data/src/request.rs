@@ -11,7 +11,7 @@ use crate::spec::Group;
 use bytes::Bytes;
 use quorate_pubsub::Message;
 use quorate_resp::Reply;
-use quorate_types::VersionVector;
+use quorate_types::{LogIndex, VersionVector};
 
 /// A request of a connection.
 #[derive(Clone, PartialEq, Debug)]
@@ -47,6 +47,8 @@ pub enum Request {
     Across(Box<Request>),
     /// A step of such a request in another part. Nodes send this, never clients.
     Part(PartRequest),
+    /// A step of a backup of all parts. Nodes send this, never clients.
+    Cut(CutRequest),
 }
 
 /// A step of commands that need the values of several parts at once.
@@ -98,6 +100,21 @@ pub enum PartRequest {
     Ask { id: TransactionId },
 }
 
+/// A request to one part of a keyspace with leaders, about a backup of all parts at one moment.
+#[derive(Clone, PartialEq, Debug)]
+pub enum CutRequest {
+    /// Log a *cut*: all replicas keep their rows as they are now. Then execute nothing for a moment.
+    Begin,
+    /// Continue. The response is the log index of the cut if that is at most `upto` and nothing has been written since,
+    /// and [`Reply::Null`] otherwise.
+    Resume { upto: LogIndex },
+    /// Read a piece of the rows at the cut with this log index. `reader` is new for each attempt, and `piece` counts
+    /// from 0. The response is a [`Response::Rows`], or [`Reply::Null`] if the rows are gone.
+    Read { cut: LogIndex, reader: u64, piece: u64 },
+    /// Drop the rows of the newest cut up to this log index.
+    End { upto: LogIndex },
+}
+
 impl Request {
     /// The request to send if the client of `command` disconnected before it got this response. `None` if nothing was
     /// taken.
@@ -123,6 +140,7 @@ impl Request {
             Request::Session { request, .. } | Request::Across(request) => request.len_bytes(),
             Request::ReadRows { .. }
             | Request::Part(_)
+            | Request::Cut(_)
             | Request::Optimistic(OptimisticRequest::Read { .. }) => 0,
         }
     }
@@ -140,7 +158,7 @@ impl Request {
             Request::Optimistic(request) => request.key(),
             Request::PutBack { command, .. } => command.keys().next(),
             Request::Session { request, .. } | Request::Across(request) => request.key(),
-            Request::ReadRows { .. } | Request::Part(_) => None,
+            Request::ReadRows { .. } | Request::Part(_) | Request::Cut(_) => None,
         }
     }
 
@@ -177,7 +195,7 @@ impl Request {
                 commands.iter().all(|command| command.spec().only_reads())
             }
             Request::Optimistic(request) => !matches!(request, OptimisticRequest::Write { .. }),
-            Request::Watch(_) | Request::ReadRows { .. } => true,
+            Request::Watch(_) | Request::ReadRows { .. } | Request::Cut(_) => true,
             Request::PutBack { .. } | Request::Part(PartRequest::Prepare { .. }) => false,
             // The first one ends the promise.
             Request::Part(PartRequest::Finish { .. } | PartRequest::Ask { .. }) => true,
@@ -194,7 +212,11 @@ impl Request {
                 commands.iter().all(|command| command.spec().is_read())
             }
             Request::Watch(_) | Request::ReadRows { .. } => true,
-            Request::PutBack { .. } | Request::Optimistic(_) | Request::Across(_) | Request::Part(_) => false,
+            Request::PutBack { .. }
+            | Request::Optimistic(_)
+            | Request::Across(_)
+            | Request::Part(_)
+            | Request::Cut(_) => false,
             Request::Session { request, .. } => request.is_read(),
         }
     }
@@ -244,7 +266,7 @@ pub enum Response {
     /// The response to a [`Request::Session`], and the updates that it shows. Updates that every replica has are
     /// omitted.
     Session { shown: VersionVector, response: Box<Response> },
-    /// The response to a [`Request::ReadRows`].
+    /// The response to a [`Request::ReadRows`] or a [`CutRequest::Read`].
     Rows { rows: Bytes, is_last: bool },
     /// What an [`OptimisticRequest::DryRun`] would do.
     DryRun {

@@ -2,7 +2,7 @@
 
 use crate::command::{Command, Shortage};
 use crate::entry::Version;
-use crate::request::{OptimisticRequest, PartRequest, Request, Response, Watched};
+use crate::request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
 use quorate_pubsub::{Message, PeerMessage};
 use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
@@ -22,11 +22,18 @@ layout! {
         7 = Across(request if is_across_parts),
         in 8..=10 = Part,
         in 11..=13 = Optimistic,
+        in 14..=17 = Cut,
     }
     enum PartRequest: "request of a part" {
         8 = Prepare { id, waits, watched, commands },
         9 = Finish { id, commits },
         10 = Ask { id },
+    }
+    enum CutRequest: "request for a backup" {
+        14 = Begin,
+        15 = Resume { upto },
+        16 = Read { cut, reader, piece },
+        17 = End { upto },
     }
     enum OptimisticRequest: "optimistic request" {
         11 = Read { watched, keys, len_max_bytes },
@@ -208,12 +215,14 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Command, OptimisticRequest, PartRequest, Reply, Request, Response, Version, Watched};
+    use super::{
+        Command, CutRequest, OptimisticRequest, PartRequest, Reply, Request, Response, Version, Watched,
+    };
     use crate::locks::TransactionId;
     use bytes::Bytes;
     use quorate_pubsub::{Kind, Message};
     use quorate_types::codec::{Codec, Reader};
-    use quorate_types::{NodeId, ReplicaId, Term, VersionVector};
+    use quorate_types::{LogIndex, NodeId, ReplicaId, Term, VersionVector};
 
     fn watched() -> Vec<Watched> {
         let version = Version { number: 300, is_there: true };
@@ -251,6 +260,10 @@ mod tests {
             }),
             Request::Part(PartRequest::Finish { id: id(), commits: true }),
             Request::Part(PartRequest::Ask { id: id() }),
+            Request::Cut(CutRequest::Begin),
+            Request::Cut(CutRequest::Resume { upto: LogIndex(300) }),
+            Request::Cut(CutRequest::Read { cut: LogIndex(300), reader: u64::MAX, piece: 2 }),
+            Request::Cut(CutRequest::End { upto: LogIndex(300) }),
             Request::Optimistic(OptimisticRequest::DryRun { state: commands(), commands: commands() }),
             Request::Optimistic(OptimisticRequest::Read {
                 watched: watched(),

@@ -4,11 +4,13 @@
 
 use bytes::Bytes;
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, Outcome, Transaction, TransactionId, UnixMs, Version,
+    Command, Dataset, Effect, Evaluated, Eviction, EvictionPolicy, Outcome, Transaction, TransactionId,
+    UnixMs, Version,
 };
 use quorate_resp::{Reply, split_inline};
 use quorate_table::{Batch, MemoryTables, Tables};
 use quorate_types::Term;
+use std::collections::BTreeSet;
 
 fn command(line: &str) -> Command {
     Command::parse(split_inline(line.as_bytes()).unwrap(), 0).unwrap()
@@ -179,6 +181,36 @@ fn a_promise_locks_its_keys_until_it_is_finished() {
     dataset.finish(id, false);
     assert_eq!(dataset.read(UnixMs(0), 0, &command("GET written")), Reply::Null);
     assert_eq!(versions(&dataset), before, "watches still hold");
+}
+
+#[test]
+fn locked_keys_are_not_evicted() {
+    for policy in [EvictionPolicy::AllkeysLru, EvictionPolicy::VolatileTtl] {
+        let mut dataset = Dataset::new(1);
+        dataset.record();
+        ["SET read 1 PXAT 50", "SET other 1 PXAT 40"].iter().for_each(|line| evaluate(&mut dataset, 0, line));
+        let (id, _) = promise(&mut dataset);
+        dataset.set_eviction(Some(Eviction { policy, max_memory_bytes: 1 }));
+        assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
+        assert!(dataset.has_locks() && dataset.get(0, b"read").is_some(), "{policy:?}");
+        dataset.finish(id, false);
+        assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
+    }
+}
+
+#[test]
+fn a_backup_contains_the_promises_of_decided_transactions() {
+    for is_decided in [true, false] {
+        let (mut part, mut last) = (Dataset::new(1), Dataset::new(1));
+        part.record();
+        evaluate(&mut part, 0, "SET read 1");
+        let (id, _) = promise(&mut part);
+        last.decide(TransactionId { number: id.number + u64::from(!is_decided), ..id }, &[0]);
+        let mut decided = BTreeSet::new();
+        [&mut last, &mut part].into_iter().for_each(|dataset| dataset.finish_all(&mut decided));
+        assert_eq!(part.get(0, b"written").is_some(), is_decided);
+        assert!(!part.has_promises());
+    }
 }
 
 #[test]

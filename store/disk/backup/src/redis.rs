@@ -7,43 +7,83 @@
 use crate::export::{ExportError, Exported};
 use quorate_crdt::MergedData;
 use quorate_rdb::Writer;
-use quorate_redis_data::{Dataset, UnixMs};
+use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::{Snapshot, TableError};
 use quorate_types::Bytes;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 use std::path::Path;
-use std::sync::Arc;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
 /// How many keys are written before checking whether the caller still wants the file.
 const KEYS_PER_LOOK: usize = 1024;
 
-/// Writes the Redis data of a keyspace to a file in the directory `scratch`, without keys that have expired at `now`.
-/// `parts` has the rows of each part. The wall clock is ahead of the time that keys expire by; the number of
-/// milliseconds beside the rows corrects that. It stops early if `is_wanted` returns false.
+/// Writes the Redis data of a keyspace with one leader to a file in the directory `scratch`, without keys that have
+/// expired at `now`. The wall clock is ahead of the time that keys expire by; `ahead_ms` corrects that. It stops early if
+/// `is_wanted` returns false.
 ///
 /// # Errors
 /// [`ExportError`].
 pub fn export_redis(
-    parts: &[(Arc<dyn Snapshot>, i64)],
+    (rows, ahead_ms): (&dyn Snapshot, i64),
     now: UnixMs,
     scratch: &Path,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<Exported, ExportError> {
     let mut writer = begin_file(scratch)?;
-    for (part, (rows, ahead_ms)) in parts.iter().enumerate() {
-        let pieces = Dataset::pieces(&**rows)?;
-        for number in 0..pieces {
-            let piece = Dataset::load_piece(&**rows, (number, pieces))?;
-            // All parts have the same functions.
-            if part == 0 {
-                write_functions(&mut writer, &piece)?;
-            }
-            write_dataset(&mut writer, &piece, now, *ahead_ms, is_wanted)?;
-        }
+    let pieces = Dataset::pieces(rows)?;
+    for number in 0..pieces {
+        let piece = Dataset::load_piece(rows, (number, pieces))?;
+        write_functions(&mut writer, &piece)?;
+        write_dataset(&mut writer, &piece, now, ahead_ms, is_wanted)?;
     }
     end_file(writer)
+}
+
+/// Writes the parts of a linearizable keyspace to a dump file. Only one part is in memory.
+pub struct PartsExport {
+    writer: Writer<BufWriter<File>>,
+    /// The transactions that the parts so far have committed. `None` before the first part.
+    decided: Option<BTreeSet<TransactionId>>,
+    now: UnixMs,
+}
+
+impl PartsExport {
+    /// Begins a file in the directory `scratch`, without keys that have expired at `now`.
+    ///
+    /// # Errors
+    /// [`ExportError`]; the same for all other methods.
+    pub fn new(now: UnixMs, scratch: &Path) -> Result<PartsExport, ExportError> {
+        Ok(PartsExport { writer: begin_file(scratch)?, decided: None, now })
+    }
+
+    /// Writes a part, with the arguments of [`export_redis`]. All parts must be from one moment, and the last one must
+    /// come first: it has the decisions of transactions that the others have not finished.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn add_part(
+        &mut self,
+        (rows, ahead_ms): (&dyn Snapshot, i64),
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), ExportError> {
+        let mut part = Dataset::load_piece(rows, (0, 1))?;
+        // All parts have the same functions.
+        if self.decided.is_none() {
+            write_functions(&mut self.writer, &part)?;
+        }
+        part.finish_all(self.decided.get_or_insert_default());
+        write_dataset(&mut self.writer, &part, self.now, ahead_ms, is_wanted)
+    }
+
+    /// Ends the file.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn finish(self) -> Result<Exported, ExportError> {
+        end_file(self.writer)
+    }
 }
 
 fn write_functions(writer: &mut Writer<BufWriter<File>>, dataset: &Dataset) -> io::Result<()> {

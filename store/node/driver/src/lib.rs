@@ -92,7 +92,7 @@ pub use quorate_membership::Member;
 pub use quorate_node::{AutoCompaction, UpkeepOptions};
 pub use quorate_recovery::{OpenError, RESTORED, RestoreError, RestoredData};
 pub use quorate_types::RequestFailure;
-pub use redis::{RedisOptions, SeenUpdates};
+pub use redis::{CutError, PartCut, RedisOptions, SeenUpdates};
 pub use shared::NodeFailure;
 pub use start::{Running, start, start_on};
 pub use start_error::StartError;

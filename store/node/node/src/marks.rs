@@ -47,6 +47,8 @@ quorate_types::marks! {
     TRANSACTION_LOCKED, "node: a transaction across parts began again because a key was locked";
     PARTS_READ, "node: keys in several parts were read at one moment";
     PROMISE_RESOLVED, "node: a part asked what became of a transaction that it had promised";
+    CUT_READ, "node: a backup read the rows of a part as they were at its cut";
+    CUT_TOO_OLD, "node: a part had continued before the others reached the moment of a backup";
     SCRIPT_MET_LOCK, "node: a script was undone because it used a locked key";
     // Without a leader.
     FORWARDED_TO_REPLICA, "node: requests went to another replica because this node does not keep the data";

@@ -11,7 +11,6 @@
 //! *c*onsistency. *E*lse, it preserves *l*atency or *c*onsistency.
 
 use crate::declaration::{Data, Declarations, Durability, Keyspace, Level, WRITE_COPIES};
-use quorate_membership::ClusterVersion;
 use quorate_redis_data::EvictionPolicy;
 use serde::Serialize;
 use std::fmt::Write;
@@ -394,11 +393,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         let _ = writeln!(out, "The data has {parts} parts on all nodes, each with its own leader.");
     }
     if plan.keyspace.is_divided() && level.has_leader() {
-        let commands = match plan.keyspace.commits_across_parts(ClusterVersion::DRY_RUNS) {
-            true => "blocking command such as BLPOP",
-            false => "command or transaction",
-        };
-        let _ = writeln!(out, "All keys of a {commands} must be in one part.");
+        out.push_str("All keys of a blocking command such as BLPOP must be in one part.\n");
     }
     out.push('\n');
     write_rows(out, &plan.rows);

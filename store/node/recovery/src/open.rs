@@ -410,6 +410,7 @@ impl Opener<'_> {
             eviction: keyspace.eviction().map(share),
             part: keyspace.is_divided().then(|| (part, keyspace.shards().into())),
             is_placed: keyspace.replicas.is_some(),
+            durability: keyspace.durability,
             local_reads,
             sole_leader,
             rng,

@@ -16,7 +16,7 @@ use std::fmt;
 pub struct ClusterVersion(pub u32);
 
 /// See [`ClusterVersion::SUPPORTED`]. `docs/upgrades.md` says when it must grow.
-const RELEASE: u32 = 4;
+const RELEASE: u32 = 5;
 
 impl ClusterVersion {
     /// From this version on, members send each other the time of their wall clocks.
@@ -33,6 +33,8 @@ impl ClusterVersion {
     pub const DRY_RUNS: ClusterVersion = ClusterVersion(4);
     /// `CLIENT PAUSE` concerns all nodes.
     pub const PAUSES: ClusterVersion = ClusterVersion(4);
+    /// From this version on, an entry of Redis data can demand the disk, or mark the moment of a backup.
+    pub const ENTRY_KINDS: ClusterVersion = ClusterVersion(5);
     /// The newest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
 }

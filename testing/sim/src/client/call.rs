@@ -132,7 +132,9 @@ impl Step {
         match (self, call) {
             (Step::Read, _) => End::failed(why),
             (_, Call::Get { .. } | Call::Count { .. }) => End::failed(why),
-            (Step::Redis(redis::Step::Watch | redis::Step::Compare(_)), _) => End::failed(why),
+            (Step::Redis(redis::Step::Watch | redis::Step::Compare(_) | redis::Step::Backup(_)), _) => {
+                End::failed(why)
+            }
             // Whatever happened to the lease, the lock was taken or never requested.
             (Step::GiveUp, _) => End::other_value("the lock is taken"),
             (Step::Grant, Call::Lock { .. }) if may_be_done => {

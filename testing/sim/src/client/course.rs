@@ -24,13 +24,17 @@ pub(super) struct Knowledge {
     pub(super) keyspace: Keyspace,
     /// Whether keys can be evicted at any time.
     pub(super) is_cache: bool,
+    /// The number of Raft groups, if the keyspace is divided into several.
+    pub(super) parts: Option<usize>,
 }
 
 impl Knowledge {
     pub(super) fn new(client: u64, scenario: &Scenario) -> Self {
         let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
-        Knowledge { value_bytes, keyspace, is_cache, ..Knowledge::default() }
+        let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
+        let parts = redis.and_then(|redis| redis.parts).map(usize::from);
+        Knowledge { value_bytes, keyspace, is_cache, parts, ..Knowledge::default() }
     }
 
     pub(super) fn learn(&mut self, revision: Revision) {
@@ -46,6 +50,8 @@ pub(super) enum Request {
     Read(Duration),
     Look,
     Redis(quorate_redis_data::Request),
+    /// A request without keys to one part of the Redis keyspace.
+    Part(usize, quorate_redis_data::Request),
 }
 
 /// The result of a call.

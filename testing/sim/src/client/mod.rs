@@ -6,6 +6,7 @@
 //! history that `quorate-check` checks. **Invariant:** the behavior of a client depends only on the scenario and on the
 //! responses that it received, never on other clients.
 
+mod backup;
 mod call;
 mod command;
 mod course;

@@ -305,6 +305,7 @@ impl Process {
             Request::Write(envelope) => RequestKind::Write { request: name, envelope, timeout },
             Request::Read(max_staleness) => RequestKind::Read { request: name, timeout, max_staleness },
             Request::Look => RequestKind::Look { request: name },
+            Request::Part(part, body) => RequestKind::Part { request: name, part, body, timeout },
             Request::Redis(body) => {
                 let call = &turn.operations[running.operation].call;
                 let (leave, max_staleness) = (call.leave_after(), call.max_staleness());

@@ -4,6 +4,7 @@
 //! in addition. A conditional write works as in Redis clients: `WATCH`, read, and a transaction that fails if the
 //! register has changed.
 
+use super::backup::Backup;
 use super::command::{self, SeenList};
 use super::course::{End, Knowledge, Next, Request, Why, mops, number, value_of};
 use crate::scenario::{Call, Keyspace};
@@ -13,6 +14,7 @@ use quorate_redis_data::{Command, Request as RedisRequest, Response, SLOTS, Watc
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
 
 /// The pending request of a call.
 #[derive(Debug)]
@@ -24,6 +26,8 @@ pub(super) enum Step {
     Compare(Vec<Watched>),
     /// Writes the register if it has not changed.
     Write,
+    /// Reads keys from a backup.
+    Backup(Backup),
     /// Runs a script with keys of several parts.
     Optimistic {
         script: Optimistic,
@@ -66,7 +70,7 @@ fn count(reply: &Reply) -> i64 {
     }
 }
 
-fn words(words: &[&str]) -> Command {
+pub(super) fn words(words: &[&str]) -> Command {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
     Command::parse(words.collect(), 0).expect("all of these are valid commands")
 }
@@ -92,11 +96,11 @@ fn take_entry(wait_ms: Option<u64>) -> Command {
 const DECLARED: u64 = 2;
 
 /// The accounts are in different parts, if the keyspace has several.
-const ACCOUNTS: u64 = 4;
+pub(super) const ACCOUNTS: u64 = 4;
 /// How much money an account can owe.
 const CREDIT: i64 = 10;
 
-fn account(account: u64) -> String {
+pub(super) fn account(account: u64) -> String {
     format!("account/{account}")
 }
 
@@ -171,6 +175,9 @@ pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
     let filled = |value: u64| command::filled(value, knows.value_bytes);
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
         return together(commands);
+    }
+    if let Some((backup, next)) = Backup::instead_of(call, knows) {
+        return (Step::Backup(backup), next);
     }
     match call {
         Call::Get { key } | Call::GetRecent { key, .. } => one(words(&["GET", &register(*key)])),
@@ -292,6 +299,12 @@ impl Step {
     ) -> Next {
         knows.position = knows.position.max(answered.seen);
         let mut body = answered.body;
+        if let Step::Backup(backup) = self {
+            match backup.on_response(body, answered.seen) {
+                ControlFlow::Continue(next) => return next,
+                ControlFlow::Break(replies) => (*self, body) = (Step::Only, Response::Replies(replies)),
+            }
+        }
         if matches!(self, Step::Optimistic { .. })
             && !matches!(&body, Response::Replies(replies) if is_crossing(replies))
         {

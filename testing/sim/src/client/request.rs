@@ -44,6 +44,8 @@ pub enum RequestKind {
         /// If absent, the timeout of the command applies.
         timeout: Option<Duration>,
     },
+    /// A request without keys to one part of the Redis keyspace, with the same responses.
+    Part { request: RequestId, part: usize, body: quorate_redis_data::Request, timeout: Duration },
     /// The client of a Redis request has disconnected.
     Leave { request: RequestId },
     /// Opens a watch stream for this client. If the node crashes, the stream ends with [`StreamEvent::Gone`].

@@ -23,6 +23,8 @@ use std::collections::{BTreeMap, VecDeque};
 struct Disk {
     hard_state: HardState,
     terms: Terms,
+    /// The entries that are really on disk, in groups that acknowledge entries from memory.
+    synced: Terms,
     /// The truncations of the log in memory that are not durable yet.
     cuts: VecDeque<LogIndex>,
     harmed: bool,
@@ -81,7 +83,9 @@ impl Disks {
             .for_each(|term| terms.push(term));
         let harmed = self.disks.get(&node).is_some_and(|disk| disk.harmed);
         let before = self.disks.remove(&node).filter(|_| self.from_memory).map(|disk| disk.terms);
-        let disk = Disk { hard_state: raft.hard_state(), terms, cuts: VecDeque::new(), harmed, before };
+        let synced = terms.clone();
+        let disk =
+            Disk { hard_state: raft.hard_state(), terms, synced, cuts: VecDeque::new(), harmed, before };
         self.disks.insert(node, disk);
         self.groups.insert(node, GroupState::of(raft));
         if !raft.configuration().voters().is_empty() {
@@ -141,7 +145,9 @@ impl Disks {
         if let Some(hard_state) = write.hard_state {
             disk.hard_state = hard_state;
         }
-        if !self.from_memory {
+        if self.from_memory {
+            disk.synced.take(write);
+        } else {
             disk.take(write);
         }
     }
@@ -189,6 +195,17 @@ impl Disks {
         broken(Invariant::SyncBeforeSend, format!("Node {node} {words}."))
     }
 
+    /// Checks that an entry which other groups rely on is on the disks of a quorum, even with durability in memory.
+    pub(super) fn on_relied_on(&self, index: LogIndex, term: Term) -> Check {
+        let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
+        let holds = |node: NodeId| self.disks.get(&node).is_some_and(|disk| has(&disk.synced));
+        if !self.from_memory || self.quorum_for(index).has_quorum(holds) {
+            return Ok(());
+        }
+        let words = format!("Other parts rely on entry {index} of term {term}, but it is only in memory.");
+        broken(Invariant::Durability, words)
+    }
+
     /// Checks the durability of an entry when a client gets its response.
     pub(super) fn on_answered(&self, index: LogIndex, term: Term) -> Check {
         let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
@@ -219,21 +236,7 @@ fn differ(one: Option<Term>, other: Option<Term>) -> bool {
 impl Disk {
     /// Adds the entries of a durable write, without term and vote.
     fn take(&mut self, write: &LogWrite) {
-        let last = self.terms.last();
-        let mut cuts = false;
-        if let Some(meta) = &write.reset {
-            cuts = last > meta.index;
-            self.terms = Terms::after(meta.index, meta.term);
-        }
-        if let Some(first) = write.entries.first() {
-            cuts |= write.reset.is_none() && first.index <= last;
-            if first.index <= self.terms.start() {
-                self.terms = Terms::after(first.index.previous(), Term(0));
-            }
-            self.terms.truncate_from(first.index);
-            write.entries.iter().for_each(|entry| self.terms.push(entry.term));
-        }
-        if cuts {
+        if self.terms.take(write) {
             self.cuts.pop_front();
         }
     }

@@ -146,7 +146,11 @@ impl Promises {
         let before = StateVersion::of(self.machines.view());
         let envelope = self.machines.on_apply(now, node, entry)?;
         self.logs.on_apply(node, entry)?;
-        self.redis_data.as_mut().map_or(Ok(()), |redis_data| redis_data.on_apply(now, entry))?;
+        if let Some(redis_data) = &mut self.redis_data
+            && redis_data.on_apply(now, entry)?
+        {
+            self.disks.on_relied_on(entry.index, entry.term)?;
+        }
         let Some(envelope) = envelope else { return Ok(()) };
         self.requests.on_placed(entry.index, &envelope)?;
         let Some(placed) = self.machines.placed(entry.index) else { return Ok(()) };

@@ -5,7 +5,7 @@
 //! between the last log index that its client knew and the one in the response. Clients write each element and each
 //! register value only once. So a value that appears twice in the log was applied twice.
 
-use super::broken::{Check, broken};
+use super::broken::{Broken, Check, broken};
 use super::queues::Queues;
 use super::streams::{self, Moved};
 use crate::client::{RequestId, delivered};
@@ -133,11 +133,14 @@ impl RedisData {
         self.states.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node is about to apply `entry`. Does nothing if another node was first.
-    pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Check {
+    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other parts may rely on
+    /// it: it adds a promise or a decision, ends a promise, or begins a term.
+    pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
-            return Ok(());
+            return Ok(false);
         }
+        let promises = |dataset: &Dataset| dataset.promises().collect::<Vec<_>>();
+        let (promised, decisions) = (promises(&self.dataset), self.dataset.decisions().count());
         let mut redis_data = Vec::new();
         if let Payload::Command(command) = &entry.payload
             && RedisEntry::is_one(command)
@@ -145,7 +148,7 @@ impl RedisData {
             let Ok(RedisEntry { sequence, effects, .. }) = RedisEntry::decode(command.clone()) else {
                 let words =
                     format!("The entry with Redis effects at log index {} cannot be decoded.", entry.index);
-                return broken(Invariant::StateMachineSafety, words);
+                return Err(Broken { invariant: Invariant::StateMachineSafety, words });
             };
             let follows = sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
             if follows || sequence.epoch > self.last.epoch && sequence.number == 1 {
@@ -162,7 +165,8 @@ impl RedisData {
         }
         let hash = self.dataset.state_hash();
         self.states.push(State { since: now, redis_data, hash, term: entry.term });
-        Ok(())
+        let has_step = promises(&self.dataset) != promised || self.dataset.decisions().count() > decisions;
+        Ok(has_step || entry.payload == Payload::NoOp)
     }
 
     fn note(&mut self, index: LogIndex, change: &Change) -> Check {

@@ -1,5 +1,6 @@
 //! The terms of a log's entries, which is all that the oracle needs.
 
+use quorate_consensus::raft::LogWrite;
 use quorate_types::{LogIndex, Term};
 use std::collections::VecDeque;
 
@@ -40,6 +41,25 @@ impl Terms {
     pub(super) fn truncate_from(&mut self, from: LogIndex) {
         let keep = from.0.saturating_sub(self.start.0.0 + 1);
         self.terms.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
+    }
+
+    /// Adds the entries of a write. Returns whether it removes others.
+    pub(super) fn take(&mut self, write: &LogWrite) -> bool {
+        let last = self.last();
+        let mut cuts = false;
+        if let Some(meta) = &write.reset {
+            cuts = last > meta.index;
+            *self = Terms::after(meta.index, meta.term);
+        }
+        if let Some(first) = write.entries.first() {
+            cuts |= write.reset.is_none() && first.index <= last;
+            if first.index <= self.start() {
+                *self = Terms::after(first.index.previous(), Term(0));
+            }
+            self.truncate_from(first.index);
+            write.entries.iter().for_each(|entry| self.push(entry.term));
+        }
+        cuts
     }
 
     /// The entries after the start, with their terms.

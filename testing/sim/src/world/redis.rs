@@ -45,6 +45,32 @@ impl World {
                 return self.respond(request, Response::Redis(RedisResponse { body, seen }));
             }
         };
+        self.send_redis((node, request), group, body, (seen, max_staleness), timeout);
+    }
+
+    /// Sends a request without keys to one part.
+    pub(super) fn request_part(
+        &mut self,
+        node: NodeId,
+        request: RequestId,
+        (part, body): (usize, Request),
+        timeout: Duration,
+    ) {
+        if !self.is_up(node) {
+            return self.respond(request, Response::Gone { sent: false });
+        }
+        let group = self.keyspaces.shards(Keyspace::Redis)[part];
+        self.send_redis((node, request), group, body, (LogIndex(0), None), Some(timeout));
+    }
+
+    fn send_redis(
+        &mut self,
+        (node, request): (NodeId, RequestId),
+        group: GroupId,
+        body: Request,
+        (seen, max_staleness): (LogIndex, Option<Duration>),
+        timeout: Option<Duration>,
+    ) {
         let now = self.now;
         self.await_answer(node, group, request, !body.is_read());
         let is_served = self.host(node).up().machine(group).machine.is_some();

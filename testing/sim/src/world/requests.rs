@@ -153,6 +153,9 @@ impl World {
                 }
                 _ => self.request_redis(node, request, body, (seen, max_staleness), timeout),
             },
+            RequestKind::Part { request, part, body, timeout } => {
+                self.request_part(node, request, (part, body), timeout);
+            }
             RequestKind::Leave { request } => self.cancel_redis(node, request),
             RequestKind::OpenStream { client } => self.open_stream(node, client),
             RequestKind::Watch { client, request } => {

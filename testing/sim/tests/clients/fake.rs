@@ -388,7 +388,7 @@ impl World {
                 };
                 self.after(back_us, Due::Response(request, Response::Readable(view)));
             }
-            RequestKind::Redis { .. } | RequestKind::Leave { .. } => {
+            RequestKind::Redis { .. } | RequestKind::Part { .. } | RequestKind::Leave { .. } => {
                 unreachable!("this cluster has no Redis data")
             }
             RequestKind::OpenStream { client } => {

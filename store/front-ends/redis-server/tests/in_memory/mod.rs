@@ -320,7 +320,8 @@ impl Session for InMemorySession {
             | Request::ReadRows { .. }
             | Request::Optimistic(_)
             | Request::Across(_)
-            | Request::Part(_) => {
+            | Request::Part(_)
+            | Request::Cut(_) => {
                 unreachable!("only nodes send these")
             }
         }

@@ -1,8 +1,7 @@
 //! Writes a dump file of a keyspace with Redis data, for backups and for `SYNC`.
 
-use futures_util::future::try_join_all;
-use quorate_backup::{ExportError, Exported, MergedExport, export_redis};
-use quorate_driver::{Keyspace, RequestFailure};
+use quorate_backup::{ExportError, Exported, MergedExport, PartsExport, export_redis};
+use quorate_driver::{CutError, Keyspace, RequestFailure};
 use quorate_node::declaration::SELECT_END;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::UnixMs;
@@ -17,6 +16,8 @@ const ATTEMPTS_MAX: u32 = 5;
 pub(crate) enum DumpError {
     #[error("{0}")]
     Data(RequestFailure),
+    #[error("{0}")]
+    Cut(#[from] CutError),
     #[error("this member cannot create a snapshot: {0}")]
     Export(#[from] ExportError),
     #[error("the system has no random numbers")]
@@ -25,8 +26,8 @@ pub(crate) enum DumpError {
     Panicked,
 }
 
-/// Writes everything that was acknowledged before this call to an unnamed file in `scratch`. If the keyspace has parts,
-/// each one is from a moment of its own. Stops early if `is_wanted` returns false.
+/// Writes everything that was acknowledged before this call to an unnamed file in `scratch`. With leaders, it
+/// shows one moment. Stops early if `is_wanted` returns false.
 pub(crate) async fn dump(
     keyspace: &Keyspace,
     scratch: PathBuf,
@@ -35,14 +36,29 @@ pub(crate) async fn dump(
     if !keyspace.level().has_leader() {
         return merged(keyspace, scratch, is_wanted).await;
     }
-    let shards: Vec<Keyspace> = keyspace.shards().collect();
-    let parts = try_join_all(shards.iter().map(Keyspace::redis_snapshot)).await.map_err(DumpError::Data)?;
-    blocking(move || {
-        let parts =
-            parts.into_iter().map(|rows| wall_clock_ahead_ms(&*rows).map(|ahead_ms| (rows, ahead_ms)));
-        export_redis(&parts.collect::<Result<Vec<_>, _>>()?, unix_now(), &scratch, &is_wanted)
-    })
-    .await
+    if keyspace.is_divided() {
+        return divided(keyspace, scratch, is_wanted).await;
+    }
+    let rows = keyspace.redis_snapshot().await.map_err(DumpError::Data)?;
+    blocking(move || export_redis((&*rows, wall_clock_ahead_ms(&*rows)?), unix_now(), &scratch, &is_wanted))
+        .await
+}
+
+/// Writes the file of a keyspace with several leaders.
+async fn divided(
+    keyspace: &Keyspace,
+    scratch: PathBuf,
+    is_wanted: impl Fn() -> bool + Clone + Send + 'static,
+) -> Result<Exported, DumpError> {
+    let parts = keyspace.cut().await?;
+    let mut export = blocking(move || PartsExport::new(unix_now(), &scratch)).await?;
+    for part in parts.into_iter().rev() {
+        let (rows, is_wanted) = (part.rows().await?, is_wanted.clone());
+        let add =
+            move || export.add_part((&*rows, wall_clock_ahead_ms(&*rows)?), &is_wanted).map(|()| export);
+        export = blocking(add).await?;
+    }
+    blocking(move || export.finish()).await
 }
 
 /// Writes the file of a keyspace without a leader. Other nodes send the parts that this one does not keep.

@@ -434,7 +434,8 @@ impl Session for RedisSession {
             | Request::ReadRows { .. }
             | Request::Optimistic(_)
             | Request::Across(_)
-            | Request::Part(_) => unreachable!("only nodes send these"),
+            | Request::Part(_)
+            | Request::Cut(_) => unreachable!("only nodes send these"),
         }
     }
 }

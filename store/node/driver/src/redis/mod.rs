@@ -4,7 +4,7 @@
 //! node, which evaluates it or sends it to the leader. Without one, the replicas of its keys execute it.
 
 mod blocking;
-mod copied_rows;
+mod cut;
 mod divided;
 
 use crate::apply_thread::ApplyJob;
@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+pub use cut::{CutError, PartCut};
 pub use divided::SeenUpdates;
 
 /// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
@@ -258,26 +259,24 @@ impl Keyspace {
         self.shards.iter().map(of_part).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
-    /// Rows that contain everything that was acknowledged before this call, in one of [`Keyspace::shards`] with a
-    /// leader. Rows are written about once a second, and this waits for them.
+    /// Rows that contain everything that was acknowledged before this call, in a keyspace with one leader.
+    /// Rows are written about once a second, and this waits for them.
     ///
     /// # Errors
     /// [`RequestFailure`]. Nothing was changed.
     pub async fn redis_snapshot(&self) -> Result<Arc<dyn Snapshot>, RequestFailure> {
+        let seen = self.redis_position().await?;
+        let _ = self.view(Freshness::Session(seen), RequestOptions::default()).await?;
+        Ok(self.shard().group.stored().rows)
+    }
+
+    /// A log index that includes everything that was acknowledged before this call.
+    async fn redis_position(&self) -> Result<LogIndex, RequestFailure> {
         let size =
             Command::parse(vec![Bytes::from_static(b"DBSIZE")], 0).expect("a command without arguments");
         // The leader executes every transaction, whatever level the keyspace has.
         let request = Request::Transaction { watched: Vec::new(), commands: vec![size] };
-        let seen = self.execute_once(request, RedisOptions::default()).await?.seen;
-        if self.status().borrow().members.contains(self.node.me) {
-            let _ = self.view(Freshness::Session(seen), RequestOptions::default()).await?;
-            let rows = self.shard().group.stored().rows;
-            // The part may have moved away meanwhile.
-            if !quorate_node::is_deleted(&*rows).unwrap_or(true) {
-                return Ok(rows);
-            }
-        }
-        self.copy_rows(seen).await
+        Ok(self.execute_once(request, RedisOptions::default()).await?.seen)
     }
 
     fn send_to_machine(&self, message: ToMachine) {

@@ -33,15 +33,13 @@ impl Keyspace {
         self.replicas.is_some() || self.parts.is_some()
     }
 
-    /// Whether a transaction can use keys in several parts, with this cluster version in force. A part must keep what
-    /// it has promised, so this does not work with durability in memory or with a cache.
+    /// Whether a transaction can use keys in several parts, with this cluster version in force. Earlier versions could
+    /// lose a promise with durability in memory, or evict its keys.
     #[must_use]
     pub fn commits_across_parts(&self, version: ClusterVersion) -> bool {
-        let keeps_promises = self.durability == Durability::Disk && self.eviction().is_none();
-        self.is_divided()
-            && self.level.has_leader()
-            && keeps_promises
-            && version >= ClusterVersion::ACROSS_PARTS
+        let keeps_all = self.durability == Durability::Disk && self.eviction().is_none();
+        let needed = if keeps_all { ClusterVersion::ACROSS_PARTS } else { ClusterVersion::ENTRY_KINDS };
+        self.is_divided() && self.level.has_leader() && version >= needed
     }
 
     /// The shards of the keyspace: one, or one per part. Each shard has its own members and replication. The ids do not

@@ -6,11 +6,13 @@
 //! **Idea:** a write that only contains commands is acknowledged as soon as it is sent to the log, with all earlier
 //! ones, unless the log is too slow.
 //!
-//! **Invariant:** terms, votes, members and snapshots are on disk before they, or anything after them, are
-//! acknowledged.
+//! **Invariant:** terms, votes, members, snapshots and the steps of transactions across parts are on disk before they,
+//! or anything after them, are acknowledged. So is the first entry of each leader. Otherwise, a power failure could bring
+//! back a decision of an earlier leader, after this one has told other parts that there is none.
 
+use crate::machine::redis::RedisEntry;
 use quorate_consensus::raft::{Entry, LogWrite, Payload, WriteId};
-use quorate_types::Time;
+use quorate_types::{Time, bug};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -58,10 +60,17 @@ impl Unsynced {
     }
 }
 
-/// Whether the write decides who can vote and who is the leader.
 fn must_be_on_disk(log: &LogWrite) -> bool {
-    let changes_members = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
-    log.reset.is_some() || log.hard_state.is_some() || log.entries.iter().any(changes_members)
+    let needs_disk = |entry: &Entry| {
+        bug!(
+            NewTermInMemory,
+            if entry.payload == Payload::NoOp {
+                return false;
+            }
+        );
+        !matches!(&entry.payload, Payload::Command(command) if !RedisEntry::needs_disk(command))
+    };
+    log.reset.is_some() || log.hard_state.is_some() || log.entries.iter().any(needs_disk)
 }
 
 #[cfg(test)]
@@ -79,11 +88,15 @@ mod tests {
     }
 
     #[test]
-    fn terms_votes_and_members_are_on_disk_before_they_are_acknowledged() {
+    fn terms_votes_members_and_transactions_are_on_disk_before_they_are_acknowledged() {
         let vote = LogWrite { hard_state: Some(HardState::default()), ..entries(1) };
-        let mut members = entries(1);
-        members.entries[0].payload = Payload::Configuration(Configuration::default());
-        for awaited in [vote, members] {
+        let with = |payload| {
+            let mut write = entries(1);
+            write.entries[0].payload = payload;
+            write
+        };
+        let (members, step) = (Payload::Configuration(Configuration::default()), Bytes::from_static(&[4]));
+        for awaited in [vote, with(members), with(Payload::NoOp), with(Payload::Command(step))] {
             let mut unsynced = Unsynced::default();
             assert!(unsynced.acknowledges(Time(0), WriteId(1), &entries(1)));
             assert!(!unsynced.acknowledges(Time(0), WriteId(2), &awaited));

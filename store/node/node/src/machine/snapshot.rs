@@ -106,15 +106,6 @@ impl SnapshotReader {
         self.outgoing.insert(to, begun);
     }
 
-    /// Drops the snapshot for `to`.
-    pub(crate) fn forget(&mut self, to: NodeId) {
-        self.outgoing.remove(&to);
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.outgoing.is_empty()
-    }
-
     /// Drops the snapshots that were not used since the last call. Keeps those of the newest log position `applied`:
     /// they need no space, and a new snapshot could have other piece boundaries. Must be called rarely enough that
     /// followers can repeat requests in between.

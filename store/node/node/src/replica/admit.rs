@@ -39,7 +39,11 @@ pub fn has_read(request: &Request) -> bool {
         }
         Request::Session { request, .. } => has_read(request),
         Request::ReadRows { .. } | Request::Optimistic(_) => true,
-        Request::Watch(_) | Request::PutBack { .. } | Request::Across(_) | Request::Part(_) => false,
+        Request::Watch(_)
+        | Request::PutBack { .. }
+        | Request::Across(_)
+        | Request::Part(_)
+        | Request::Cut(_) => false,
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_node::{RedisStatus, ShardStatus};
 /// A metric: name, type, help text and value.
 type Family = (&'static str, &'static str, &'static str, fn(&RedisStatus) -> u64);
 
-const FAMILIES: [Family; 10] = [
+const FAMILIES: [Family; 13] = [
     ("quorate_redis_queued_requests", "gauge", "Requests that are waiting for their execution.", |status| {
         status.queued as u64
     }),
@@ -23,6 +23,24 @@ const FAMILIES: [Family; 10] = [
         "gauge",
         "Clients that wait for elements of lists or sorted sets.",
         |status| status.waiting as u64,
+    ),
+    (
+        "quorate_redis_requests_waiting_for_locks",
+        "gauge",
+        "Requests whose keys are locked by a transaction across parts.",
+        |status| status.locked_out as u64,
+    ),
+    (
+        "quorate_redis_transactions_across_parts_total",
+        "counter",
+        "Transactions across parts that this member has committed as their coordinator.",
+        |status| status.transactions,
+    ),
+    (
+        "quorate_redis_transaction_conflicts_total",
+        "counter",
+        "Transactions across parts that began again because a key was locked.",
+        |status| status.conflicts,
     ),
     ("quorate_redis_changes_total", "counter", "Changes to the data.", |status| status.effects),
     (

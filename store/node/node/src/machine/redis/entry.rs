@@ -1,9 +1,9 @@
 //! How the log carries the effects of Redis commands.
 //!
 //! ```text
-//! ┌─────────┬──────────────────────────────────────┬───────────────┬──────────────────────────────┬─────────┐
-//! │ 3: kind │ varint: ms since 1970, never earlier │ varint: epoch │ varint: number in this epoch │ effects │
-//! └─────────┴──────────────────────────────────────┴───────────────┴──────────────────────────────┴─────────┘
+//! ┌──────┬──────────────────────────────────────┬───────────────┬──────────────────────────────┬─────────┐
+//! │ kind │ varint: ms since 1970, never earlier │ varint: epoch │ varint: number in this epoch │ effects │
+//! └──────┴──────────────────────────────────────┴───────────────┴──────────────────────────────┴─────────┘
 //! ```
 //!
 //! Effects were computed on data that contained the effects of all earlier entries. So an entry is valid only if it
@@ -12,14 +12,38 @@
 //! proposed after the lost one may be in the log, and are void on every replica.
 
 use quorate_redis_data::{Effect, UnixMs, decode_effects, encode_effects};
-use quorate_types::codec::{DecodeError, Reader, Write};
-use quorate_types::{Bytes, bug};
+use quorate_types::codec::{Codec, DecodeError, Reader, Write};
+use quorate_types::{Bytes, LogIndex, bug, layout};
 
-const KIND: u8 = 3;
+/// The first byte of [`EntryKind::Plain`]. Lower ones belong to commands of etcd clients.
+const PLAIN: u8 = 3;
 /// The approximate size without effects.
 const HEAD_LEN_BYTES: usize = 32;
 /// The approximate size of an effect. A wrong guess costs an allocation.
 const EFFECT_LEN_BYTES: usize = 48;
+
+/// What an entry means besides its effects. All kinds except the first wait for the disks of a quorum, even with
+/// durability in memory, and need [`ENTRY_KINDS`](quorate_membership::ClusterVersion::ENTRY_KINDS).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum EntryKind {
+    #[default]
+    Plain,
+    /// It contains a step of a transaction across parts, which other parts rely on.
+    Synced,
+    /// Each replica keeps its rows as they are after this entry, for a backup.
+    Cut,
+    /// Each replica drops the rows of the newest cut up to this log index.
+    EndCut(LogIndex),
+}
+
+layout! {
+    enum EntryKind: "entry's kind" {
+        3 = Plain,
+        4 = Synced,
+        5 = Cut,
+        6 = EndCut(upto),
+    }
+}
 
 /// The position of an entry among all entries with Redis effects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -47,9 +71,9 @@ pub struct RedisEntry {
     pub effects: Vec<Effect>,
 }
 
-pub(crate) fn encode(at: UnixMs, sequence: EntrySequence, effects: &[Effect]) -> Bytes {
+pub(crate) fn encode(kind: EntryKind, at: UnixMs, sequence: EntrySequence, effects: &[Effect]) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_LEN_BYTES + EFFECT_LEN_BYTES * effects.len());
-    out.put_u8(KIND);
+    kind.encode(&mut out);
     out.put_signed(at.0);
     out.put_varint(sequence.epoch);
     out.put_varint(sequence.number);
@@ -58,33 +82,36 @@ pub(crate) fn encode(at: UnixMs, sequence: EntrySequence, effects: &[Effect]) ->
 }
 
 /// Decodes everything before the effects.
-fn head(reader: &mut Reader) -> Result<(UnixMs, EntrySequence), DecodeError> {
-    if reader.u8()? != KIND {
-        return Err(DecodeError::Invalid { field: "entry's kind" });
-    }
-    Ok((UnixMs(reader.signed()?), EntrySequence { epoch: reader.varint()?, number: reader.varint()? }))
+fn head(reader: &mut Reader) -> Result<(EntryKind, UnixMs, EntrySequence), DecodeError> {
+    let (kind, at) = (reader.read()?, UnixMs(reader.signed()?));
+    Ok((kind, at, EntrySequence { epoch: reader.varint()?, number: reader.varint()? }))
 }
 
-/// The position of an entry, without decoding its effects.
+/// The kind and the position of an entry, without decoding its effects.
 ///
 /// # Errors
 /// [`DecodeError`] if [`encode`] did not write it.
-pub(crate) fn sequence(bytes: &Bytes) -> Result<EntrySequence, DecodeError> {
-    head(&mut Reader::new(bytes.clone())).map(|(_, sequence)| sequence)
+pub(crate) fn peek(bytes: &Bytes) -> Result<(EntryKind, EntrySequence), DecodeError> {
+    head(&mut Reader::new(bytes.clone())).map(|(kind, _, sequence)| (kind, sequence))
 }
 
 impl RedisEntry {
     /// Whether the command of a log entry contains Redis effects.
     #[must_use]
     pub fn is_one(command: &[u8]) -> bool {
-        command.first() == Some(&KIND)
+        command.first().is_some_and(|kind| *kind >= PLAIN)
+    }
+
+    /// Whether a command must be on disk before it is acknowledged, whatever the keyspace declares.
+    pub(crate) fn needs_disk(command: &[u8]) -> bool {
+        command.first().is_some_and(|kind| *kind > PLAIN)
     }
 
     /// # Errors
     /// [`DecodeError`] for anything else.
     pub fn decode(command: Bytes) -> Result<RedisEntry, DecodeError> {
         let mut reader = Reader::new(command);
-        let (at, sequence) = head(&mut reader)?;
+        let (_, at, sequence) = head(&mut reader)?;
         let effects = decode_effects(&mut reader)?;
         reader.finish()?;
         Ok(RedisEntry { at, sequence, effects })
@@ -93,7 +120,7 @@ impl RedisEntry {
 
 #[cfg(test)]
 mod tests {
-    use super::{EntrySequence, RedisEntry, encode, sequence};
+    use super::{EntryKind, EntrySequence, LogIndex, RedisEntry, encode, peek};
     use quorate_redis_data::{Change, Effect, UnixMs};
     use quorate_types::Bytes;
 
@@ -101,16 +128,18 @@ mod tests {
     fn entries_can_be_decoded() {
         let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
-        let bytes = encode(UnixMs(1_700_000_000_000), at, &effects);
-        assert!(RedisEntry::is_one(&bytes));
-        assert_eq!(sequence(&bytes), Ok(at));
-        for len in 0..bytes.len() {
-            assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "cut at {len}");
+        let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, effects };
+        let kinds = [EntryKind::Plain, EntryKind::Synced, EntryKind::Cut, EntryKind::EndCut(LogIndex(300))];
+        for (kind, first) in kinds.into_iter().zip(3..) {
+            let bytes = encode(kind, entry.at, at, &entry.effects);
+            assert!(bytes[0] == first && RedisEntry::is_one(&bytes));
+            assert_eq!(RedisEntry::needs_disk(&bytes), kind != EntryKind::Plain);
+            assert_eq!(peek(&bytes), Ok((kind, at)));
+            for len in 0..bytes.len() {
+                assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "cut at {len}");
+            }
+            assert_eq!(RedisEntry::decode(bytes).as_ref(), Ok(&entry));
         }
-        assert_eq!(
-            RedisEntry::decode(bytes),
-            Ok(RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, effects })
-        );
     }
 
     #[test]

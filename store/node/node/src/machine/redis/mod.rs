@@ -8,12 +8,14 @@
 //! | `entry` | encodes the effects for the log |
 //! | `outcomes` | tells members what became of their requests, if the leader was lost |
 //! | `rows` | writes the data to tables about once a second; the log contains everything since then |
+//! | `backups` | keeps the rows of a part for a backup |
 //! | `restored` | writes data from a backup to the tables of a new cluster |
 //! | `replicated_clock` | the time that commands are executed with |
 //!
 //! In the Raft group, `group::redis` handles this machine's messages, and `group::forwarding` forwards requests to the
 //! leader.
 
+mod backups;
 mod entry;
 mod local_reads;
 mod outcomes;
@@ -22,7 +24,6 @@ mod restored;
 mod room;
 mod rows;
 mod script_supervisor;
-mod sent_rows;
 mod sole_leader;
 mod speculative_replica;
 mod status;
@@ -38,12 +39,14 @@ pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor
 pub use sole_leader::SoleLeader;
 pub use status::RedisStatus;
 
+use crate::declaration::Durability;
 use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
-use crate::machine::snapshot::SnapshotReader;
 use crate::machine::tables::{StoredState, TableSpace};
 use crate::redis_messages::ToMachine;
+use backups::Backups;
+use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use quorate_pubsub::Audience;
 use quorate_redis_data::{DatabaseSize, Eviction, MemoryMeter};
@@ -65,6 +68,7 @@ pub struct RedisOptions {
     pub part: Option<(usize, Arc<[GroupId]>)>,
     /// Whether only some nodes keep this part.
     pub is_placed: bool,
+    pub durability: Durability,
     pub local_reads: LocalReads,
     /// The same as the [group's](crate::Group::serve_redis).
     pub sole_leader: SoleLeader,
@@ -81,10 +85,7 @@ pub struct RedisMachine {
     configuration: Configuration,
     /// The position that the tables contain.
     stored: SnapshotMeta,
-    /// Rows for backups that other nodes write.
-    backups: SnapshotReader,
-    /// When those that nobody reads are forgotten.
-    backups_until: Option<Time>,
+    backups: Backups,
 }
 
 impl RedisMachine {
@@ -98,8 +99,7 @@ impl RedisMachine {
         let stored = position.at.clone();
         let replica = SpeculativeReplica::open(&*tables, position, options)?;
         let configuration = stored.configuration.clone();
-        let (backups, backups_until) = (SnapshotReader::default(), None);
-        Ok(RedisMachine { group, space, tables, replica, configuration, stored, backups, backups_until })
+        Ok(RedisMachine { group, space, tables, replica, configuration, stored, backups: Backups::default() })
     }
 
     /// Sets the receivers of published messages, and what measures the memory for large data. Without these, nothing is
@@ -163,7 +163,7 @@ impl RedisMachine {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.replica.next_deadline().into_iter().chain(self.backups_until).min()
+        self.replica.next_deadline().into_iter().chain(self.backups.next_deadline()).min()
     }
 
     pub(crate) fn step(
@@ -175,16 +175,23 @@ impl RedisMachine {
         match input {
             MachineInput::Apply { entries } => {
                 let mut entries = entries.into_iter().peekable();
-                self.on_apply(now, &mut entries, out);
                 while entries.peek().is_some() {
-                    self.write_rows(now, out)?;
                     self.on_apply(now, &mut entries, out);
+                    if self.replica.cut().is_some_and(|cut| cut == self.replica.applied().0) {
+                        self.store(now, out)?;
+                        self.backups.keep(now, self.stored());
+                    } else if entries.peek().is_some() {
+                        self.write_rows(now, out)?;
+                    }
                 }
             }
             MachineInput::Role { term, leads } => self.replica.on_role(term, leads, out),
             MachineInput::Redis { message: ToMachine::DeleteData, .. } => self.delete_data(now, out)?,
-            MachineInput::Redis { message: ToMachine::Execute { requests }, unix } => {
-                let requests = self.send_rows(now, requests, out);
+            MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {
+                requests.retain(|request| {
+                    let rows = self.backups.read(&request.body);
+                    rows.map(|rows| self.replica.respond(request.origin, rows, out)).is_none()
+                });
                 self.replica.set_unix_time(now, unix);
                 self.replica.on_message(now, ToMachine::Execute { requests }, out);
             }
@@ -200,25 +207,25 @@ impl RedisMachine {
             | MachineInput::Consumed { .. }
             | MachineInput::CloseStream { .. } => {}
         }
-        self.forget_backups(now);
+        self.backups.drop_old(now);
         if !self.write_rows(now, out)? {
             self.replica.work(now, out);
         }
         Ok(())
     }
 
-    /// Applies entries until rows must be written. Short entries can create long strings.
+    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings.
     fn on_apply(&mut self, now: Time, entries: &mut Peekable<IntoIter<Entry>>, out: &mut Vec<MachineEffect>) {
         let Some(mut last) = entries.peek().map(|entry| (entry.index, entry.term)) else { return };
         let (group, mut checkpoints) = (self.group, Vec::new());
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
-                Payload::Command(command) => {
-                    if let Err(source) = self.replica.on_entry(now, (index, term), command, out) {
-                        out.push(MachineEffect::Skipped { index, source });
-                    }
-                }
+                Payload::Command(command) => match self.replica.on_entry(now, (index, term), command, out) {
+                    Ok(Some(EntryKind::EndCut(upto))) => self.backups.end(upto),
+                    Ok(_) => {}
+                    Err(source) => out.push(MachineEffect::Skipped { index, source }),
+                },
                 Payload::Configuration(configuration) => {
                     self.configuration = configuration;
                     self.replica.on_other(index, term, out);
@@ -229,7 +236,7 @@ impl RedisMachine {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if self.replica.has_long_rows() && self.replica.may_stage() {
+            if self.replica.cut() == Some(index) || self.replica.has_long_rows() && self.replica.may_stage() {
                 break;
             }
         }
@@ -254,11 +261,16 @@ impl RedisMachine {
             self.replica.hurry(now);
             return Ok(true);
         }
+        self.store(now, out).map(|()| false)
+    }
+
+    /// Writes rows now.
+    fn store(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), TableError> {
         let (at, batch) = self.replica.stage(now, self.configuration.clone());
         self.tables.commit(batch)?;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));
-        Ok(false)
+        Ok(())
     }
 
     /// Other nodes keep the group now. Only the log position remains.

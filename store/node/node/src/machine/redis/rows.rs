@@ -3,7 +3,7 @@
 //! The log makes data durable. The tables only follow it, so that the log can be compacted and a restart has little to
 //! apply again. Changes are collected and written together: ten updates of one member are one row.
 
-use super::entry::EntrySequence;
+use super::entry::{EntryKind, EntrySequence};
 use super::replicated_clock::Moment;
 use crate::kept::{keep, kept_configuration};
 use quorate_consensus::raft::SnapshotMeta;
@@ -32,6 +32,8 @@ pub(super) struct Rows {
     due_at: Option<Time>,
     /// See [`Position::is_deleted`].
     is_deleted: bool,
+    /// The last valid entry that was applied, if it is the cut of a backup.
+    cut: Option<LogIndex>,
 }
 
 impl Rows {
@@ -41,6 +43,15 @@ impl Rows {
 
     pub fn is_deleted(&self) -> bool {
         self.is_deleted
+    }
+
+    pub fn cut(&self) -> Option<LogIndex> {
+        self.cut
+    }
+
+    /// A valid entry is applied.
+    pub fn on_entry(&mut self, index: LogIndex, kind: EntryKind) {
+        self.cut = (kind == EntryKind::Cut).then_some(index);
     }
 
     /// Counts effects that were applied.

@@ -72,7 +72,8 @@ impl WhileBusy {
             | Request::Session { .. }
             | Request::ReadRows { .. }
             | Request::Across(_)
-            | Request::Part(_) => WhileBusy::Wait,
+            | Request::Part(_)
+            | Request::Cut(_) => WhileBusy::Wait,
         }
     }
 }

@@ -13,6 +13,12 @@ pub struct RedisStatus {
     pub held: usize,
     /// Clients of blocking commands that wait for elements.
     pub waiting: usize,
+    /// Requests that wait until a transaction across parts unlocks their keys. They count as `queued`, too.
+    pub locked_out: usize,
+    /// Transactions across parts that this node has committed as their coordinator.
+    pub transactions: u64,
+    /// How often one of them had to begin again, because a key was locked.
+    pub conflicts: u64,
     /// Applied effects, including uncommitted ones.
     pub effects: u64,
     /// Reads that this node served while another one led.
@@ -39,6 +45,9 @@ impl Add for RedisStatus {
             queued: self.queued + other.queued,
             held: self.held + other.held,
             waiting: self.waiting + other.waiting,
+            locked_out: self.locked_out + other.locked_out,
+            transactions: self.transactions + other.transactions,
+            conflicts: self.conflicts + other.conflicts,
             effects: self.effects + other.effects,
             local_reads: self.local_reads + other.local_reads,
             passed_on: self.passed_on + other.passed_on,

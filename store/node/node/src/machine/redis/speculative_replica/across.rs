@@ -17,6 +17,7 @@
 //!
 //! **Invariant:** who waits for a lock has locked only keys in lower parts. So there are no deadlocks.
 
+mod finishing;
 mod reading;
 mod steps;
 mod waiting;
@@ -25,8 +26,10 @@ use super::SpeculativeReplica;
 use super::execution::{Batch, Execution};
 use super::lock_queue::LockQueue;
 use super::long_scripts::Point;
+use crate::declaration::Durability;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
+use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::room::Room;
 use crate::marks;
 use crate::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
@@ -39,9 +42,7 @@ use std::time::Duration;
 pub(super) use steps::PartPosition;
 use steps::{Step, failed_command};
 
-/// When a part first asks what became of its promise, and the time between two such questions or reminders.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// How long such a message may take.
+/// How long a message about the end of a transaction may take.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A transaction that this leader has not decided yet.
@@ -85,6 +86,8 @@ enum Subject {
 #[derive(Default)]
 pub(super) struct Across {
     place: Option<PartPosition>,
+    /// The kind of the entries with promises, decisions and their ends.
+    kind: EntryKind,
     /// The last number of a transaction or a message.
     last: u64,
     /// Requests that wait for a lock.
@@ -110,8 +113,9 @@ pub(super) struct Across {
 }
 
 impl Across {
-    pub fn new(place: Option<PartPosition>) -> Across {
-        Across { place, ..Across::default() }
+    pub fn new(place: Option<PartPosition>, durability: Durability) -> Across {
+        let kind = if durability == Durability::Memory { EntryKind::Synced } else { EntryKind::Plain };
+        Across { place, kind, ..Across::default() }
     }
 
     /// Whether a decision must be forgotten although there is nothing else to log.
@@ -133,8 +137,8 @@ impl Across {
 
     /// Another leader takes over. Returns the requests that were not executed.
     pub fn clear(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
-        let Across { place, last, mut lock_queue, attempts, readings, .. } = std::mem::take(self);
-        (self.place, self.last) = (place, last);
+        let Across { place, kind, last, mut lock_queue, attempts, readings, .. } = std::mem::take(self);
+        (self.place, self.kind, self.last) = (place, kind, last);
         let undecided = attempts.into_values().filter_map(|attempt| attempt.request);
         let reads = readings.into_values().map(|reading| reading.request);
         lock_queue.take_all().into_iter().chain(undecided).chain(reads)
@@ -186,10 +190,21 @@ impl SpeculativeReplica {
                 let reply = execution.run_transaction(Some(*id), watched, commands, &room);
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, at));
+                batch.kind = self.across.kind;
+                bug!(PromiseInMemory, batch.kind = EntryKind::Plain);
                 reply
             }
             Request::Part(PartRequest::Finish { id, commits }) => {
-                batch.effects.extend(self.dataset.finish(*id, *commits));
+                let effects = self.dataset.finish(*id, *commits);
+                bug!(
+                    FinishUnconfirmed,
+                    if effects.is_empty() {
+                        return;
+                    }
+                );
+                batch.effects.extend(effects);
+                batch.kind = self.across.kind;
+                bug!(FinishInMemory, batch.kind = EntryKind::Plain);
                 self.queue.put_first(self.across.lock_queue.take_all());
                 Reply::OK
             }
@@ -250,6 +265,7 @@ impl SpeculativeReplica {
         match (attempt.request, attempt.refusal) {
             (Some(request), Some(Refusal::Locked)) => {
                 marks::TRANSACTION_LOCKED.reach();
+                self.counted.conflicts += 1;
                 self.begin_attempt(now, request, true, out);
             }
             (Some(_), Some(Refusal::Final(response))) => {
@@ -295,6 +311,8 @@ impl SpeculativeReplica {
         };
         let parts: Vec<u16> = attempt.promised.keys().map(|part| *part as u16).collect();
         batch.effects.push(self.dataset.decide(attempt.id, &parts));
+        batch.kind = self.across.kind;
+        bug!(DecisionInMemory, batch.kind = EntryKind::Plain);
         let place = self.across.place.as_ref().expect("a part began it");
         let mut replies = attempt.promised.clone();
         replies.insert(place.position(), own);
@@ -402,98 +420,5 @@ impl SpeculativeReplica {
             Err(_) => attempt.refusal = Some(Refusal::Final(Err(RequestFailure::TimedOutUnsent))),
         }
         self.continue_attempt(now, origin, out);
-    }
-
-    /// Tells other parts what was decided, once that is committed.
-    pub(super) fn announce_decisions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        let mut committed = self.in_flight.committed();
-        bug!(DecisionAnnouncedEarly, committed = u64::MAX);
-        while let Some((number, id)) = self.across.decided.front().copied()
-            && number <= committed
-        {
-            self.across.decided.pop_front();
-            marks::TRANSACTION_DECIDED.reach();
-            self.remind(now, id, out);
-        }
-    }
-
-    /// Tells the other parts of a committed decision to carry it out.
-    fn remind(&mut self, now: Time, id: TransactionId, out: &mut Vec<MachineEffect>) {
-        let parts = self.dataset.decisions().find(|(other, _)| *other == id).map(|(_, parts)| parts);
-        let all = || parts.into_iter().flatten().map(|part| usize::from(*part)).collect();
-        let left = self.across.unfinished.entry(id).or_insert_with(all).clone();
-        if left.is_empty() {
-            self.across.unfinished.remove(&id);
-            self.across.finished.insert(id);
-            return;
-        }
-        self.across.ask_at.insert(id, now + PATIENCE);
-        for part in left {
-            let body = Request::Part(PartRequest::Finish { id, commits: true });
-            self.send_to_part((part, now + MESSAGE_TIMEOUT), (id, Subject::Commit(part)), body, out);
-        }
-        bug!(DecisionForgottenEarly, _ = self.across.finished.insert(id));
-    }
-
-    /// Effects that forget the decisions which all parts have carried out.
-    pub(super) fn forget_decisions(&mut self, batch: &mut Batch) {
-        if !batch.effects.is_empty() || self.across.must_forget {
-            for id in std::mem::take(&mut self.across.finished) {
-                batch.effects.push(self.dataset.forget_decision(id));
-            }
-            self.across.must_forget = false;
-        }
-    }
-
-    /// Ends the attempts and reads whose clients have stopped waiting.
-    fn end_late(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        let Across { attempts, readings, sent, .. } = &mut self.across;
-        sent.retain(|_, (.., until)| *until > now);
-        let mut ended = Vec::new();
-        readings.retain(|origin, reading| {
-            let is_late = reading.request.deadline <= now;
-            ended.extend(is_late.then_some(*origin));
-            !is_late
-        });
-        let late = attempts.iter().filter(|(_, attempt)| attempt.deadline <= now);
-        for origin in late.map(|(origin, _)| *origin).collect::<Vec<_>>() {
-            let Some(attempt) = self.across.attempts.remove(&origin) else { continue };
-            self.abort(now, &attempt, out);
-            ended.extend(attempt.request.map(|_| origin));
-        }
-        for origin in ended {
-            self.respond(origin, Err(RequestFailure::TimedOutUnsent), out);
-        }
-    }
-
-    /// Asks about old promises, and reminds others of decisions. What an earlier leader has begun is in the data.
-    pub(super) fn check_transactions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        self.end_late(now, out);
-        if self.leadership.evaluating().is_none() {
-            return;
-        }
-        let Across { decided, unfinished, finished, ask_at, .. } = &mut self.across;
-        let is_known =
-            |id: &TransactionId| finished.contains(id) || decided.iter().any(|(_, other)| other == id);
-        let decisions = self.dataset.decisions().map(|(id, _)| id).filter(|id| !is_known(id));
-        let open: BTreeMap<TransactionId, Time> = decisions
-            .map(|id| (id, now))
-            .chain(self.dataset.promises().map(|id| (id, now + PATIENCE)))
-            .map(|(id, at)| (id, ask_at.get(&id).copied().unwrap_or(at)))
-            .collect();
-        unfinished.retain(|id, _| open.contains_key(id));
-        let due: Vec<TransactionId> = open.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
-        *ask_at = open;
-        self.across.must_forget = !self.across.finished.is_empty();
-        for id in due {
-            if self.dataset.has_decided(id) {
-                self.remind(now, id, out);
-            } else {
-                bug!(PromiseNeverAsked, continue);
-                self.across.ask_at.insert(id, now + PATIENCE);
-                let to = (usize::from(id.decider), now + MESSAGE_TIMEOUT);
-                self.send_to_part(to, (id, Subject::Ask), Request::Part(PartRequest::Ask { id }), out);
-            }
-        }
     }
 }

@@ -4,8 +4,9 @@ use super::SpeculativeReplica;
 use super::execution::{Batch, Execution};
 use super::held_responses::{Condition, HeldResponse};
 use crate::machine::input::MachineEffect;
+use crate::machine::redis::entry::{self, EntryKind};
+use crate::machine::redis::outcomes;
 use crate::machine::redis::used_keys::UsedKeys;
-use crate::machine::redis::{entry, outcomes};
 use crate::marks;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{Change, ENTRY_LEN_MAX_BYTES, Effect, Mark, Request, Response, TOGETHER, UnixMs};
@@ -101,7 +102,8 @@ impl SpeculativeReplica {
             || self.is_expiry_due(now)
             || self.is_time_due(now)
             || self.across.must_forget()
-            || self.dataset.must_evict();
+            // Locked keys cannot be evicted. Each entry tries it nevertheless.
+            || self.dataset.must_evict() && !self.dataset.has_locks();
         has_room && self.queue.paused_until().is_none() && has_work
     }
 
@@ -116,8 +118,7 @@ impl SpeculativeReplica {
     /// Executes waiting requests, and proposes one entry if they change anything.
     fn evaluate(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
         let (at, before) = (self.clock.now(now), self.dataset.mark());
-        let (effects, responses) = (self.due(at), Vec::new());
-        let mut batch = Batch { at, epoch: term.0, before, effects, taken: 0, responses };
+        let mut batch = Batch::new(at, term.0, before, self.due(at));
         self.dataset.begin_entry();
         for effect in &batch.effects {
             let _ = self.dataset.apply(effect);
@@ -147,12 +148,12 @@ impl SpeculativeReplica {
         }
         self.queue.end_entry();
         self.forget_decisions(&mut batch);
-        let round = if !batch.effects.is_empty() || self.is_time_due(now) {
+        let round = if !batch.effects.is_empty() || batch.kind != EntryKind::Plain || self.is_time_due(now) {
             let count = batch.effects.len();
             if count > 0 {
                 batch.effects.push(outcomes::effect(self.dataset.library_database(), &batch.responses));
             }
-            let entry = entry::encode(at, self.in_flight.next_sequence(), &batch.effects);
+            let entry = entry::encode(batch.kind, at, self.in_flight.next_sequence(), &batch.effects);
             if entry.len() > ENTRY_LEN_MAX_BYTES {
                 return self.split(batch, out);
             }
@@ -161,6 +162,7 @@ impl SpeculativeReplica {
             let changed_keys = self.dataset.changed_keys(&batch.effects);
             self.propose(term, before, (entry, changed_keys), out);
             self.across.on_proposed(self.in_flight.newest());
+            self.pause_after(now, batch.kind);
             None
         } else if batch.responses.is_empty() || self.sole_leader.is_in(term) {
             None
@@ -264,6 +266,11 @@ impl SpeculativeReplica {
     ) -> bool {
         if request.body.runs_scripts() {
             return self.execute_scripts(now, request, batch, out);
+        }
+        if let Some(reply) = self.execute_cut(&request.body, batch) {
+            batch.responses.push((request, Response::Replies(vec![reply])));
+            // The entry has only one kind.
+            return false;
         }
         if matches!(request.body, Request::Across(_) | Request::Part(_)) {
             self.execute_across(now, request, batch, out);

@@ -1,5 +1,6 @@
 //! Executes requests on the leader's data.
 
+use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::room::Room;
 use crate::machine::redis::waiters::Waiters;
 use crate::marks;
@@ -9,7 +10,7 @@ use quorate_redis_data::{
     TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, Rng, Time};
+use quorate_types::{Bytes, Rng, Time, bug};
 
 /// The maximum size of what a dry run would change, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
@@ -25,9 +26,17 @@ pub(super) struct Batch {
     /// The data before them.
     pub before: Mark,
     pub effects: Vec<Effect>,
+    pub kind: EntryKind,
     /// How many requests were taken from the queue.
     pub taken: usize,
     pub responses: Vec<(RedisRequest, Response)>,
+}
+
+impl Batch {
+    /// A batch without requests.
+    pub fn new(at: UnixMs, epoch: u64, before: Mark, effects: Vec<Effect>) -> Batch {
+        Batch { at, epoch, before, effects, kind: EntryKind::Plain, taken: 0, responses: Vec::new() }
+    }
 }
 
 /// What a request is executed on.
@@ -77,7 +86,9 @@ impl Execution<'_> {
                 Response::Replies(vec![reply])
             }
             Request::Optimistic(request) => self.run_optimistic(request, &room),
-            Request::Across(_) | Request::Part(_) => unreachable!("`across` executes them"),
+            Request::Across(_) | Request::Part(_) | Request::Cut(_) => {
+                unreachable!("other modules execute them")
+            }
             Request::Session { .. } | Request::ReadRows { .. } => {
                 Response::Replies(vec![Reply::error("ERR this keyspace has a leader")])
             }
@@ -175,7 +186,9 @@ impl Execution<'_> {
         room: &Room,
     ) -> Reply {
         // Versions of another leader cannot be compared: the keys may have changed since.
-        if watched.iter().any(|watched| watched.epoch != self.batch.epoch) {
+        let mut is_of_other = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
+        bug!(WatchOutlivesLeader, is_of_other = false);
+        if is_of_other {
             return Reply::NullArray;
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
@@ -219,7 +232,7 @@ mod tests {
     fn run(dataset: &mut Dataset, epoch: u64, bodies: Vec<Request>) -> (Vec<(Origin, Response)>, usize) {
         dataset.record();
         let (at, before) = (UnixMs(1_000), dataset.mark());
-        let mut batch = Batch { at, epoch, before, effects: Vec::new(), taken: 0, responses: Vec::new() };
+        let mut batch = Batch::new(at, epoch, before, Vec::new());
         let (mut waiters, mut rng) = (Waiters::new(), Rng::new(1));
         for (client, body) in (1..).zip(bodies) {
             let (origin, deadline) = (Origin::Here(client), Time(9));

@@ -17,6 +17,7 @@
 //! | `fresh_reads` | executes reads on other replicas |
 //! | `long_scripts` | runs scripts that need long |
 //! | `across`, `lock_queue` | execute transactions across the parts of a keyspace, and let requests wait for them |
+//! | `cut` | finds one moment for a backup of all parts |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
@@ -26,6 +27,7 @@
 //! case, no replica will ever apply it. So this replica undoes its effects and executes its requests again.
 
 mod across;
+mod cut;
 mod evaluate;
 mod execution;
 mod fresh_reads;
@@ -40,7 +42,7 @@ mod senders;
 mod storage;
 
 use super::RedisOptions;
-use super::entry::{self, RedisEntry};
+use super::entry::{self, EntryKind, RedisEntry};
 use super::local_reads::LocalReads;
 use super::outcomes::KeptResponses;
 use super::replicated_clock::ReplicatedClock;
@@ -61,7 +63,7 @@ use held_responses::HeldResponses;
 use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
 use quorate_pubsub::Audience;
-use quorate_redis_data::{DatabaseSize, Dataset, Mark, MemoryMeter, Supervisor, UnixMs};
+use quorate_redis_data::{CutRequest, DatabaseSize, Dataset, Mark, MemoryMeter, Request, Supervisor, UnixMs};
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
@@ -129,7 +131,10 @@ impl SpeculativeReplica {
             held: HeldResponses::default(),
             rounds: Rounds::default(),
             waiters: Waiters::new(),
-            across: Across::new(part.map(|(position, groups)| PartPosition::new(position, groups))),
+            across: Across::new(
+                part.map(|(position, groups)| PartPosition::new(position, groups)),
+                options.durability,
+            ),
             kept_responses: KeptResponses::new(options.me, options.is_placed),
             rng,
             supervisor: None,
@@ -178,7 +183,9 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { requests } => {
                 for request in requests {
-                    if let Err(origin) = self.queue.push(request) {
+                    if matches!(request.body, Request::Cut(CutRequest::Resume { .. })) {
+                        self.queue.resume_with(request);
+                    } else if let Err(origin) = self.queue.push(request) {
                         marks::REFUSED_OVERLOADED.reach();
                         self.respond(origin, Err(RequestFailure::Overloaded), out);
                     }
@@ -248,7 +255,7 @@ impl SpeculativeReplica {
         self.enter(index, term, out);
     }
 
-    /// An entry with Redis effects was committed.
+    /// An entry with Redis effects was committed. Returns its kind, unless it is void.
     ///
     /// # Errors
     /// [`DecodeError`] if it cannot be decoded. Then it is void, like an entry that does not follow the last one.
@@ -258,9 +265,9 @@ impl SpeculativeReplica {
         (index, term): (LogIndex, Term),
         command: Bytes,
         out: &mut Vec<MachineEffect>,
-    ) -> Result<(), DecodeError> {
+    ) -> Result<Option<EntryKind>, DecodeError> {
         self.enter(index, term, out);
-        let sequence = entry::sequence(&command)?;
+        let (kind, sequence) = entry::peek(&command)?;
         match self.in_flight.commit(sequence) {
             Committed::Own(entry) => {
                 self.kept_responses.note_own();
@@ -268,11 +275,12 @@ impl SpeculativeReplica {
                 let kept = self.in_flight.oldest_mark().unwrap_or_else(|| self.dataset.mark());
                 self.dataset.forget(kept);
                 self.dataset.report_changes(&entry.changed_keys);
-                return Ok(());
+                self.rows.on_entry(index, kind);
+                return Ok(Some(kind));
             }
             Committed::Void => {
                 marks::VOID_ENTRY.reach();
-                return Ok(());
+                return Ok(None);
             }
             Committed::Other => {}
         }
@@ -285,7 +293,8 @@ impl SpeculativeReplica {
         self.dataset.apply_all(entry.at, &entry.effects);
         self.dataset.report_changes(&changed_keys);
         self.hash = self.dataset.state_hash();
-        Ok(())
+        self.rows.on_entry(index, kind);
+        Ok(Some(kind))
     }
 
     /// An entry of `term` is applied. Entries that were proposed in an earlier term and are not committed yet never
@@ -408,6 +417,7 @@ impl SpeculativeReplica {
             queued: self.queue.len() + self.across.lock_queue.len(),
             held: self.held.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
+            locked_out: self.across.lock_queue.len(),
             up_to_date_at: self.local_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
@@ -444,6 +454,7 @@ impl SpeculativeReplica {
             eviction: None,
             part: None,
             is_placed: false,
+            durability: crate::declaration::Durability::Disk,
             local_reads: LocalReads::new(declared.selected(0).unwrap()),
             sole_leader: SoleLeader::default(),
             rng: Rng::new(1),
@@ -454,7 +465,7 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{Position, SpeculativeReplica, ToMachine, UnixMs, entry};
+    use super::{EntryKind, Position, SpeculativeReplica, ToMachine, UnixMs, entry};
     use crate::machine::redis::EntrySequence;
     use quorate_consensus::raft::Configuration;
     use quorate_table::{MemoryTables, Tables};
@@ -477,7 +488,8 @@ mod tests {
             replica.on_role(term, true, &mut Vec::new());
         }
         replica.work(now, &mut Vec::new());
-        let old = entry::encode(UnixMs(STOPPED + 20), EntrySequence { epoch: 1, number: 1 }, &[]);
+        let old =
+            entry::encode(EntryKind::Plain, UnixMs(STOPPED + 20), EntrySequence { epoch: 1, number: 1 }, &[]);
         replica.on_entry(now, (LogIndex(1), Term(1)), old, &mut Vec::new()).unwrap();
         replica.work(now, &mut Vec::new());
         replica

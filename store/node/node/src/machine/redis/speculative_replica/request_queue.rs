@@ -111,7 +111,13 @@ impl RequestQueue {
     }
 
     pub fn pause_until(&mut self, until: Time) {
-        self.paused_until = Some(until);
+        self.paused_until = self.paused_until.max(Some(until));
+    }
+
+    /// Ends the pause for a request that comes before all others.
+    pub fn resume_with(&mut self, request: RedisRequest) {
+        self.paused_until = None;
+        self.push_first(request);
     }
 
     /// Ends the pause if it is over.

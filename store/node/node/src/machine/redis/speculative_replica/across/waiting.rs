@@ -35,9 +35,11 @@ fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
         }
         // It first needs the promises of others.
         Request::Across(_) => own_step.map_or(of(&[], &[]), |step| of(&step.watched, &step.commands)),
-        Request::Part(_) | Request::Optimistic(_) | Request::Session { .. } | Request::ReadRows { .. } => {
-            of(&[], &[])
-        }
+        Request::Part(_)
+        | Request::Cut(_)
+        | Request::Optimistic(_)
+        | Request::Session { .. }
+        | Request::ReadRows { .. } => of(&[], &[]),
     }
 }
 
