@@ -21,6 +21,7 @@ pub struct Checkpoints {
     ours: BTreeMap<LogIndex, StateHash>,
     theirs: BTreeMap<LogIndex, StateHash>,
     agreed: LogIndex,
+    has_diverged: bool,
 }
 
 /// This replica and the leader have different states.
@@ -31,6 +32,17 @@ pub struct Diverged {
 }
 
 impl Checkpoints {
+    /// Whether this replica differs from its leader. Then it serves no more requests.
+    #[must_use]
+    pub fn has_diverged(&self) -> bool {
+        self.has_diverged
+    }
+
+    /// Records that this replica differs from its leader. Returns whether that is new.
+    pub fn diverge(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_diverged, true)
+    }
+
     /// The newest index at which both hashes were equal.
     #[must_use]
     pub fn agreed(&self) -> LogIndex {

@@ -46,13 +46,12 @@ impl Group {
     pub(crate) fn on_contradiction(&mut self, from: NodeId, what: Contradiction, out: &mut Vec<Effect>) {
         let group = self.id;
         let differs_at = match what {
-            Contradiction::Committed(_) if self.diverged => return,
+            Contradiction::Committed(_) if !self.checkpoints.diverge() => return,
             Contradiction::Committed(index) => Some(index),
             Contradiction::Acknowledged(_) | Contradiction::Leader(_) => None,
         };
         out.push(Effect::Ignored { group, from, what: Impossible::Contradiction(what) });
         if let Some(index) = differs_at {
-            self.diverged = true;
             out.push(Effect::Diverged { group, index });
         }
     }

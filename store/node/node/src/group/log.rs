@@ -28,13 +28,10 @@ impl Group {
         let mut then: Vec<_> =
             then.into_iter().map(|(to, message)| (to, PeerMessage::Raft(message))).collect();
         let mut sent = Vec::new();
-        // Learners know what is committed but have no vote. So they could not prevent the election of a leader that has
-        // lost committed entries.
         let has_learners = !self.raft.configuration().learners().is_empty();
-        let acknowledges = |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log) && !has_learners;
+        let acknowledges = |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
         if self.unsynced.as_mut().is_some_and(acknowledges) {
             marks::ACKNOWLEDGED_FROM_MEMORY.reach();
-            self.acknowledged = Some(write);
             std::mem::swap(&mut then, &mut sent);
         }
         out.push(Effect::Append { group, write, log, then });
@@ -43,7 +40,7 @@ impl Group {
 
     /// Informs the core if its newest writes were acknowledged.
     pub(crate) fn report_acknowledged(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if let Some(write) = self.acknowledged.take() {
+        if let Some(write) = self.unsynced.as_mut().and_then(Unsynced::take_acknowledged) {
             self.raft_step(now, raft::Input::Persisted { write }, out);
         }
     }

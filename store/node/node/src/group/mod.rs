@@ -24,7 +24,7 @@ use crate::input::{Effect, Input, PieceRequest, ReadRequest, SnapshotPiece, Writ
 use crate::marks;
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
-use quorate_consensus::raft::{self, Configuration, Proposal, ProposalId, Raft, Rejection, Role, WriteId};
+use quorate_consensus::raft::{self, Configuration, Proposal, ProposalId, Raft, Rejection, Role};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterVersion, InitialVoters, Members, MembershipReconciler, PreferredLeader};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, UNANSWERED, bug};
@@ -45,7 +45,6 @@ pub struct Group {
     pending: Pending,
     reads: Reads,
     checkpoints: Checkpoints,
-    pub(crate) diverged: bool,
     disk_failed: bool,
     applied_term: Term,
     /// Cluster time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
@@ -56,10 +55,8 @@ pub struct Group {
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
     preferred_leader: Option<PreferredLeader>,
-    /// Present if entries are acknowledged before they are on disk; and the newest write that was acknowledged in this
-    /// way.
-    pub(crate) unsynced: Option<Unsynced>,
-    pub(crate) acknowledged: Option<WriteId>,
+    /// Present if entries are acknowledged before they are on disk.
+    unsynced: Option<Unsynced>,
     /// Forwards requests of Redis clients, if the keyspace has Redis data.
     pub(crate) forwarding: Option<Forwarding>,
     non_members: NonMembers,
@@ -78,7 +75,6 @@ impl Group {
             pending: Pending::new(me),
             reads: Reads::default(),
             checkpoints: Checkpoints::default(),
-            diverged: false,
             disk_failed: false,
             applied_term: Term(0),
             clock_offset_ns: None,
@@ -88,7 +84,6 @@ impl Group {
             reconciler: MembershipReconciler::default(),
             preferred_leader: None,
             unsynced: None,
-            acknowledged: None,
             forwarding: None,
             non_members: NonMembers::default(),
             scratch: Vec::new(),
@@ -228,7 +223,7 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         let refusal = |this: &Self, require_leader: bool| {
-            if this.diverged {
+            if this.checkpoints.has_diverged() {
                 Some(RequestFailure::Corrupt)
             } else if this.disk_failed {
                 marks::REFUSED_DISK_FAILED.reach();
@@ -254,7 +249,7 @@ impl Group {
         }
         for read in reads {
             let sequence = read.sequence;
-            if !self.diverged && self.reads.is_ready(now, &read) {
+            if !self.checkpoints.has_diverged() && self.reads.is_ready(now, &read) {
                 self.serve_reads(vec![sequence], out);
             } else if let Some(failure) = refusal(self, read.require_leader) {
                 out.push(Effect::Fail { sequence, failure });
@@ -402,15 +397,14 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         if let Err(diverged) = verdict
-            && !self.diverged
+            && self.checkpoints.diverge()
         {
-            self.diverged = true;
             out.push(Effect::Diverged { group: self.id, index: diverged.index });
         }
     }
 
     fn on_propose(&mut self, now: Time, command: Command, term: Term, out: &mut Vec<Effect>) {
-        if self.raft.role() != Role::Leader || self.raft.term() != term || self.diverged {
+        if !self.leads_in(term) {
             return;
         }
         let id = ProposalId { origin: self.me, sequence: UNANSWERED };

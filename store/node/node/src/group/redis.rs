@@ -41,8 +41,8 @@ impl Group {
         Context { now, me: self.me, group: self.id, term, leader }
     }
 
-    fn leads_in(&self, term: Term) -> bool {
-        self.raft.role() == Role::Leader && self.raft.term() == term && !self.diverged
+    pub(super) fn leads_in(&self, term: Term) -> bool {
+        self.raft.role() == Role::Leader && self.raft.term() == term && !self.checkpoints.has_diverged()
     }
 
     /// Requests that this node's machine does not execute, because another node leads.

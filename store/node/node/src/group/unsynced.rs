@@ -27,6 +27,8 @@ pub(crate) struct Unsynced {
     len_bytes: usize,
     /// The newest pending write that must be on disk before it is acknowledged; 0 if there is none.
     waited_for: WriteId,
+    /// The newest write that was acknowledged from memory, until the core knows of it.
+    acknowledged: Option<WriteId>,
 }
 
 struct UnderWay {
@@ -37,7 +39,15 @@ struct UnderWay {
 
 impl Unsynced {
     /// Adds a write that is sent to the log. Returns whether it is acknowledged immediately, with all earlier writes.
-    pub(crate) fn acknowledges(&mut self, now: Time, write: WriteId, log: &LogWrite) -> bool {
+    /// It is not if the group `has_learners`: they know what is committed but have no vote, so they could not prevent
+    /// the election of a leader that has lost committed entries.
+    pub(crate) fn acknowledges(
+        &mut self,
+        now: Time,
+        write: WriteId,
+        log: &LogWrite,
+        has_learners: bool,
+    ) -> bool {
         let keeps_up = self.len_bytes <= MAX_LEN_BYTES
             && self.under_way.front().is_none_or(|oldest| now < oldest.since + MAX_AGE);
         let len_bytes = log.commands_len_bytes();
@@ -46,7 +56,16 @@ impl Unsynced {
         if must_be_on_disk(log) {
             self.waited_for = write;
         }
-        keeps_up && self.waited_for == WriteId(0)
+        let acknowledges = keeps_up && self.waited_for == WriteId(0) && !has_learners;
+        if acknowledges {
+            self.acknowledged = Some(write);
+        }
+        acknowledges
+    }
+
+    /// The newest write that was acknowledged since the last call.
+    pub(crate) fn take_acknowledged(&mut self) -> Option<WriteId> {
+        self.acknowledged.take()
     }
 
     /// The log is on disk up to `write`, inclusive.
@@ -98,12 +117,12 @@ mod tests {
         let (members, step) = (Payload::Configuration(Configuration::default()), Bytes::from_static(&[4]));
         for awaited in [vote, with(members), with(Payload::NoOp), with(Payload::Command(step))] {
             let mut unsynced = Unsynced::default();
-            assert!(unsynced.acknowledges(Time(0), WriteId(1), &entries(1)));
-            assert!(!unsynced.acknowledges(Time(0), WriteId(2), &awaited));
-            assert!(!unsynced.acknowledges(Time(0), WriteId(3), &entries(1)));
+            assert!(unsynced.acknowledges(Time(0), WriteId(1), &entries(1), false));
+            assert!(!unsynced.acknowledges(Time(0), WriteId(2), &awaited, false));
+            assert!(!unsynced.acknowledges(Time(0), WriteId(3), &entries(1), false));
             unsynced.on_synced(WriteId(2));
             assert!(
-                unsynced.acknowledges(Time(0), WriteId(4), &entries(1)),
+                unsynced.acknowledges(Time(0), WriteId(4), &entries(1), false),
                 "the third write is on disk, too"
             );
         }
@@ -112,12 +131,12 @@ mod tests {
     #[test]
     fn writes_wait_for_a_slow_log() {
         let mut slow = Unsynced::default();
-        assert!(slow.acknowledges(Time(0), WriteId(1), &entries(1)));
-        assert!(!slow.acknowledges(Time(0) + MAX_AGE, WriteId(2), &entries(1)));
+        assert!(slow.acknowledges(Time(0), WriteId(1), &entries(1), false));
+        assert!(!slow.acknowledges(Time(0) + MAX_AGE, WriteId(2), &entries(1), false));
         let mut full = Unsynced::default();
-        assert!(full.acknowledges(Time(0), WriteId(1), &entries(MAX_LEN_BYTES + 1)));
-        assert!(!full.acknowledges(Time(0), WriteId(2), &entries(1)));
+        assert!(full.acknowledges(Time(0), WriteId(1), &entries(MAX_LEN_BYTES + 1), false));
+        assert!(!full.acknowledges(Time(0), WriteId(2), &entries(1), false));
         full.on_synced(WriteId(2));
-        assert!(full.acknowledges(Time(0), WriteId(3), &entries(1)));
+        assert!(full.acknowledges(Time(0), WriteId(3), &entries(1), false));
     }
 }

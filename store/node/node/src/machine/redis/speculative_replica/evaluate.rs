@@ -6,7 +6,6 @@ use super::held_responses::{Condition, HeldResponse};
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
-use crate::machine::redis::used_keys::UsedKeys;
 use crate::marks;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{Change, ENTRY_LEN_MAX_BYTES, Effect, Mark, Request, Response, TOGETHER, UnixMs};
@@ -84,7 +83,7 @@ impl SpeculativeReplica {
         // While entries are in flight, the next commit triggers this work.
         let [expiry, rows] = [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
         let waiting = [self.waiters.next_deadline(), self.fresh_reads.next_deadline()];
-        let used = self.used_keys.as_ref().filter(|_| !self.leads()).and_then(UsedKeys::next_deadline);
+        let used = self.fresh_reads.next_report().filter(|_| !self.leads());
         [expiry, rows, used, self.queue.paused_until(), self.timers.sweep_at]
             .into_iter()
             .chain(waiting)

@@ -16,11 +16,13 @@
 use super::SpeculativeReplica;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
+use crate::machine::redis::local_reads::LocalReads;
 use crate::machine::redis::room::Room;
+use crate::machine::redis::used_keys::UsedKeys;
 use crate::marks;
 use crate::redis_messages::RedisResponse;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
-use quorate_redis_data::{Request, Response, TOGETHER, UnixMs};
+use quorate_redis_data::{Eviction, Request, Response, TOGETHER, UnixMs};
 use quorate_types::{Term, Time, bug};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -36,8 +38,11 @@ struct Round {
     requests: Vec<RedisRequest>,
 }
 
-#[derive(Default)]
 pub(super) struct FreshReads {
+    /// Says when a read needs no round.
+    local: LocalReads,
+    /// The keys that clients have read here, for a leader that evicts the least used keys.
+    used_keys: Option<UsedKeys>,
     /// In order of their numbers.
     rounds: VecDeque<Round>,
     /// Whether the last round took too long.
@@ -47,6 +52,22 @@ pub(super) struct FreshReads {
 }
 
 impl FreshReads {
+    pub fn new(local: LocalReads, eviction: Option<Eviction>) -> FreshReads {
+        let used_keys =
+            eviction.filter(|eviction| eviction.policy.depends_on_use()).map(|_| UsedKeys::default());
+        FreshReads { local, used_keys, rounds: VecDeque::new(), is_behind: false, proof: None }
+    }
+
+    /// See [`LocalReads::up_to_date_at`].
+    pub fn up_to_date_at(&self) -> Option<Time> {
+        self.local.up_to_date_at()
+    }
+
+    /// When the leader must learn which keys were read here.
+    pub fn next_report(&self) -> Option<Time> {
+        self.used_keys.as_ref()?.next_deadline()
+    }
+
     /// How many reads wait.
     pub fn len(&self) -> usize {
         self.rounds.iter().map(|round| round.requests.len()).sum()
@@ -59,7 +80,8 @@ impl FreshReads {
 
     /// Removes all reads.
     pub fn take_all(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
-        std::mem::take(self).rounds.into_iter().flat_map(|round| round.requests)
+        (self.is_behind, self.proof) = (false, None);
+        std::mem::take(&mut self.rounds).into_iter().flat_map(|round| round.requests)
     }
 
     /// Drops the requests for which `keep` is false.
@@ -100,7 +122,7 @@ impl SpeculativeReplica {
             marks::FOLLOWER_BEHIND.reach();
         }
         if let Some((at, requests)) = self.fresh_reads.take_confirmed(self.rounds.confirmed()) {
-            self.local_reads.on_proved(now, at);
+            self.fresh_reads.local.on_proved(now, at);
             if self.in_flight.is_empty() && has_copy {
                 forwarded.extend(self.execute_here(now, requests, out));
             } else {
@@ -113,7 +135,7 @@ impl SpeculativeReplica {
         for request in self.queue.take_all() {
             let is_read = is_read(&request);
             is_proof_needed |= is_read
-                && (self.local_reads.need_proof(now, request.max_staleness)
+                && (self.fresh_reads.local.need_proof(now, request.max_staleness)
                     || self.fresh_reads.is_behind && self.fresh_reads.rounds.is_empty());
             if is_read && may_read && self.is_recent(now, &request) {
                 ready.push(request);
@@ -130,7 +152,7 @@ impl SpeculativeReplica {
         }
         forwarded.extend(self.execute_here(now, ready, out));
         if !waiting.is_empty() || is_proof_needed && has_copy {
-            self.local_reads.request_proof(now);
+            self.fresh_reads.local.request_proof(now);
             let number = self.confirm_read(None, out);
             self.fresh_reads.rounds.push_back(Round { number, at: now, requests: waiting });
         }
@@ -139,7 +161,7 @@ impl SpeculativeReplica {
             let (group, quorum) = (self.group, Quorum::default());
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: forwarded, quorum }));
         }
-        if let Some(report) = self.used_keys.as_mut().and_then(|used| used.take_due(now)) {
+        if let Some(report) = self.fresh_reads.used_keys.as_mut().and_then(|used| used.take_due(now)) {
             let (group, quorum) = (self.group, Quorum::default());
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
         }
@@ -147,7 +169,7 @@ impl SpeculativeReplica {
 
     /// Whether the committed data of this node is recent enough for a read.
     fn is_recent(&self, now: Time, read: &RedisRequest) -> bool {
-        let mut is_allowed = self.local_reads.are_allowed(now, read.max_staleness);
+        let mut is_allowed = self.fresh_reads.local.are_allowed(now, read.max_staleness);
         bug!(FollowerReadTooEarly, is_allowed = true);
         is_allowed && read.seen <= self.applied().0
     }
@@ -163,10 +185,10 @@ impl SpeculativeReplica {
     ) -> Option<u64> {
         let mut requests = responses.iter().map(|(request, _)| request);
         let may_be_stale = requests.clone().all(|request| is_read(request) && self.is_recent(now, request));
-        if may_be_stale && !requests.any(|read| self.local_reads.need_proof(now, read.max_staleness)) {
+        if may_be_stale && !requests.any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
             return None;
         }
-        self.local_reads.request_proof(now);
+        self.fresh_reads.local.request_proof(now);
         let round = self.confirm_read(Some(term), out);
         self.fresh_reads.proof.get_or_insert((round, now));
         (!may_be_stale).then_some(round)
@@ -176,7 +198,7 @@ impl SpeculativeReplica {
     pub(super) fn take_proof(&mut self, now: Time) {
         let confirmed = self.rounds.confirmed();
         if let Some((_, at)) = self.fresh_reads.proof.take_if(|(round, _)| *round <= confirmed) {
-            self.local_reads.on_proved(now, at);
+            self.fresh_reads.local.on_proved(now, at);
         }
     }
 
@@ -199,7 +221,7 @@ impl SpeculativeReplica {
         for requests in requests.chunks(TOGETHER) {
             self.dataset.read_ahead(requests.iter().flat_map(RedisRequest::commands).take(TOGETHER));
             for request in requests {
-                if let Some(used) = &mut self.used_keys {
+                if let Some(used) = &mut self.fresh_reads.used_keys {
                     request.commands().iter().for_each(|command| used.note(now, command));
                 }
                 let (mut room, mut replies) = (Room::new(request.origin), Vec::new());
@@ -303,7 +325,7 @@ mod tests {
     fn a_leader_serves_stale_reads_without_a_round_as_long_as_they_are_fresh_enough() {
         let declared = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness_ms = 100";
         let mut replica = follower();
-        replica.local_reads = LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
+        replica.fresh_reads.local = LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
         replica.on_role(Term(1), true, &mut Vec::new());
         replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
         let mut check = |at_ms, message, expect: (usize, Option<u64>)| {

@@ -22,7 +22,7 @@ pub(super) struct InFlightEntry {
     /// The data before it.
     before: Mark,
     /// The state hash after it.
-    pub hash: StateHash,
+    hash: StateHash,
     /// The keys that it changes, if clients cache any.
     pub changed_keys: Vec<Option<Bytes>>,
 }
@@ -43,6 +43,8 @@ pub(super) struct InFlight {
     len_bytes: usize,
     /// The last entry of the log that was not void.
     last: EntrySequence,
+    /// The state hash after it.
+    hash: StateHash,
     /// The last entry that this node proposed in this leadership.
     proposed: EntrySequence,
     /// The number of the last proposed entry.
@@ -52,12 +54,13 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// `last` is the last valid entry of the log.
-    pub fn new(last: EntrySequence) -> InFlight {
+    /// `last` is the last valid entry of the log, and `hash` the state hash after it.
+    pub fn new(last: EntrySequence, hash: StateHash) -> InFlight {
         InFlight {
             entries: VecDeque::new(),
             len_bytes: 0,
             last,
+            hash,
             proposed: EntrySequence::default(),
             last_proposed: 0,
             committed: 0,
@@ -75,6 +78,11 @@ impl InFlight {
     /// The last entry of the log that was not void.
     pub fn last(&self) -> EntrySequence {
         self.last
+    }
+
+    /// The state hash without the entries in flight.
+    pub fn hash(&self) -> StateHash {
+        self.hash
     }
 
     /// The number of the last committed entry of this node.
@@ -135,13 +143,13 @@ impl InFlight {
         }
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
         self.len_bytes -= entry.len_bytes;
-        (self.last, self.committed) = (sequence, entry.number);
+        (self.last, self.hash, self.committed) = (sequence, entry.hash, entry.number);
         Committed::Own(entry)
     }
 
     /// The effects of another leader's entry are applied.
-    pub fn set_last(&mut self, sequence: EntrySequence) {
-        self.last = sequence;
+    pub fn set_last(&mut self, sequence: EntrySequence, hash: StateHash) {
+        (self.last, self.hash) = (sequence, hash);
     }
 
     /// An entry of `term` is applied, so earlier leaders' entries that are not committed yet never will be. Removes
@@ -167,9 +175,9 @@ impl InFlight {
     }
 
     /// A snapshot has replaced the data. It may contain any of the entries.
-    pub fn replace(&mut self, last: EntrySequence) {
+    pub fn replace(&mut self, last: EntrySequence, hash: StateHash) {
         self.entries.clear();
-        (self.len_bytes, self.last, self.committed) = (0, last, self.last_proposed);
+        (self.len_bytes, self.last, self.hash, self.committed) = (0, last, hash, self.last_proposed);
     }
 }
 
@@ -181,7 +189,8 @@ mod tests {
 
     /// A leader of term 2 whose log ends with the given entry.
     fn leader(last: (u64, u64)) -> InFlight {
-        let mut in_flight = InFlight::new(EntrySequence { epoch: last.0, number: last.1 });
+        let mut in_flight =
+            InFlight::new(EntrySequence { epoch: last.0, number: last.1 }, StateHash::default());
         in_flight.begin_leadership();
         in_flight
     }

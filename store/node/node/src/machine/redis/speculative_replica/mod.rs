@@ -43,14 +43,12 @@ mod storage;
 
 use super::RedisOptions;
 use super::entry::{self, EntryKind, RedisEntry};
-use super::local_reads::LocalReads;
 use super::outcomes::KeptResponses;
 use super::replicated_clock::ReplicatedClock;
 use super::rows::{Position, Rows};
 use super::script_supervisor::ScriptSupervisor;
 use super::sole_leader::SoleLeader;
 use super::status::RedisStatus;
-use super::used_keys::UsedKeys;
 use super::waiters::Waiters;
 use crate::declaration::slots;
 use crate::machine::input::MachineEffect;
@@ -73,15 +71,10 @@ use std::sync::Arc;
 
 pub(crate) struct SpeculativeReplica {
     group: GroupId,
-    local_reads: LocalReads,
     fresh_reads: FreshReads,
-    /// The keys that clients have read here, for a leader that evicts the least used keys.
-    used_keys: Option<UsedKeys>,
     sole_leader: SoleLeader,
     dataset: Dataset,
     leadership: Leadership,
-    /// The state hash as of the last applied entry.
-    hash: StateHash,
     clock: ReplicatedClock,
     timers: Timers,
     queue: RequestQueue,
@@ -115,19 +108,14 @@ impl SpeculativeReplica {
         dataset.set_slots(part.as_ref().map(|(position, groups)| slots(*position, groups.len())));
         Ok(SpeculativeReplica {
             group,
-            local_reads,
-            fresh_reads: FreshReads::default(),
-            used_keys: eviction
-                .filter(|eviction| eviction.policy.depends_on_use())
-                .map(|_| UsedKeys::default()),
+            fresh_reads: FreshReads::new(local_reads, eviction),
             sole_leader,
-            hash: dataset.state_hash(),
+            in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
             leadership: Leadership::new((at.index, at.term)),
             clock: ReplicatedClock::new(moment),
             timers: Timers::default(),
             queue: RequestQueue::default(),
-            in_flight: InFlight::new(last),
             held: HeldResponses::default(),
             rounds: Rounds::default(),
             waiters: Waiters::new(),
@@ -151,7 +139,7 @@ impl SpeculativeReplica {
 
     /// The state hash as of the last applied entry. It is equal on all replicas.
     pub fn state_hash(&self) -> StateHash {
-        self.hash
+        self.in_flight.hash()
     }
 
     pub fn sizes(&self) -> impl Iterator<Item = DatabaseSize> {
@@ -271,7 +259,6 @@ impl SpeculativeReplica {
         match self.in_flight.commit(sequence) {
             Committed::Own(entry) => {
                 self.kept_responses.note_own();
-                self.hash = entry.hash;
                 let kept = self.in_flight.oldest_mark().unwrap_or_else(|| self.dataset.mark());
                 self.dataset.forget(kept);
                 self.dataset.report_changes(&entry.changed_keys);
@@ -286,13 +273,12 @@ impl SpeculativeReplica {
         }
         let mut entry = RedisEntry::decode(command)?;
         self.kept_responses.take(self.dataset.library_database(), &mut entry.effects);
-        self.in_flight.set_last(sequence);
         self.clock.follow(now, entry.at, term);
         self.note_effects(entry.effects.len());
         let changed_keys = self.dataset.changed_keys(&entry.effects);
         self.dataset.apply_all(entry.at, &entry.effects);
         self.dataset.report_changes(&changed_keys);
-        self.hash = self.dataset.state_hash();
+        self.in_flight.set_last(sequence, self.dataset.state_hash());
         self.rows.on_entry(index, kind);
         Ok(Some(kind))
     }
@@ -390,7 +376,6 @@ impl SpeculativeReplica {
         self.dataset.set_slots(slots);
         self.dataset.set_memory_meter(meter);
         self.dataset.report_changes(&[None]);
-        self.hash = self.dataset.state_hash();
         self.clock.follow(now, moment.at, at.term);
         self.leadership.apply((at.index, at.term));
         self.rows = Rows::new(is_deleted);
@@ -398,7 +383,7 @@ impl SpeculativeReplica {
         self.report_outcomes(out);
         // The snapshot also contains entries of the current term, whose requests have no outcome yet.
         self.kept_responses.miss_some();
-        self.in_flight.replace(last);
+        self.in_flight.replace(last, self.dataset.state_hash());
         for request in self.held.take_all() {
             // The snapshot may contain its effects.
             if request.body.can_repeat() {
@@ -418,7 +403,7 @@ impl SpeculativeReplica {
             held: self.held.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
             locked_out: self.across.lock_queue.len(),
-            up_to_date_at: self.local_reads.up_to_date_at(),
+            up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
             ..self.counted
@@ -432,7 +417,7 @@ impl SpeculativeReplica {
         bug!(LostEffectsKept, is_committed = false);
         if is_committed {
             assert_eq!(
-                self.hash,
+                self.in_flight.hash(),
                 self.dataset.state_hash(),
                 "when no entry is in flight, the data is the result of the log"
             );
@@ -455,7 +440,7 @@ impl SpeculativeReplica {
             part: None,
             is_placed: false,
             durability: crate::declaration::Durability::Disk,
-            local_reads: LocalReads::new(declared.selected(0).unwrap()),
+            local_reads: super::LocalReads::new(declared.selected(0).unwrap()),
             sole_leader: SoleLeader::default(),
             rng: Rng::new(1),
         };
