@@ -47,6 +47,7 @@ bugs! {
          previous entry.";
     CommitBeyondMatched, "commit-beyond-matched", "A follower applies the leader's commit index to entries that may not match.";
     AcceptStaleTerm, "accept-stale-term", "Messages of an earlier term are accepted.";
+    ElectionsWithoutBackoff, "elections-without-backoff", "Members begin new elections at the same rate although each one takes longer than the timeout.";
     IgnoreRejectionHint, "ignore-rejection-hint", "A leader ignores a follower's rejection and sends the same entries again.";
     DuplicateForwardAppended, "duplicate-forward-appended", "A forwarded proposal that arrives twice is appended twice.";
     // Raft: members.

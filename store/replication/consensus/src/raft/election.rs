@@ -24,6 +24,9 @@ use quorate_types::{LogIndex, NodeId, Term, Time, bug};
 use std::time::Duration;
 use votes::Votes;
 
+/// After elections without a winner, the timeouts grow up to this factor.
+const BACKOFF_MAX: u64 = 4;
+
 pub(super) struct Election {
     /// When this member starts an election if it hears from no leader.
     deadline: Time,
@@ -35,6 +38,8 @@ pub(super) struct Election {
     votes: Votes,
     /// The write that makes this candidate's vote for itself durable.
     own_vote: Option<WriteId>,
+    /// How many terms have begun since a leader was known.
+    terms_without_leader: u64,
 }
 
 impl Election {
@@ -47,6 +52,7 @@ impl Election {
             leaderless_since: now,
             votes: Votes::default(),
             own_vote: None,
+            terms_without_leader: 0,
         }
     }
 
@@ -63,6 +69,13 @@ impl Election {
         self.leaderless_since
     }
 
+    /// The factor for the election timeout. A second election is normal, after a split vote. More of them may mean that an
+    /// election takes longer than the timeout: the votes of many groups wait for one disk, and each attempt adds to that.
+    fn backoff(&self) -> u64 {
+        bug!(ElectionsWithoutBackoff, return 1);
+        self.terms_without_leader.saturating_sub(1).clamp(1, BACKOFF_MAX)
+    }
+
     /// Whether a leader was heard from within `timeout`.
     fn has_contact(&self, now: Time, timeout: Duration) -> bool {
         self.contact.is_some_and(|at| now < at + timeout)
@@ -72,7 +85,7 @@ impl Election {
 impl Raft {
     pub(super) fn restart_election_timer(&mut self) {
         let (min, max) = (self.config.election_timeout_min, self.config.election_timeout_max);
-        let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64);
+        let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64) * self.election.backoff();
         self.election.deadline = Time(self.now.0.saturating_add(nanos));
     }
 
@@ -130,6 +143,7 @@ impl Raft {
         self.hard_state.vote = vote;
         self.disk.stage_hard_state();
         self.election.own_vote = None;
+        self.election.terms_without_leader += 1;
         self.following.reset(self.commit);
         self.forwards.on_new_term();
     }
@@ -137,6 +151,9 @@ impl Raft {
     fn set_leader(&mut self, leader: Option<NodeId>) {
         if self.leader.is_some() && leader.is_none() {
             self.election.leaderless_since = self.now;
+        }
+        if leader.is_some() {
+            self.election.terms_without_leader = 0;
         }
         self.leader = leader;
     }
@@ -151,12 +168,12 @@ impl Raft {
         });
         self.role = self.passive_role();
         self.election.contact = Some(self.now);
-        self.restart_election_timer();
         if self.leader.is_none() {
             self.election.votes.clear();
             self.set_leader(Some(leader));
             self.repeat_read_requests(out);
         }
+        self.restart_election_timer();
     }
 
     /// No leader was heard from for an election timeout.
