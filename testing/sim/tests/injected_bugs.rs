@@ -194,8 +194,13 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 5] =
-    [Bug::ElectionsWithoutBackoff, Bug::StaleTime, Bug::AcknowledgeAfterFailure, Bug::RestoredGroupUnrecorded, Bug::FormerMemberIgnored];
+const TOO_RARE: [Bug; 5] = [
+    Bug::ElectionsWithoutBackoff,
+    Bug::StaleTime,
+    Bug::AcknowledgeAfterFailure,
+    Bug::RestoredGroupUnrecorded,
+    Bug::FormerMemberIgnored,
+];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next ones by
 /// `quorate-leaderless`, and from `LateResponseSaved` on by the services.

@@ -5,6 +5,7 @@ use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
 use crate::membership::MembersChanged;
+use crate::runner::Runner;
 use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::traced::traced;
 use crate::tracer::micros;
@@ -48,8 +49,13 @@ pub struct ApplySender {
 }
 
 impl ApplySender {
-    pub fn new(machine: Arc<SharedMachine>) -> ApplySender {
-        ApplySender { jobs: machine.jobs.clone(), machine }
+    /// With a `runner`, jobs wake that instead of the machine's own thread.
+    pub fn new(machine: Arc<SharedMachine>, runner: Option<&Arc<Runner>>) -> ApplySender {
+        let jobs = machine.jobs.clone();
+        match runner {
+            Some(runner) => ApplySender { jobs, machine: runner.relieve(machine) },
+            None => ApplySender { jobs, machine },
+        }
     }
 
     /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but unapplied entries), by the

@@ -10,6 +10,7 @@ use crate::log_thread::Exit;
 use crate::machine_setup::MachineSetup;
 use crate::membership::MembersChanged;
 use crate::peers::{PeerSenders, Peers, Source, hear_peers, introduction};
+use crate::runner::Runner;
 use crate::shard_parts::ShardParts;
 use crate::shared::{GroupShared, NodeShared};
 use crate::shared_executor::SharedExecutor;
@@ -36,6 +37,8 @@ pub struct ExecutorThread {
     node: Node,
     /// The state machines of its groups. Each one gets a thread.
     machines: Vec<(Hosted, Arc<SharedMachine>)>,
+    /// Relieves the threads of these machines if they are parts of a keyspace.
+    pub runner: Option<Arc<Runner>>,
     groups: Vec<GroupId>,
     /// Where messages of peers come from.
     pub source: Option<Source>,
@@ -54,6 +57,7 @@ impl ExecutorThread {
             senders: PeerSenders::default(),
             node: Node::new(),
             machines: Vec::new(),
+            runner: None,
             groups: Vec::new(),
             source: None,
             tasks: Vec::new(),
@@ -64,7 +68,8 @@ impl ExecutorThread {
     pub fn add_group(&mut self, opened: OpenedGroup, setup: &MachineSetup<'_>) -> ShardParts {
         let OpenedGroup { keyspace, group, mut machine } = opened;
         let shared_machine = Arc::<SharedMachine>::default();
-        let apply = ApplySender::new(shared_machine.clone());
+        let runner = keyspace.is_divided().then(|| &*self.runner.get_or_insert_default());
+        let apply = ApplySender::new(shared_machine.clone(), runner);
         setup.connect(&mut machine, group.id(), &shared_machine.jobs, &self.inbox);
         let shared = Arc::new(GroupShared::new(group.status(), keyspace, &machine));
         self.machines.push((Hosted { machine, group: shared.clone() }, shared_machine));
@@ -76,7 +81,7 @@ impl ExecutorThread {
         let OpenedReplica { keyspace, mut replica } = opened;
         replica.set_audience(node.pubsub.clone());
         let shared = Arc::new(GroupShared::of_replica(&replica, keyspace));
-        let apply = ApplySender::new(Arc::default());
+        let apply = ApplySender::new(Arc::default(), None);
         self.add(Shard::Leaderless(Box::new(replica)), shared, apply)
     }
 
@@ -117,7 +122,7 @@ impl ExecutorThread {
             };
             threads.spawn("apply", move || machine.run(applier))?;
         }
-        Ok(())
+        self.runner.clone().map_or(Ok(()), |runner| threads.spawn("parts", move || runner.run()))
     }
 
     /// Starts the thread of this executor, which is number `position`.

@@ -59,6 +59,7 @@ mod pubsub;
 mod redis;
 mod roster;
 mod round_trips;
+mod runner;
 mod sampling;
 mod shard_parts;
 mod shared;

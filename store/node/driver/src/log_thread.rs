@@ -260,12 +260,14 @@ fn write_batch(
         shared.log_syncs.fetch_add(1, Ordering::Relaxed);
         shared.log_len_bytes.store(appended_len_bytes, Ordering::Relaxed);
     }
+    let is_one_group = done.len() == 1;
     for (group, Done { write, mut then }) in done {
         if let Some((inbox, peers)) = exits.get(&group) {
             // The executor must know of a durable write before peers do, because they may ask about it at once.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
-            // Peers wait for these messages, so they are sent without a detour through the executor.
-            then.retain(|(to, group, message)| !peers.send_now(*to, *group, message));
+            // Peers wait for these messages, so they are sent without a detour through the executor. Those of several
+            // groups take it, because the executor sends all of them with one system call.
+            then.retain(|(to, group, message)| !(is_one_group && peers.send_now(*to, *group, message)));
             if !then.is_empty() {
                 inbox.complete(Event::Send(then));
             }

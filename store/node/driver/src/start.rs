@@ -15,6 +15,7 @@ use crate::open::open;
 use crate::peers::{Source, bootstrap, introduction, protect};
 use crate::publishing::publish;
 use crate::roster::Roster;
+use crate::runner::Runner;
 use crate::shard_parts::ShardParts;
 use crate::shared::NodeShared;
 use crate::start_error::StartError;
@@ -39,6 +40,7 @@ pub struct Running {
     handle: Handle,
     peer_address: Option<SocketAddr>,
     inboxes: Vec<Inbox>,
+    runners: Vec<Arc<Runner>>,
     disk: DiskThreads,
     executors: Threads,
     others: Threads,
@@ -149,6 +151,7 @@ impl Running {
             handle,
             peer_address,
             inboxes: executors.iter().map(|executor| executor.inbox.clone()).collect(),
+            runners: executors.iter().filter_map(|executor| executor.runner.clone()).collect(),
             disk: DiskThreads { log: LogSender::new(shared_log.clone()), maintenance },
             executors: threads(),
             others: threads(),
@@ -228,6 +231,7 @@ impl Drop for Running {
         }
         self.executors.join();
         self.disk.log.stop();
+        self.runners.iter().for_each(|runner| runner.stop());
         self.handle.inner.shards.values().for_each(|shard| shard.apply.stop());
         self.disk.maintenance.send(MaintenanceJob::Stop);
         self.handle.inner.shared.pubsub.stop();

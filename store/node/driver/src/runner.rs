@@ -1,0 +1,97 @@
+//! A thread that runs the state machines of many parts.
+//!
+//! **Problem.** With many parts, nearly every request concerns another machine. To wake its thread costs more than the
+//! request, on the leader and on each follower.
+//!
+//! **Idea.** Their wake-ups go to one thread per executor, which runs the machines as a [guest](crate::actors). So many
+//! requests share a wake-up. A machine that needs long is left to its own thread, and does not delay the others.
+
+use crate::actors::{self, Actor, Help};
+use crate::job_queue::JobQueue;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Default)]
+pub struct Runner {
+    /// The actors that were woken. There are no more than their jobs. `None` stops the thread.
+    woken: JobQueue<Option<Arc<dyn Actor>>>,
+}
+
+/// An actor that wakes a runner instead of its own thread.
+struct Relieved {
+    actor: Arc<dyn Actor>,
+    runner: Arc<Runner>,
+}
+
+impl Actor for Relieved {
+    fn try_run(&self, help: Help) -> bool {
+        self.actor.try_run(help)
+    }
+
+    fn wake(&self) {
+        self.runner.woken.push(Some(self.actor.clone()));
+        self.runner.woken.wake();
+    }
+}
+
+impl Runner {
+    /// The same actor, which this runner relieves.
+    pub fn relieve(self: &Arc<Self>, actor: Arc<dyn Actor>) -> Arc<dyn Actor> {
+        Arc::new(Relieved { actor, runner: self.clone() })
+    }
+
+    /// Runs on the runner's thread until [`Runner::stop`].
+    pub fn run(&self) {
+        self.woken.open();
+        actors::run_at_home(&self.woken, || {
+            // What these actors send leaves together.
+            for _ in 0..self.woken.len() {
+                let actor = self.woken.pop()??;
+                if !actor.try_run(Help::All) {
+                    actor.wake();
+                }
+            }
+            Some(Duration::MAX)
+        });
+    }
+
+    pub fn stop(&self) {
+        self.woken.push(None);
+        self.woken.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Actor, Arc, Help, Runner};
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    #[derive(Default)]
+    struct Noted {
+        needs_long: bool,
+        has_run: AtomicBool,
+        is_woken: AtomicBool,
+    }
+
+    impl Actor for Noted {
+        fn try_run(&self, _: Help) -> bool {
+            self.has_run.store(!self.needs_long, Relaxed);
+            !self.needs_long
+        }
+
+        fn wake(&self) {
+            self.is_woken.store(true, Relaxed);
+        }
+    }
+
+    #[test]
+    fn only_an_actor_that_needs_long_wakes_its_own_thread() {
+        let runner = Arc::<Runner>::default();
+        let actors = [true, false].map(|needs_long| Arc::new(Noted { needs_long, ..Noted::default() }));
+        actors.iter().for_each(|actor| runner.relieve(actor.clone()).wake());
+        runner.stop();
+        runner.run();
+        let seen = actors.map(|actor| (actor.has_run.load(Relaxed), actor.is_woken.load(Relaxed)));
+        assert_eq!(seen, [(false, true), (true, false)]);
+    }
+}
