@@ -45,8 +45,13 @@ impl Dataset {
     /// Whether the data exceeds the limit and keys can be evicted.
     #[must_use]
     pub fn must_evict(&self) -> bool {
-        let exceeds = |eviction: Eviction| self.memory_bytes() > eviction.max_memory_bytes;
-        self.eviction.is_some_and(exceeds) && self.can_evict()
+        self.exceeds_limit() && self.can_evict()
+    }
+
+    /// Functions and open transactions do not count. They cannot be evicted, so they could block a small cache.
+    fn exceeds_limit(&self) -> bool {
+        let hidden_bytes = || self.database(self.library_database()).keys().memory_bytes() as u64;
+        self.eviction.is_some_and(|eviction| self.memory_bytes() - hidden_bytes() > eviction.max_memory_bytes)
     }
 
     /// Whether the policy allows to evict any of the current keys.
@@ -62,8 +67,7 @@ impl Dataset {
     /// Whether the data exceeds the limit and no key can be evicted. Commands that may add data must be refused.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let exceeds = |eviction: Eviction| self.memory_bytes() > eviction.max_memory_bytes;
-        self.eviction.is_some_and(exceeds) && !self.must_evict()
+        self.exceeds_limit() && !self.can_evict()
     }
 
     /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may end earlier. Returns

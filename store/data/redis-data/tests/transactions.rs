@@ -195,6 +195,8 @@ fn locked_keys_are_not_evicted() {
         assert!(dataset.has_locks() && dataset.get(0, b"read").is_some(), "{policy:?}");
         dataset.finish(id, false);
         assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
+        dataset.decide(id, &[0]);
+        assert!(!dataset.is_full(), "open transactions do not count");
     }
 }
 

@@ -40,7 +40,7 @@ use reading::Reading;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 pub(super) use steps::PartPosition;
-use steps::{Step, failed_command};
+use steps::{Step, failed_command, refused};
 
 /// How long a message about the end of a transaction may take.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -268,8 +268,8 @@ impl SpeculativeReplica {
                 self.counted.conflicts += 1;
                 self.begin_attempt(now, request, true, out);
             }
-            (Some(_), Some(Refusal::Final(response))) => {
-                let response = response.map(|reply| self.response_of(reply));
+            (Some(request), Some(Refusal::Final(response))) => {
+                let response = response.map(|reply| self.response_of(refused(&request.body, reply)));
                 self.respond(origin, response, out);
             }
             _ => {}
@@ -305,7 +305,8 @@ impl SpeculativeReplica {
                 self.requeue_served(served);
                 self.abort(now, &attempt, out);
                 let own = if let Reply::Array(own) = &reply { &own[..] } else { &[] };
-                let response = Response::Replies(vec![failed_command(&request.body, own).unwrap_or(reply)]);
+                let refusal = failed_command(&request.body, own).unwrap_or(reply);
+                let response = Response::Replies(vec![refused(&request.body, refusal)]);
                 return batch.responses.push((request, response));
             }
         };

@@ -1,7 +1,7 @@
 //! Divides a request among the parts of a keyspace, and merges their replies.
 
 use crate::division::{Division, Parts};
-use quorate_redis_data::{Command, OptimisticRequest, Request, Response, Watched};
+use quorate_redis_data::{Command, OptimisticRequest, Request, Response, Shortage, Watched};
 use quorate_resp::Reply;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
@@ -71,16 +71,23 @@ impl PartPosition {
             .map(|(part, replies)| (part, replies.into_iter().map(Ok).collect()))
             .collect();
         let replies = division.merge(&outcomes).into_iter().flatten().collect();
-        let is_transaction =
-            matches!(body, Request::Across(request) if matches!(**request, Request::Transaction { .. }));
-        Response::Replies(if is_transaction { vec![Reply::Array(replies)] } else { replies })
+        Response::Replies(if is_transaction(body) { vec![Reply::Array(replies)] } else { replies })
     }
 }
 
 /// The error if the request is a single command or the result of a dry run, and one of its parts cannot execute it. A
 /// transaction continues after an error, but half of a command must not take effect.
 pub(super) fn failed_command(request: &Request, replies: &[Reply]) -> Option<Reply> {
-    let may_continue =
-        matches!(request, Request::Across(inner) if matches!(**inner, Request::Transaction { .. }));
-    replies.iter().find(|reply| !may_continue && reply.is_error()).cloned()
+    replies.iter().find(|reply| !is_transaction(request) && reply.is_error()).cloned()
+}
+
+/// The reply for the client if a part has refused its step. Parts execute each step as a transaction.
+pub(super) fn refused(request: &Request, refusal: Reply) -> Reply {
+    let is_full = refusal == Shortage::Memory.transaction_refusal();
+    if is_full && !is_transaction(request) { Shortage::Memory.refusal() } else { refusal }
+}
+
+/// Whether the client has sent `MULTI`.
+fn is_transaction(request: &Request) -> bool {
+    matches!(request, Request::Across(inner) if matches!(**inner, Request::Transaction { .. }))
 }
