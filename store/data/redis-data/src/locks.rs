@@ -137,6 +137,11 @@ impl Promises {
         self.locks.is_empty()
     }
 
+    /// Whether a promise writes a key.
+    pub(crate) fn write_any(&self) -> bool {
+        self.locks.values().any(|lock| lock.is_written)
+    }
+
     /// How promises use this key.
     pub(crate) fn lock(&self, key: &Bytes) -> Option<Lock> {
         self.locks.get(key).copied()

@@ -81,8 +81,9 @@ impl Dataset {
         }
         let (mut keys, writes) = (command.keys().peekable(), !command.spec.only_reads());
         if keys.peek().is_none() {
-            // It deletes all keys.
-            return matches!(command.spec.run, Run::Write(_));
+            // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
+            let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");
+            return matches!(command.spec.run, Run::Write(_)) || reads_all && self.promises.write_any();
         }
         keys.any(|key| self.is_locked((command.database, key), writes, now))
     }

@@ -158,9 +158,19 @@ fn a_promise_locks_its_keys_until_it_is_finished() {
     tables.commit(batch).unwrap();
     let restarted = Dataset::load(&tables, 1).unwrap();
     for data in [&dataset, &replica, &restarted] {
-        let blocked = ["SET read 2", "GET written", "INCR written", "DEL x read", "FLUSHALL"];
+        let blocked = [
+            "SET read 2",
+            "GET written",
+            "INCR written",
+            "DEL x read",
+            "FLUSHALL",
+            "DBSIZE",
+            "KEYS *",
+            "SCAN 0",
+            "RANDOMKEY",
+        ];
         assert!(blocked.iter().all(|line| data.is_blocked(&command(line), UnixMs(50))));
-        let others = ["GET read", "SET other 1", "DBSIZE"];
+        let others = ["GET read", "SET other 1", "SCRIPT EXISTS a"];
         assert!(!others.iter().any(|line| data.is_blocked(&command(line), UnixMs(50))));
         assert!(data.is_blocked(&command("GET read"), UnixMs(51)), "it has expired");
         assert!(data.due(UnixMs(51), 9).is_empty() && data.next_removal().is_none());
