@@ -94,11 +94,6 @@ impl Database {
         self.keys.next_deadline_ms()
     }
 
-    /// The key with the earliest expiry.
-    pub(crate) fn next_to_expire(&self) -> Option<(i64, &Bytes)> {
-        self.keys.next_to_expire()
-    }
-
     /// The version of `key` for a watcher.
     pub(crate) fn version(&self, key: &[u8], now: UnixMs) -> Version {
         let absent = self.absent.get(counter(key)).copied().unwrap_or(0);

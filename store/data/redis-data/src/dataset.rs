@@ -204,10 +204,16 @@ impl Dataset {
     /// When the next key expires that is not locked, so that [`Dataset::due`] removes it.
     #[must_use]
     pub fn next_removal(&self) -> Option<UnixMs> {
-        let next = |database: &Database| {
-            database.keys().next_deadline_except_ms(|key| self.promises.lock(key).is_some())
-        };
-        self.databases.iter().filter_map(next).min().map(UnixMs)
+        self.next_to_expire().map(|(at_ms, ..)| UnixMs(at_ms))
+    }
+
+    /// The expiry, the database and the name of the next key that expires and is not locked.
+    pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
+        let next = (0..).zip(&self.databases).filter_map(|(number, database)| {
+            let (at_ms, key) = database.keys().next_to_expire(|key| self.promises.lock(key).is_some())?;
+            Some((at_ms, number, key))
+        });
+        next.min()
     }
 
     /// A hash of everything that replicas must agree on. It is updated with each change, so reading it is cheap.

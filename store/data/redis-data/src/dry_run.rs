@@ -72,7 +72,9 @@ impl Dataset {
         let of = |commands: &[Command]| Transaction { watched: Vec::new(), commands: commands.to_vec() };
         let named = |command: &Command| (command.database, command.arguments[1].clone());
         let keys: BTreeSet<(u16, Bytes)> = state.iter().map(named).collect();
-        self.tentatively(&keys, |dataset| {
+        // The values belong to other parts, which check their own limits when they get the changes.
+        let eviction = self.eviction.take();
+        let response = self.tentatively(&keys, |dataset| {
             let put = dataset.evaluate_transaction(now, seed, &of(state));
             if let Some(error) = replies(put.outcome).into_iter().find(Reply::is_error) {
                 return Some(Response::Replies(vec![error]));
@@ -99,7 +101,9 @@ impl Dataset {
             let changes = changes.map(|(key, before)| dataset.change_to(now, key, before)).collect();
             let response = Response::DryRun { replies: replies(evaluated.outcome), changes, messages };
             (response.len_bytes() <= len_max_bytes).then_some(response)
-        })
+        });
+        self.eviction = eviction;
+        response
     }
 
     fn expiry(&self, (database, key): &(u16, Bytes)) -> Option<i64> {

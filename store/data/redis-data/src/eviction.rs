@@ -110,7 +110,7 @@ impl Dataset {
         };
         let best = candidates.into_iter().min_by_key(worth).map(|(number, key, _)| (number, key.clone()));
         // There may be few keys with an expiry among many others. Then the one that expires next is evicted.
-        best.or_else(|| self.next_to_expire())
+        best.or_else(|| self.next_to_expire().map(|(_, number, key)| (number, key.clone())))
     }
 
     fn random_key(&self, rng: &mut Rng) -> Option<(u16, &Bytes, &Entry)> {
@@ -124,10 +124,5 @@ impl Dataset {
             at -= database.len();
         }
         None
-    }
-
-    fn next_to_expire(&self) -> Option<(u16, Bytes)> {
-        let next = |number| self.database(number).next_to_expire().map(|(at_ms, key)| (at_ms, number, key));
-        (0..self.databases()).filter_map(next).min().map(|(_, number, key)| (number, key.clone()))
     }
 }

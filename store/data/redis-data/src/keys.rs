@@ -171,19 +171,14 @@ impl Keys {
         self.deadlines.iter().take_while(move |(at_ms, _)| now.0 > *at_ms).map(|(_, key)| key)
     }
 
-    /// The key that expires next, and when.
-    pub(crate) fn next_to_expire(&self) -> Option<(i64, &Bytes)> {
-        self.deadlines.first().map(|(at_ms, key)| (*at_ms, key))
-    }
-
     /// When the next key expires.
     pub(crate) fn next_deadline_ms(&self) -> Option<i64> {
-        self.next_to_expire().map(|(at_ms, _)| at_ms)
+        self.deadlines.first().map(|(at_ms, _)| *at_ms)
     }
 
-    /// When the next key expires, except those that are kept.
-    pub(crate) fn next_deadline_except_ms(&self, is_kept: impl Fn(&Bytes) -> bool) -> Option<i64> {
-        self.deadlines.iter().find(|(_, key)| !is_kept(key)).map(|(at_ms, _)| *at_ms)
+    /// The key that expires next and when, except those that are kept.
+    pub(crate) fn next_to_expire(&self, is_kept: impl Fn(&Bytes) -> bool) -> Option<(i64, &Bytes)> {
+        self.deadlines.iter().find(|(_, key)| !is_kept(key)).map(|(at_ms, key)| (*at_ms, key))
     }
 
     /// The number of keys with an expiry.

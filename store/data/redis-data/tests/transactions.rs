@@ -198,7 +198,7 @@ fn locked_keys_are_not_evicted() {
     for policy in [EvictionPolicy::AllkeysLru, EvictionPolicy::VolatileTtl] {
         let mut dataset = Dataset::new(1);
         dataset.record();
-        ["SET read 1 PXAT 50", "SET other 1 PXAT 40"].iter().for_each(|line| evaluate(&mut dataset, 0, line));
+        ["SET read 1 PXAT 50", "SET other 1 PXAT 60"].iter().for_each(|line| evaluate(&mut dataset, 0, line));
         let (id, _) = promise(&mut dataset);
         dataset.set_eviction(Some(Eviction { policy, max_memory_bytes: 1 }));
         assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
