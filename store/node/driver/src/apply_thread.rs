@@ -135,7 +135,8 @@ impl Actor for SharedMachine {
             return false;
         }
         // Whoever adds more jobs meanwhile wakes the machine's own thread.
-        for _ in 0..self.jobs.len() {
+        let (count, mut is_done) = (self.jobs.len(), true);
+        for _ in 0..count {
             let Some(job) = self.jobs.pop() else { break };
             match job {
                 Some(job) if applier.can_be_guest(begun_at, &job.input, help) => {
@@ -143,14 +144,15 @@ impl Actor for SharedMachine {
                 }
                 job => {
                     self.jobs.put_back(job);
-                    return false;
+                    is_done = false;
+                    break;
                 }
             }
         }
-        if help == Help::All {
+        if help == Help::All && count > 0 {
             applier.guests.note(begun_at, applier.clock.now());
         }
-        applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
+        is_done && applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
     }
 
     fn wake(&self) {
@@ -190,8 +192,13 @@ impl Applier {
         let Some(Hosted { machine, .. }) = &self.hosted else { return false };
         let is_short = match (help, input) {
             (Help::Short, MachineInput::Apply { .. }) => machine.only_commits(),
-            // A snapshot can take seconds.
-            (Help::Short, _) | (Help::All, MachineInput::StoreSnapshot { .. }) => false,
+            (Help::Short, _) => false,
+            // These can take seconds.
+            (
+                _,
+                MachineInput::StoreSnapshot { .. }
+                | MachineInput::Redis { message: ToMachine::DeleteData, .. },
+            ) => false,
             (Help::All, _) => !machine.has_long_script(),
         };
         is_short && machine.next_deadline().is_none_or(|deadline| deadline > now)

@@ -4,12 +4,16 @@
 //! request, on the leader and on each follower.
 //!
 //! **Idea.** Their wake-ups go to one thread per executor, which runs the machines as a [guest](crate::actors). So many
-//! requests share a wake-up. A machine that needs long is left to its own thread, and does not delay the others.
+//! requests share a wake-up. A machine that was slow is left to its own thread for a while, and so are long scripts and
+//! snapshots.
 
 use crate::actors::{self, Actor, Help};
 use crate::job_queue::JobQueue;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// After this time, what the actors have sent does not wait for more.
+const ROUND_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub struct Runner {
@@ -45,7 +49,8 @@ impl Runner {
         self.woken.open();
         actors::run_at_home(&self.woken, || {
             // What these actors send leaves together.
-            for _ in 0..self.woken.len() {
+            let begun_at = Instant::now();
+            for _ in (0..self.woken.len()).take_while(|_| begun_at.elapsed() < ROUND_MAX) {
                 let actor = self.woken.pop()??;
                 if !actor.try_run(Help::All) {
                     actor.wake();
