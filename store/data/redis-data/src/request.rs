@@ -103,16 +103,17 @@ pub enum PartRequest {
 /// A request to one part of a keyspace with leaders, about a backup of all parts at one moment.
 #[derive(Clone, PartialEq, Debug)]
 pub enum CutRequest {
-    /// Log a *cut*: all replicas keep their rows as they are now. Then execute nothing for a moment.
-    Begin,
+    /// Log a *cut*: all replicas keep their rows as they are now. Then execute nothing for a moment. `backup` is
+    /// random.
+    Begin { backup: u64 },
     /// Continue. The response is the log index of the cut if that is at most `upto` and nothing has been written since,
     /// and [`Reply::Null`] otherwise.
     Resume { upto: LogIndex },
     /// Read a piece of the rows at the cut with this log index. `reader` is new for each attempt, and `piece` counts
     /// from 0. The response is a [`Response::Rows`], or [`Reply::Null`] if the rows are gone.
     Read { cut: LogIndex, reader: u64, piece: u64 },
-    /// Drop the rows of the newest cut up to this log index.
-    End { upto: LogIndex },
+    /// Drop the rows of all cuts of this backup.
+    End { backup: u64 },
 }
 
 impl Request {

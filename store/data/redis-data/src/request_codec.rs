@@ -30,10 +30,10 @@ layout! {
         10 = Ask { id },
     }
     enum CutRequest: "request for a backup" {
-        14 = Begin,
+        14 = Begin { backup },
         15 = Resume { upto },
         16 = Read { cut, reader, piece },
-        17 = End { upto },
+        17 = End { backup },
     }
     enum OptimisticRequest: "optimistic request" {
         11 = Read { watched, keys, len_max_bytes },
@@ -260,10 +260,10 @@ mod tests {
             }),
             Request::Part(PartRequest::Finish { id: id(), commits: true }),
             Request::Part(PartRequest::Ask { id: id() }),
-            Request::Cut(CutRequest::Begin),
+            Request::Cut(CutRequest::Begin { backup: u64::MAX }),
             Request::Cut(CutRequest::Resume { upto: LogIndex(300) }),
             Request::Cut(CutRequest::Read { cut: LogIndex(300), reader: u64::MAX, piece: 2 }),
-            Request::Cut(CutRequest::End { upto: LogIndex(300) }),
+            Request::Cut(CutRequest::End { backup: u64::MAX }),
             Request::Optimistic(OptimisticRequest::DryRun { state: commands(), commands: commands() }),
             Request::Optimistic(OptimisticRequest::Read {
                 watched: watched(),

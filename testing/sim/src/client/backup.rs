@@ -25,6 +25,8 @@ const END: usize = 3;
 pub(super) struct Backup {
     /// Commands that read one key each.
     reads: Vec<Command>,
+    /// Backups of different clients sometimes have the same number. Then one of them may fail.
+    backup: u64,
     count: usize,
     /// How many responses have arrived.
     responses: usize,
@@ -43,8 +45,9 @@ impl Backup {
             }
             _ => return None,
         };
-        let backup = Backup { reads, count, responses: 0, cuts: Vec::new(), parts: Vec::new() };
-        Some((backup, Next::Send(Request::Part(0, RedisRequest::Cut(CutRequest::Begin)))))
+        let backup = knows.position.0;
+        let next = Next::Send(Request::Part(0, RedisRequest::Cut(CutRequest::Begin { backup })));
+        Some((Backup { reads, backup, count, responses: 0, cuts: Vec::new(), parts: Vec::new() }, next))
     }
 
     /// The next step and its part.
@@ -77,10 +80,10 @@ impl Backup {
         self.responses += 1;
         let (step, part) = self.step();
         let request = match step {
-            CUT => CutRequest::Begin,
+            CUT => CutRequest::Begin { backup: self.backup },
             RESUME => CutRequest::Resume { upto: self.cuts[part] },
             READ => CutRequest::Read { cut: self.cuts[part], reader: 1, piece: 0 },
-            END => CutRequest::End { upto: self.cuts[part] },
+            END => CutRequest::End { backup: self.backup },
             _ => return ControlFlow::Break(self.replies()),
         };
         ControlFlow::Continue(Next::Send(Request::Part(part, RedisRequest::Cut(request))))

@@ -22,9 +22,7 @@ const RETRY_MAX_MS: u64 = 2_000;
 pub enum CutError {
     #[error("{0}")]
     Request(#[from] RequestFailure),
-    #[error(
-        "a backup of a keyspace with parts needs a newer cluster version: finish the upgrade of all members"
-    )]
+    #[error("a backup of a keyspace with parts needs cluster version 5: upgrade and start all members")]
     OldVersion,
     #[error("not all parts paused within a second: try again when the cluster is less busy")]
     NoMoment,
@@ -35,13 +33,14 @@ pub enum CutError {
 /// One part at the moment of a backup. Its replicas keep these rows until this is dropped, at most for an hour.
 pub struct PartCut {
     part: Keyspace,
+    backup: u64,
     /// The log index of the cut. Until the leader has confirmed it, it can be a later one.
     index: LogIndex,
 }
 
 impl Keyspace {
     /// Finds a moment after this call, and returns each part as it was then. Requests wait meanwhile, for about two
-    /// commits of the slowest part, and at most for a second.
+    /// commits of the slowest part, and at most for a second in each attempt.
     ///
     /// # Errors
     /// [`CutError`].
@@ -52,7 +51,9 @@ impl Keyspace {
         for _ in 0..ATTEMPTS_MAX {
             // A part without a leader must not let the others pause.
             try_join_all(self.shards().map(async |part| part.redis_position().await)).await?;
-            let cuts = join_all(self.shards().map(PartCut::begin)).await.into_iter().flatten();
+            let backup = getrandom::u64().unwrap_or(self.node.clock.now().0);
+            let cuts =
+                join_all(self.shards().map(|part| PartCut::begin(part, backup))).await.into_iter().flatten();
             let cuts: Vec<PartCut> =
                 join_all(cuts.map(PartCut::confirm)).await.into_iter().flatten().collect();
             if cuts.len() == self.shards.len() {
@@ -70,9 +71,11 @@ impl Keyspace {
 }
 
 impl PartCut {
-    async fn begin(part: Keyspace) -> Option<PartCut> {
-        let index = part.execute_step(CutRequest::Begin).await.ok()?.seen;
-        Some(PartCut { part, index })
+    async fn begin(part: Keyspace, backup: u64) -> Option<PartCut> {
+        // The cut may be logged even if there is no response.
+        let mut cut = PartCut { part, backup, index: LogIndex(0) };
+        cut.index = cut.part.execute_step(CutRequest::Begin { backup }).await.ok()?.seen;
+        Some(cut)
     }
 
     async fn confirm(mut self) -> Option<PartCut> {
@@ -115,7 +118,7 @@ impl Drop for PartCut {
     /// Nobody waits for the response.
     fn drop(&mut self) {
         let origin = Origin::Here(self.part.node.shared.waiters.register().0.sequence);
-        let body = Request::Cut(CutRequest::End { upto: self.index });
+        let body = Request::Cut(CutRequest::End { backup: self.backup });
         let request = RedisRequest::new(origin, body, self.part.deadline(RequestOptions::default()));
         let _ = self.part.submit(request, Quorum::default());
     }

@@ -276,7 +276,11 @@ impl Keyspace {
             Command::parse(vec![Bytes::from_static(b"DBSIZE")], 0).expect("a command without arguments");
         // The leader executes every transaction, whatever level the keyspace has.
         let request = Request::Transaction { watched: Vec::new(), commands: vec![size] };
-        Ok(self.execute_once(request, RedisOptions::default()).await?.seen)
+        let RedisResponse { body, seen } = self.execute_once(request, RedisOptions::default()).await?;
+        // Otherwise, the leader is busy with a script.
+        let is_executed =
+            matches!(body, Response::Replies(replies) if matches!(replies[..], [Reply::Array(_)]));
+        if is_executed { Ok(seen) } else { Err(RequestFailure::TimedOutUnsent) }
     }
 
     fn send_to_machine(&self, message: ToMachine) {

@@ -9,7 +9,7 @@ use crate::machine::tables::StoredState;
 use crate::marks;
 use crate::redis_messages::RedisResponse;
 use quorate_redis_data::{CutRequest, Request, Response};
-use quorate_types::{LogIndex, NodeId, RequestFailure, Time};
+use quorate_types::{NodeId, RequestFailure, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ const KEPT_FOR: Duration = Duration::from_secs(3_600);
 const CUTS_MAX: usize = 4;
 
 struct Cut {
+    backup: u64,
     state: StoredState,
     until: Time,
     reader: SnapshotReader,
@@ -32,18 +33,16 @@ pub(super) struct Backups {
 
 impl Backups {
     /// Keeps the rows after the entry of a cut.
-    pub fn keep(&mut self, now: Time, state: StoredState) {
+    pub fn keep(&mut self, now: Time, backup: u64, state: StoredState) {
         if self.cuts.len() == CUTS_MAX {
             self.cuts.pop_front();
         }
-        self.cuts.push_back(Cut { state, until: now + KEPT_FOR, reader: SnapshotReader::default() });
+        self.cuts.push_back(Cut { backup, state, until: now + KEPT_FOR, reader: SnapshotReader::default() });
     }
 
-    /// Drops the newest cut up to this log index.
-    pub fn end(&mut self, upto: LogIndex) {
-        if let Some(at) = self.cuts.iter().rposition(|cut| cut.state.at.index <= upto) {
-            self.cuts.remove(at);
-        }
+    /// Drops the cuts of a backup. It has several if its request was repeated.
+    pub fn end(&mut self, backup: u64) {
+        self.cuts.retain(|cut| cut.backup != backup);
     }
 
     /// When [`Backups::drop_old`] is due.
@@ -91,10 +90,10 @@ mod tests {
         };
         for number in 1..=CUTS_MAX as u64 + 1 {
             let at = SnapshotMeta { index: LogIndex(10 * number), ..SnapshotMeta::default() };
-            backups.keep(Time(number), StoredState { at, rows: MemoryTables::new().snapshot() });
+            backups.keep(Time(number), number, StoredState { at, rows: MemoryTables::new().snapshot() });
         }
         assert_eq!(kept(&mut backups), [20, 30, 40, 50]);
-        backups.end(LogIndex(41));
+        (0..2).for_each(|_| backups.end(4));
         assert_eq!(kept(&mut backups), [20, 30, 50]);
         assert_eq!(backups.next_deadline(), Some(Time(2) + KEPT_FOR));
         backups.drop_old(Time(3) + KEPT_FOR);

@@ -13,7 +13,7 @@
 
 use quorate_redis_data::{Effect, UnixMs, decode_effects, encode_effects};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
-use quorate_types::{Bytes, LogIndex, bug, layout};
+use quorate_types::{Bytes, bug, layout};
 
 /// The first byte of [`EntryKind::Plain`]. Lower ones belong to commands of etcd clients.
 const PLAIN: u8 = 3;
@@ -30,18 +30,18 @@ pub(crate) enum EntryKind {
     Plain,
     /// It contains a step of a transaction across parts, which other parts rely on.
     Synced,
-    /// Each replica keeps its rows as they are after this entry, for a backup.
-    Cut,
-    /// Each replica drops the rows of the newest cut up to this log index.
-    EndCut(LogIndex),
+    /// Each replica keeps its rows as they are after this entry, for the backup with this number.
+    Cut(u64),
+    /// Each replica drops the rows of this backup.
+    EndCut(u64),
 }
 
 layout! {
     enum EntryKind: "entry's kind" {
         3 = Plain,
         4 = Synced,
-        5 = Cut,
-        6 = EndCut(upto),
+        5 = Cut(backup),
+        6 = EndCut(backup),
     }
 }
 
@@ -120,7 +120,7 @@ impl RedisEntry {
 
 #[cfg(test)]
 mod tests {
-    use super::{EntryKind, EntrySequence, LogIndex, RedisEntry, encode, peek};
+    use super::{EntryKind, EntrySequence, RedisEntry, encode, peek};
     use quorate_redis_data::{Change, Effect, UnixMs};
     use quorate_types::Bytes;
 
@@ -129,7 +129,7 @@ mod tests {
         let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
         let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, effects };
-        let kinds = [EntryKind::Plain, EntryKind::Synced, EntryKind::Cut, EntryKind::EndCut(LogIndex(300))];
+        let kinds = [EntryKind::Plain, EntryKind::Synced, EntryKind::Cut(300), EntryKind::EndCut(300)];
         for (kind, first) in kinds.into_iter().zip(3..) {
             let bytes = encode(kind, entry.at, at, &entry.effects);
             assert!(bytes[0] == first && RedisEntry::is_one(&bytes));

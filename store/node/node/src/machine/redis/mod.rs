@@ -176,10 +176,9 @@ impl RedisMachine {
             MachineInput::Apply { entries } => {
                 let mut entries = entries.into_iter().peekable();
                 while entries.peek().is_some() {
-                    self.on_apply(now, &mut entries, out);
-                    if self.replica.cut().is_some_and(|cut| cut == self.replica.applied().0) {
+                    if let Some(backup) = self.on_apply(now, &mut entries, out) {
                         self.store(now, out)?;
-                        self.backups.keep(now, self.stored());
+                        self.backups.keep(now, backup, self.stored());
                     } else if entries.peek().is_some() {
                         self.write_rows(now, out)?;
                     }
@@ -214,15 +213,22 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings.
-    fn on_apply(&mut self, now: Time, entries: &mut Peekable<IntoIter<Entry>>, out: &mut Vec<MachineEffect>) {
-        let Some(mut last) = entries.peek().map(|entry| (entry.index, entry.term)) else { return };
-        let (group, mut checkpoints) = (self.group, Vec::new());
+    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings. Returns
+    /// the backup of the cut.
+    fn on_apply(
+        &mut self,
+        now: Time,
+        entries: &mut Peekable<IntoIter<Entry>>,
+        out: &mut Vec<MachineEffect>,
+    ) -> Option<u64> {
+        let mut last = entries.peek().map(|entry| (entry.index, entry.term))?;
+        let (group, mut checkpoints, mut cut) = (self.group, Vec::new(), None);
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
                 Payload::Command(command) => match self.replica.on_entry(now, (index, term), command, out) {
-                    Ok(Some(EntryKind::EndCut(upto))) => self.backups.end(upto),
+                    Ok(Some(EntryKind::Cut(backup))) if self.replica.may_stage() => cut = Some(backup),
+                    Ok(Some(EntryKind::EndCut(backup))) => self.backups.end(backup),
                     Ok(_) => {}
                     Err(source) => out.push(MachineEffect::Skipped { index, source }),
                 },
@@ -236,7 +242,7 @@ impl RedisMachine {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if self.replica.cut() == Some(index) || self.replica.has_long_rows() && self.replica.may_stage() {
+            if cut.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
                 break;
             }
         }
@@ -244,6 +250,7 @@ impl RedisMachine {
         let applied = Input::Applied { group, index, term, answered: Vec::new(), clock_offset_ns: 0 };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
+        cut
     }
 
     /// Writes rows if it is time. Returns true if there were responses to send first. In this case, the next step
@@ -293,7 +300,8 @@ impl RedisMachine {
         tables: Box<dyn Tables>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(LogIndex, Term), MachineFailure> {
-        self.tables = tables;
+        // This replica may never apply the ends of these backups.
+        (self.tables, self.backups) = (tables, Backups::default());
         let position = Position::read(&*self.tables)?;
         let at = position.at.clone();
         self.replica.reload(now, &*self.tables, position, out)?;

@@ -51,7 +51,7 @@ impl Rows {
 
     /// A valid entry is applied.
     pub fn on_entry(&mut self, index: LogIndex, kind: EntryKind) {
-        self.cut = (kind == EntryKind::Cut).then_some(index);
+        self.cut = matches!(kind, EntryKind::Cut(_)).then_some(index);
     }
 
     /// Counts effects that were applied.

@@ -23,7 +23,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl SpeculativeReplica {
     /// The log index of the cut, if it is the last entry that the data contains.
-    pub fn cut(&self) -> Option<LogIndex> {
+    pub(super) fn cut(&self) -> Option<LogIndex> {
         self.rows.cut().filter(|_| self.in_flight.is_empty())
     }
 
@@ -31,8 +31,8 @@ impl SpeculativeReplica {
     pub(super) fn execute_cut(&self, request: &Request, batch: &mut Batch) -> Option<Reply> {
         let Request::Cut(request) = request else { return None };
         batch.kind = match request {
-            CutRequest::Begin => EntryKind::Cut,
-            CutRequest::End { upto } => EntryKind::EndCut(*upto),
+            CutRequest::Begin { backup } => EntryKind::Cut(*backup),
+            CutRequest::End { backup } => EntryKind::EndCut(*backup),
             CutRequest::Resume { upto } => return Some(self.confirm_cut(*upto)),
             // The machine has looked for the rows.
             CutRequest::Read { .. } => return Some(Reply::Null),
@@ -52,7 +52,7 @@ impl SpeculativeReplica {
 
     /// An entry of this kind was proposed.
     pub(super) fn pause_after(&mut self, now: Time, kind: EntryKind) {
-        if kind == EntryKind::Cut {
+        if matches!(kind, EntryKind::Cut(_)) {
             self.queue.pause_until(now + PAUSE_MAX);
         }
     }
