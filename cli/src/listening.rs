@@ -28,7 +28,7 @@ pub(crate) struct ListenArgs {
 
 /// An address on which a node listens.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Place {
+struct Endpoint {
     address: String,
     port: Port,
     /// Whether it uses TLS, if TLS is configured for clients.
@@ -37,38 +37,41 @@ struct Place {
 
 /// All ports of a node's front ends.
 #[derive(Debug)]
-pub(crate) struct Places(Vec<Place>);
+pub(crate) struct Endpoints(Vec<Endpoint>);
 
 impl ListenArgs {
     /// The addresses to listen on.
-    pub(crate) fn places(&self) -> Places {
+    pub(crate) fn endpoints(&self) -> Endpoints {
         let clients = if self.listen_client_http.is_some() { Port::Grpc } else { Port::Clients };
-        let of = |addresses: Option<&str>, port: Port| -> Vec<Place> {
+        let of = |addresses: Option<&str>, port: Port| -> Vec<Endpoint> {
             let addresses = addresses.unwrap_or_default().split(',').map(str::trim);
-            addresses.filter(|address| !address.is_empty()).map(|address| Place::new(address, port)).collect()
+            addresses
+                .filter(|address| !address.is_empty())
+                .map(|address| Endpoint::new(address, port))
+                .collect()
         };
-        let mut places = of(self.listen_client.as_deref().or(Some(DEFAULT_ADDRESS)), clients);
-        places.extend(of(self.listen_client_http.as_deref(), Port::Http));
-        places.extend(of(self.listen_metrics.as_deref(), Port::Metrics));
-        Places(places)
+        let mut endpoints = of(self.listen_client.as_deref().or(Some(DEFAULT_ADDRESS)), clients);
+        endpoints.extend(of(self.listen_client_http.as_deref(), Port::Http));
+        endpoints.extend(of(self.listen_metrics.as_deref(), Port::Metrics));
+        Endpoints(endpoints)
     }
 }
 
-impl Place {
+impl Endpoint {
     fn new(address: &str, port: Port) -> Self {
         let (address, is_secure) = match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
             (Some(rest), _) => (rest, true),
             (None, Some(rest)) => (rest, false),
             (None, None) => (address, port != Port::Metrics),
         };
-        Place { address: address.trim_end_matches('/').to_owned(), port, is_secure }
+        Endpoint { address: address.trim_end_matches('/').to_owned(), port, is_secure }
     }
 }
 
-impl Places {
+impl Endpoints {
     /// The addresses for client requests.
     pub(crate) fn of_clients(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(|place| place.port.takes_calls()).map(|place| place.address.as_str())
+        self.0.iter().filter(|endpoint| endpoint.port.takes_calls()).map(|endpoint| endpoint.address.as_str())
     }
 
     /// Opens all ports.
@@ -76,14 +79,14 @@ impl Places {
     /// # Errors
     /// A [`Failure`] that names the address.
     pub(crate) fn bind(&self) -> Result<Ports, Failure> {
-        let bind = |place: &Place| match TcpListener::bind(&place.address) {
-            Ok(listener) => Ok((listener, place.clone())),
+        let bind = |endpoint: &Endpoint| match TcpListener::bind(&endpoint.address) {
+            Ok(listener) => Ok((listener, endpoint.clone())),
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Err(Failure::Usage(format!(
                 "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
-                place.address
+                endpoint.address
             ))),
             Err(error) => {
-                Err(Failure::new(format!("cannot listen for clients on {}: {error}", place.address)))
+                Err(Failure::new(format!("cannot listen for clients on {}: {error}", endpoint.address)))
             }
         };
         Ok(Ports(self.0.iter().map(bind).collect::<Result<_, _>>()?))
@@ -92,15 +95,17 @@ impl Places {
 
 /// Open ports.
 #[derive(Debug)]
-pub(crate) struct Ports(Vec<(TcpListener, Place)>);
+pub(crate) struct Ports(Vec<(TcpListener, Endpoint)>);
 
 impl Ports {
     /// The URLs for client requests. See [`reachable`].
     pub(crate) fn client_urls(&self, has_tls: bool, peer_address: &str) -> Vec<String> {
-        let calls = self.0.iter().filter(|(_, place)| place.port.takes_calls());
-        let addresses = calls.filter_map(|(listener, place)| Some((listener.local_addr().ok()?, place)));
-        let scheme = |place: &Place| if has_tls && place.is_secure { "https" } else { "http" };
-        let url = |(address, place)| format!("{}://{}", scheme(place), reachable(address, peer_address));
+        let calls = self.0.iter().filter(|(_, endpoint)| endpoint.port.takes_calls());
+        let addresses =
+            calls.filter_map(|(listener, endpoint)| Some((listener.local_addr().ok()?, endpoint)));
+        let scheme = |endpoint: &Endpoint| if has_tls && endpoint.is_secure { "https" } else { "http" };
+        let url =
+            |(address, endpoint)| format!("{}://{}", scheme(endpoint), reachable(address, peer_address));
         addresses.map(url).collect()
     }
 
@@ -110,9 +115,9 @@ impl Ports {
         tls: Option<&Acceptor>,
         options: &ServerOptions,
     ) -> impl Iterator<Item = (TcpListener, ServerOptions)> {
-        self.0.into_iter().map(move |(listener, place)| {
-            let tls = tls.filter(|_| place.is_secure).cloned();
-            (listener, ServerOptions { tls, port: place.port, ..options.clone() })
+        self.0.into_iter().map(move |(listener, endpoint)| {
+            let tls = tls.filter(|_| endpoint.is_secure).cloned();
+            (listener, ServerOptions { tls, port: endpoint.port, ..options.clone() })
         })
     }
 }
@@ -140,11 +145,11 @@ mod tests {
                 listen_client_http: owned(http),
                 listen_metrics: owned(metrics),
             };
-            let places = args.places();
-            let reported: Vec<String> = places
+            let endpoints = args.endpoints();
+            let reported: Vec<String> = endpoints
                 .0
                 .iter()
-                .map(|place| format!("{:?} {} {}", place.port, place.address, place.is_secure))
+                .map(|endpoint| format!("{:?} {} {}", endpoint.port, endpoint.address, endpoint.is_secure))
                 .collect();
             assert_eq!(reported.join(", "), expect);
         };

@@ -4,7 +4,7 @@ use crate::args::{or, parse_file};
 use crate::children::CLOCK_AHEAD;
 use crate::failure::Failure;
 use crate::limits::LimitArgs;
-use crate::listening::{ListenArgs, Places, reachable};
+use crate::listening::{Endpoints, ListenArgs, reachable};
 use crate::logging::LogArgs;
 use crate::open_files::OpenFiles;
 use crate::ready::{announce, tell_systemd};
@@ -165,7 +165,7 @@ struct Options {
 }
 
 struct Settings {
-    places: Places,
+    endpoints: Endpoints,
     redis: RedisArgs,
     client_tls: Option<TlsOptions>,
     serving: ServerOptions,
@@ -174,10 +174,10 @@ struct Settings {
 
 /// The hosts that sagas may call. Who reaches a client port can save a saga, so a node that strangers may reach calls
 /// only hosts that are listed.
-fn callable_hosts(listed: Option<String>, places: &Places) -> Vec<String> {
+fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Vec<String> {
     match listed {
         Some(hosts) => list(&hosts),
-        None if places.of_clients().any(is_exposed) => Vec::new(),
+        None if endpoints.of_clients().any(is_exposed) => Vec::new(),
         None => vec!["*".to_owned()],
     }
 }
@@ -196,14 +196,14 @@ impl Args {
         let saga_hosts = self.options.saga_hosts.take();
         let mut stop = StopSignals::listen()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
-        let Settings { places, redis, client_tls, mut serving, node: mut config } = settings;
+        let Settings { endpoints, redis, client_tls, mut serving, node: mut config } = settings;
         config.tracer = traces.tracer(&config.name)?;
         let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
         let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
         serving.certificates.extend(tls.clone().map(|acceptor| ("clients", acceptor)));
         serving.certificates.extend(of_peers.map(|acceptor| ("peers", acceptor)));
         tokio::spawn(warn_before_expiry(client_tls.iter().chain(&config.peer_tls).cloned().collect()));
-        let ports = places.bind()?;
+        let ports = endpoints.bind()?;
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis = redis.bind(&serving.memory, me.map_or("", Member::peer_address))?;
         let files = OpenFiles::raise(1, redis.iter().len());
@@ -220,7 +220,7 @@ impl Args {
         config.memory_meter = Some(Arc::new(serving.memory.clone()));
         let running = start(&config).map_err(|error| Failure::new(error.to_string()))?;
         let handle = running.handle().clone();
-        let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &places));
+        let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints));
         serving.sagas = Some(sagas.map_err(serving::no_threads)?);
         let fronts = ports.fronts(tls.as_ref(), &serving);
         let mut served =
@@ -229,7 +229,7 @@ impl Args {
             served.serve_redis(&handle, port, tls)?;
         }
         let default = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
-        let addresses = places.of_clients().collect::<Vec<_>>().join(",");
+        let addresses = endpoints.of_clients().collect::<Vec<_>>().join(",");
         let (name, id, cluster) = (handle.name(), handle.node_id(), handle.cluster_id());
         let line = format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
         tokio::spawn(announce(default.status(), line));
@@ -297,8 +297,8 @@ impl Options {
     }
 
     fn endpoint(&self) -> Option<String> {
-        let places = self.listen.places();
-        let address = places.of_clients().next()?;
+        let endpoints = self.listen.endpoints();
+        let address = endpoints.of_clients().next()?;
         let address = address.parse().map_or(address.to_owned(), |port| reachable(port, "localhost:"));
         Some(if self.tls.is_on_for_clients() { format!("https://{address}") } else { address })
     }
@@ -319,9 +319,9 @@ impl Options {
             me.weight = self.weight.unwrap_or_default();
         }
         let own_address = cluster.get(&name).filter(|address| !address.is_empty()).cloned();
-        let places = self.listen.places();
+        let endpoints = self.listen.endpoints();
         let addresses: Vec<&str> =
-            places.of_clients().chain(client_urls.iter().map(String::as_str)).collect();
+            endpoints.of_clients().chain(client_urls.iter().map(String::as_str)).collect();
         let state = self.cluster_state;
         let join = joined(state.as_deref(), self.join, &cluster, &name);
         check_state(state.as_deref(), &data, &join)?;
@@ -356,7 +356,7 @@ impl Options {
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
         serving.memory = self.redis.memory()?;
-        Ok(Settings { places, redis: self.redis, client_tls, serving, node })
+        Ok(Settings { endpoints, redis: self.redis, client_tls, serving, node })
     }
 }
 

@@ -58,12 +58,12 @@ pub(crate) struct Lab {
     /// Where each node serves clients.
     urls: Vec<String>,
     redis: Vec<SocketAddr>,
-    state: Mutex<State>,
+    state: Mutex<Session>,
     /// What the page shows, as JSON.
     shown: watch::Sender<Bytes>,
 }
 
-struct State {
+struct Session {
     scene: Arc<Scene>,
     clients: JoinSet<()>,
     is_paused: [bool; REGIONS.len()],
@@ -102,7 +102,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     let scene = Arc::new(Scene::new(redis.clone(), PATIENCE, PAUSE));
     let screen = Screen::new(&urls);
     let shown = watch::Sender::new(screen.json().into());
-    let state = State {
+    let state = Session {
         clients: start_clients(&scene),
         scene,
         is_paused: [false; REGIONS.len()],
@@ -162,7 +162,7 @@ impl Lab {
     async fn tick(&self) {
         let leads = futures_util::future::join_all(self.urls.iter().map(|url| self.leads(url))).await;
         let mut state = self.state.hold();
-        let State { scene, is_paused, clocks_ahead, screen, .. } = &mut *state;
+        let Session { scene, is_paused, clocks_ahead, screen, .. } = &mut *state;
         let nodes = leads.into_iter().zip(is_paused).map(|(leads, is_paused)| match leads {
             _ if *is_paused => NodeState::Paused,
             Some(leads) => NodeState::Running { leads },
@@ -218,7 +218,7 @@ impl Lab {
     fn heal(&self) {
         self.network.reconnect();
         self.set_round_trip(ROUND_TRIP);
-        let State { is_paused, clocks_ahead, .. } = *self.state.hold();
+        let Session { is_paused, clocks_ahead, .. } = *self.state.hold();
         for node in 0..REGIONS.len() {
             if is_paused[node] {
                 self.signal(node, Signal::Resume);

@@ -27,7 +27,7 @@ pub struct Pair {
 }
 
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct KeyCall {
     key: u32,
     what: What,
 }
@@ -53,11 +53,11 @@ impl EtcdKey {
 
 impl Model for EtcdKey {
     type State = Option<Pair>;
-    type Call = Call;
+    type Call = KeyCall;
 
     const NAME: &'static str = "etcd-key";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<KeyCall, Misfit> {
         let what = match &*op.f {
             "put" => What::Put { value: self.values.id(&op.input), revision: op.output.as_int() },
             "get" => What::Get(self.pair(&op.output).ok_or_else(|| Misfit::WrongValue {
@@ -71,10 +71,10 @@ impl Model for EtcdKey {
                 return Err(Misfit::UnknownFunction { model: Self::NAME, f: f.to_owned(), known });
             }
         };
-        Ok(Call { key: self.keys.id(&op.key), what })
+        Ok(KeyCall { key: self.keys.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &KeyCall) -> Option<u32> {
         Some(call.key)
     }
 
@@ -86,7 +86,7 @@ impl Model for EtcdKey {
         None
     }
 
-    fn step(&self, state: &Option<Pair>, call: &Call, seen: bool) -> Option<Option<Pair>> {
+    fn step(&self, state: &Option<Pair>, call: &KeyCall, seen: bool) -> Option<Option<Pair>> {
         match call.what {
             What::Put { value, revision } => {
                 let known = state.and_then(|pair| pair.revision);

@@ -23,13 +23,13 @@ fn post(endpoint: &str, path: &str, body: &Value) -> Value {
 }
 
 /// A call whose answer is not waited for.
-struct Call(Child, BufReader<std::process::ChildStdout>);
+struct OpenCall(Child, BufReader<std::process::ChildStdout>);
 
-impl Call {
+impl OpenCall {
     fn start(endpoint: &str, path: &str, body: &Value) -> Self {
         let mut child = curl(endpoint, path, body).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap());
-        Call(child, lines)
+        OpenCall(child, lines)
     }
 
     fn line(&mut self) -> Value {
@@ -39,7 +39,7 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for OpenCall {
     fn drop(&mut self) {
         // Killing fails only for a process that has ended by itself.
         let _ = self.0.kill();
@@ -60,7 +60,7 @@ async fn a_shell_speaks_json() {
 }
 
 fn keys(first: &str, second: &str) {
-    let mut watch = Call::start(second, "watch", &json!({ "create_request": { "key": "Zm9v" } }));
+    let mut watch = OpenCall::start(second, "watch", &json!({ "create_request": { "key": "Zm9v" } }));
     assert_eq!(watch.line()["result"]["created"], true);
     let put = post(first, "kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
     let revision = put["header"]["revision"].clone();
@@ -92,7 +92,7 @@ fn locks(first: &str, second: &str, third: &str) {
         [first, second].map(|endpoint| post(endpoint, "lease/grant", &json!({ "TTL": 600 }))["ID"].clone());
     let lock = |lease: &Value| json!({ "name": "bA==", "lease": lease });
     let key = post(first, "lock/lock", &lock(&held))["key"].clone();
-    let mut waiting = Call::start(second, "lock/lock", &lock(&waits));
+    let mut waiting = OpenCall::start(second, "lock/lock", &lock(&waits));
     let line = json!({ "key": "bC8=", "range_end": "bDA=", "count_only": true });
     while post(third, "kv/range", &line)["count"] != "2" {
         std::thread::sleep(std::time::Duration::from_millis(20));

@@ -42,25 +42,25 @@ pub(crate) fn pause(pauses: Backoff, failures: u32) -> Duration {
 
 /// A call's name, and whether it can be repeated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
+pub(crate) struct Rpc {
     pub(crate) name: &'static str,
     pub(crate) writes: bool,
     /// Whether a write can have a number in the client's session.
     may_be_numbered: bool,
 }
 
-impl Call {
+impl Rpc {
     pub(crate) const fn read(name: &'static str) -> Self {
-        Call { name, writes: false, may_be_numbered: false }
+        Rpc { name, writes: false, may_be_numbered: false }
     }
 
     pub(crate) const fn write(name: &'static str) -> Self {
-        Call { name, writes: true, may_be_numbered: true }
+        Rpc { name, writes: true, may_be_numbered: true }
     }
 
     /// A write that cannot be numbered.
     pub(crate) const fn write_once(name: &'static str) -> Self {
-        Call { name, writes: true, may_be_numbered: false }
+        Rpc { name, writes: true, may_be_numbered: false }
     }
 
     pub(crate) fn failed(self, status: Status, fate: Fate) -> Error {
@@ -135,7 +135,7 @@ impl Core {
     /// Calls `send` as often as the rules allow, and returns the response.
     pub(crate) async fn call<T, R, F>(
         &self,
-        call: Call,
+        call: Rpc,
         message: T,
         send: impl Fn(Channel, Request<T>) -> F + Sync,
     ) -> Result<R, Error>
@@ -159,7 +159,7 @@ impl Core {
     }
 
     /// The part of [`Core::call`] that is the same for all messages, so that it is compiled once.
-    async fn repeat(&self, call: Call, send: &Attempt<'_>) -> Result<(), Error> {
+    async fn repeat(&self, call: Rpc, send: &Attempt<'_>) -> Result<(), Error> {
         let deadline = Instant::now() + self.config.timeout;
         self.log_in_if_needed(deadline).await?;
         match self.numbered(call, deadline, send).await {
@@ -172,7 +172,7 @@ impl Core {
     }
 
     /// Gives a write its number, and a new one if its session has expired.
-    async fn numbered(&self, call: Call, deadline: Instant, send: &Attempt<'_>) -> Result<(), Error> {
+    async fn numbered(&self, call: Rpc, deadline: Instant, send: &Attempt<'_>) -> Result<(), Error> {
         for is_last in [false, true] {
             let number = if call.may_be_numbered { self.number(deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
@@ -223,7 +223,7 @@ impl Core {
                 Ok(response.into_parts().0)
             })
         };
-        let call = Call::read("open a write session");
+        let call = Rpc::read("open a write session");
         match self.attempts(call, deadline, None, &send).await {
             Err(Error::Refused { .. }) => {
                 // A user without this permission can still write.
@@ -236,7 +236,7 @@ impl Core {
 
     async fn attempts(
         &self,
-        call: Call,
+        call: Rpc,
         deadline: Instant,
         number: Option<&Number<'_>>,
         send: &Attempt<'_>,
@@ -375,7 +375,7 @@ impl Core {
                 Ok(response.into_parts().0)
             })
         };
-        match self.attempts(Call::read("authenticate"), deadline, None, &send).await {
+        match self.attempts(Rpc::read("authenticate"), deadline, None, &send).await {
             // So clients can have their passwords before access control is enabled.
             Err(Error::Refused { source, .. }) if source.message().ends_with("is not enabled") => Ok(()),
             done => done,

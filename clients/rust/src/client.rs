@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::KeyValue;
 use tonic::Request;
 use tonic::transport::Channel;
 
-use crate::call::{Call, Core};
+use crate::call::{Core, Rpc};
 use crate::leaderboard::Leaderboard;
 use crate::pb::cluster_client::ClusterClient;
 use crate::pb::kv_client::KvClient;
@@ -70,7 +70,7 @@ impl Client {
 
     /// Reads keys, with all of the protocol's options.
     pub fn range(&self, request: pb::RangeRequest) -> CallFuture<'_, pb::RangeResponse> {
-        unary!(self, Call::read("get"), KvClient.range(request))
+        unary!(self, Rpc::read("get"), KvClient.range(request))
     }
 
     /// Writes one key.
@@ -84,7 +84,7 @@ impl Client {
 
     /// Writes one key, with all of the protocol's options.
     pub fn put_with(&self, request: pb::PutRequest) -> CallFuture<'_, pb::PutResponse> {
-        unary!(self, Call::write("put"), KvClient.put(request))
+        unary!(self, Rpc::write("put"), KvClient.put(request))
     }
 
     pub async fn delete(&self, keys: impl Into<Keys>) -> Result<pb::DeleteRangeResponse, Error> {
@@ -94,18 +94,18 @@ impl Client {
 
     /// Deletes keys, with all of the protocol's options.
     pub fn delete_with(&self, request: pb::DeleteRangeRequest) -> CallFuture<'_, pb::DeleteRangeResponse> {
-        unary!(self, Call::write("delete"), KvClient.delete_range(request))
+        unary!(self, Rpc::write("delete"), KvClient.delete_range(request))
     }
 
     /// Executes a transaction. If it only reads, it is repeated like any read.
     pub fn txn(&self, txn: Txn) -> CallFuture<'_, pb::TxnResponse> {
-        let call = if txn.only_reads() { Call::read("txn") } else { Call::write("txn") };
+        let call = if txn.only_reads() { Rpc::read("txn") } else { Rpc::write("txn") };
         unary!(self, call, KvClient.txn(pb::TxnRequest::from(txn)))
     }
 
     /// Compacts the history before `revision`. With `physical`, waits until the space is free.
     pub fn compact(&self, revision: i64, physical: bool) -> CallFuture<'_, pb::CompactionResponse> {
-        unary!(self, Call::write("compact"), KvClient.compact(pb::CompactionRequest { revision, physical }))
+        unary!(self, Rpc::write("compact"), KvClient.compact(pb::CompactionRequest { revision, physical }))
     }
 
     /// Watches keys. Nothing is sent before you call [`Watcher::next`].
@@ -117,25 +117,25 @@ impl Client {
     pub fn lease_grant(&self, ttl_s: i64, id: i64) -> CallFuture<'_, pb::LeaseGrantResponse> {
         unary!(
             self,
-            Call::write("lease grant"),
+            Rpc::write("lease grant"),
             LeaseClient.lease_grant(pb::LeaseGrantRequest { ttl: ttl_s, id })
         )
     }
 
     /// Revokes a lease and deletes its keys.
     pub fn lease_revoke(&self, id: i64) -> CallFuture<'_, pb::LeaseRevokeResponse> {
-        unary!(self, Call::write("lease revoke"), LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id }))
+        unary!(self, Rpc::write("lease revoke"), LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id }))
     }
 
     /// The remaining time of a lease (−1 if it does not exist), and optionally its keys.
     pub fn lease_ttl(&self, id: i64, keys: bool) -> CallFuture<'_, pb::LeaseTimeToLiveResponse> {
         let request = pb::LeaseTimeToLiveRequest { id, keys };
-        unary!(self, Call::read("lease ttl"), LeaseClient.lease_time_to_live(request))
+        unary!(self, Rpc::read("lease ttl"), LeaseClient.lease_time_to_live(request))
     }
 
     /// The ids of all leases.
     pub fn lease_list(&self) -> CallFuture<'_, pb::LeaseLeasesResponse> {
-        unary!(self, Call::read("lease list"), LeaseClient.lease_leases(pb::LeaseLeasesRequest {}))
+        unary!(self, Rpc::read("lease list"), LeaseClient.lease_leases(pb::LeaseLeasesRequest {}))
     }
 
     /// Keeps a lease alive as long as the caller renews it.
@@ -173,7 +173,7 @@ impl Client {
 
     /// The status of an endpoint.
     pub fn status(&self) -> CallFuture<'_, pb::StatusResponse> {
-        unary!(self, Call::read("status"), MaintenanceClient.status(pb::StatusRequest {}))
+        unary!(self, Rpc::read("status"), MaintenanceClient.status(pb::StatusRequest {}))
     }
 
     /// Starts a backup from the first endpoint that responds.
@@ -186,7 +186,7 @@ impl Client {
     /// The cluster's members, according to a quorum.
     pub fn member_list(&self) -> CallFuture<'_, pb::MemberListResponse> {
         let request = pb::MemberListRequest { linearizable: true };
-        unary!(self, Call::read("member list"), ClusterClient.member_list(request))
+        unary!(self, Rpc::read("member list"), ClusterClient.member_list(request))
     }
 
     /// Adds a member with these peer URLs. With `is_learner`, it gets no vote until it is promoted.
@@ -196,24 +196,24 @@ impl Client {
         is_learner: bool,
     ) -> CallFuture<'_, pb::MemberAddResponse> {
         let request = pb::MemberAddRequest { peer_ur_ls: peer_urls, is_learner };
-        unary!(self, Call::write_once("member add"), ClusterClient.member_add(request))
+        unary!(self, Rpc::write_once("member add"), ClusterClient.member_add(request))
     }
 
     pub fn member_remove(&self, id: u64, accept_lost_data: bool) -> CallFuture<'_, pb::MemberRemoveResponse> {
         let request = pb::MemberRemoveRequest { id, accept_lost_data };
-        unary!(self, Call::write_once("member remove"), ClusterClient.member_remove(request))
+        unary!(self, Rpc::write_once("member remove"), ClusterClient.member_remove(request))
     }
 
     /// Changes the peer URLs of a member.
     pub fn member_update(&self, id: u64, peer_urls: Vec<String>) -> CallFuture<'_, pb::MemberUpdateResponse> {
         let request = pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls };
-        unary!(self, Call::write_once("member update"), ClusterClient.member_update(request))
+        unary!(self, Rpc::write_once("member update"), ClusterClient.member_update(request))
     }
 
     /// Gives a learner its vote.
     pub fn member_promote(&self, id: u64) -> CallFuture<'_, pb::MemberPromoteResponse> {
         let request = pb::MemberPromoteRequest { id };
-        unary!(self, Call::write_once("member promote"), ClusterClient.member_promote(request))
+        unary!(self, Rpc::write_once("member promote"), ClusterClient.member_promote(request))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Calls with JSON responses, on the same port and connections.
 
-use crate::call::{Call, Core, SESSION_HEADER, locked};
+use crate::call::{Core, Rpc, SESSION_HEADER, locked};
 use crate::{CallFuture, Error};
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, header};
@@ -35,7 +35,7 @@ struct Refusal {
 }
 
 /// Makes a call and parses its response.
-pub(crate) async fn call<R: DeserializeOwned>(core: &Core, call: Call, message: Message) -> Result<R, Error> {
+pub(crate) async fn call<R: DeserializeOwned>(core: &Core, call: Rpc, message: Message) -> Result<R, Error> {
     let answer = exchange(core, call, message).await?;
     serde_json::from_slice(&answer).map_err(|wrong| {
         let source = Status::data_loss(format!("the response is invalid: {wrong}"));
@@ -47,7 +47,7 @@ pub(crate) async fn call<R: DeserializeOwned>(core: &Core, call: Call, message: 
     })
 }
 
-fn exchange(core: &Core, call: Call, message: Message) -> CallFuture<'_, Bytes> {
+fn exchange(core: &Core, call: Rpc, message: Message) -> CallFuture<'_, Bytes> {
     Box::pin(core.call(call, message, move |channel, request| send(channel, request, call.writes)))
 }
 

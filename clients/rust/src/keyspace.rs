@@ -1,7 +1,7 @@
 //! Keys of a keyspace with Redis data. Causal and eventual keyspaces can only be used in this way or by Redis clients.
 
 use crate::Error;
-use crate::call::{Call, Core};
+use crate::call::{Core, Rpc};
 use crate::json::{self, Message, Session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -49,7 +49,7 @@ impl Keyspace {
     /// # Errors
     /// If the call fails, or the key holds another type of value.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
-        let call = Call::read("get a key");
+        let call = Rpc::read("get a key");
         let name = call.name;
         let found: Found = match self.ask(call, Method::GET, key.as_ref(), Bytes::new()).await {
             Err(Error::Refused { source, .. })
@@ -70,7 +70,7 @@ impl Keyspace {
     /// # Errors
     /// As every call.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Error> {
-        let call = Call::write_once("put a key");
+        let call = Rpc::write_once("put a key");
         self.ask::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into()).await.map(drop)
     }
 
@@ -79,14 +79,14 @@ impl Keyspace {
     /// # Errors
     /// As every call.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let call = Call::write_once("delete a key");
+        let call = Rpc::write_once("delete a key");
         let Deleted { deleted } = self.ask(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;
         Ok(deleted > 0)
     }
 
     async fn ask<R: DeserializeOwned>(
         &self,
-        call: Call,
+        call: Rpc,
         method: Method,
         key: &[u8],
         body: Bytes,

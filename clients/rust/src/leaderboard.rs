@@ -5,7 +5,7 @@ mod ingest;
 pub use ingest::{Ended, Ingest, NotTaken, Undelivered};
 
 use crate::Error;
-use crate::call::{Call, Core};
+use crate::call::{Core, Rpc};
 use crate::json::{self, Message};
 use bytes::Bytes;
 use http::Method;
@@ -132,7 +132,7 @@ impl Leaderboard {
     pub async fn declare(&self, rules: &Rules) -> Result<(), Error> {
         let body = serde_json::to_vec(rules).expect("rules have a text");
         // Creating it twice has no effect.
-        self.ask::<serde_json::Value>(Call::read("declare a leaderboard"), Method::PUT, "", body)
+        self.ask::<serde_json::Value>(Rpc::read("declare a leaderboard"), Method::PUT, "", body)
             .await
             .map(drop)
     }
@@ -149,7 +149,7 @@ impl Leaderboard {
             scores.into_iter().map(|(player, score)| (player.into(), score)).collect();
         let body = serde_json::to_vec(&scores).expect("names and numbers have a text");
         let response: BTreeMap<String, Score> =
-            self.ask(Call::write_once("add scores"), Method::POST, "/scores", body).await?;
+            self.ask(Rpc::write_once("add scores"), Method::POST, "/scores", body).await?;
         Ok(response.into_iter().map(|(player, Score(score))| (player, score)).collect())
     }
 
@@ -191,7 +191,7 @@ impl Leaderboard {
     pub async fn remove(&self, player: &str) -> Result<bool, Error> {
         let path = self.of_player(player);
         let response: BTreeMap<String, u64> =
-            self.ask(Call::write_once("remove a player"), Method::DELETE, &path, Vec::new()).await?;
+            self.ask(Rpc::write_once("remove a player"), Method::DELETE, &path, Vec::new()).await?;
         Ok(response.into_values().any(|count| count > 0))
     }
 
@@ -200,7 +200,7 @@ impl Leaderboard {
     /// # Errors
     /// As every call.
     pub async fn delete(&self) -> Result<(), Error> {
-        let call = Call::write_once("delete a leaderboard");
+        let call = Rpc::write_once("delete a leaderboard");
         self.ask::<serde_json::Value>(call, Method::DELETE, "", Vec::new()).await.map(drop)
     }
 
@@ -209,12 +209,12 @@ impl Leaderboard {
     }
 
     async fn get<R: DeserializeOwned>(&self, name: &'static str, below: &str) -> Result<R, Error> {
-        self.ask(Call::read(name), Method::GET, below, Vec::new()).await
+        self.ask(Rpc::read(name), Method::GET, below, Vec::new()).await
     }
 
     async fn ask<R: DeserializeOwned>(
         &self,
-        call: Call,
+        call: Rpc,
         method: Method,
         below: &str,
         body: Vec<u8>,

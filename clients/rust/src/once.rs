@@ -30,7 +30,7 @@ enum Session {
 }
 
 #[derive(Default)]
-struct State {
+struct Numbering {
     session: Session,
     /// The last number in use.
     last: u64,
@@ -40,7 +40,7 @@ struct State {
 /// The state of a client's session.
 #[derive(Default)]
 pub(crate) struct Once {
-    state: Mutex<State>,
+    state: Mutex<Numbering>,
     /// Held by the task that opens the session.
     pub(crate) opening: tokio::sync::Mutex<()>,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Given<'a> {
 }
 
 impl Once {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, Numbering> {
         self.state.lock().expect("no code panics while it holds this lock")
     }
 
@@ -85,18 +85,18 @@ impl Once {
     pub(crate) fn opened(&self, answer: &MetadataMap) {
         let id = answer.get(HEADER).and_then(|id| id.to_str().ok());
         let session = id.map_or(Session::Unsupported, |id| Session::Open(id.into()));
-        *self.state() = State { session, ..State::default() };
+        *self.state() = Numbering { session, ..Numbering::default() };
     }
 
     fn forget(&self, session: &Arc<str>) {
         let mut state = self.state();
         if matches!(&state.session, Session::Open(known) if Arc::ptr_eq(known, session)) {
-            *state = State::default();
+            *state = Numbering::default();
         }
     }
 }
 
-impl State {
+impl Numbering {
     fn acknowledged(&self) -> u64 {
         self.outstanding.first().map_or(self.last, |first| first - 1)
     }

@@ -1,7 +1,7 @@
 //! Rate limits that all instances of a service share.
 
 use crate::Error;
-use crate::call::{Call, Core};
+use crate::call::{Core, Rpc};
 use crate::json::{self, Message};
 use bytes::Bytes;
 use http::Method;
@@ -28,5 +28,5 @@ pub(crate) async fn count(core: &Core, domain: &str, entries: &[(&str, &str)]) -
         path += &format!("/{}={}", escaped(key), escaped(value));
     }
     let message = Message { method: Method::POST, path, body: Bytes::new(), session: None };
-    json::call(core, Call::write_once("count a request"), message).await
+    json::call(core, Rpc::write_once("count a request"), message).await
 }

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 use tonic::{Request, Status, Streaming};
 
-use crate::call::{Call, Core};
+use crate::call::{Core, Rpc};
 use crate::error::fate;
 use crate::pb::maintenance_client::MaintenanceClient;
 use crate::{Error, pb};
@@ -19,7 +19,7 @@ use crate::{Error, pb};
 /// How long the server may prepare a backup, or pause between two messages.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 const SUM_LEN_BYTES: usize = 32;
-const CALL: Call = Call::read("snapshot");
+const CALL: Rpc = Rpc::read("snapshot");
 
 #[derive(Debug)]
 pub struct SnapshotStream {

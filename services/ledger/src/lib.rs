@@ -121,11 +121,11 @@ pub trait Ledger: Send + Sync + 'static {
 /// A store in memory, for tests. Its leases expire only when told so.
 #[derive(Default, Debug)]
 pub struct MemoryLedger {
-    state: Mutex<State>,
+    state: Mutex<Contents>,
 }
 
 #[derive(Default, Debug)]
-struct State {
+struct Contents {
     entries: BTreeMap<String, (Bytes, i64, Option<i64>)>,
     revision: i64,
     leases: Vec<i64>,

@@ -297,7 +297,7 @@ impl FromStr for Subject {
 #[cfg(test)]
 mod tests {
     use super::Subject;
-    use crate::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+    use crate::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
     use crate::model::Kind;
 
     fn history(ops: &[(&str, Value, Value)]) -> History {
@@ -305,7 +305,7 @@ mod tests {
         for (f, input, output) in ops {
             let (key, input, f) = (Value::Nil, input.clone(), (*f).into());
             let (process, session, node, at, line, time) = ("0", None, None, Stamp::Next, 0, None);
-            builder.call(Call { process, session, node, f, key, input, at, line, time }).unwrap();
+            builder.call(Invoke { process, session, node, f, key, input, at, line, time }).unwrap();
             let (outcome, output) = (Outcome::Ok, output.clone());
             builder.ret("0", Return { outcome, output, at, line, time }).unwrap();
         }

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use quorate_check::format::{Format, read, write_edn, write_jsonl};
-use quorate_check::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 
 /// Any value. The text of special EDN values is as EDN would write it.
 fn value() -> impl Strategy<Value = Value> {
@@ -56,7 +56,7 @@ fn build(order: Order, happenings: &[Happening]) -> History {
             let (key, input) = (if more % 2 == 0 { Value::Nil } else { output.clone() }, input.clone());
             let f = ["read", "put it", ":f", "txn-x"][usize::from(*more) % 4].into();
             let time = (more % 5 == 0).then_some(i64::from(*more));
-            let call = Call { process: name, session, node, f, key, input, at: Stamp::Next, line: 0, time };
+            let call = Invoke { process: name, session, node, f, key, input, at: Stamp::Next, line: 0, time };
             builder.call(call).expect("nothing is open");
             if order == Order::RealTime {
                 continue;

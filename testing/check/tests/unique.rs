@@ -10,7 +10,7 @@ use quorate_types::Rng;
 
 /// Calls and results for all disciplines.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Call {
+enum TinyCall {
     Read(Option<u32>),
     Write(u32),
     Swap(Option<u32>, u32),
@@ -26,15 +26,15 @@ struct Tiny(Discipline);
 
 impl Model for Tiny {
     type State = Vec<(u32, i64)>;
-    type Call = Call;
+    type Call = TinyCall;
 
     const NAME: &'static str = "tiny";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<TinyCall, Misfit> {
         Err(Misfit::UnknownFunction { model: Self::NAME, f: op.f.to_string(), known: "nothing" })
     }
 
-    fn object(&self, _: &Call) -> Option<u32> {
+    fn object(&self, _: &TinyCall) -> Option<u32> {
         Some(0)
     }
 
@@ -46,38 +46,38 @@ impl Model for Tiny {
         Vec::new()
     }
 
-    fn step(&self, state: &Self::State, call: &Call, seen: bool) -> Option<Self::State> {
+    fn step(&self, state: &Self::State, call: &TinyCall, seen: bool) -> Option<Self::State> {
         let mut next = state.clone();
         let value = state.first().map(|(value, _)| *value);
         let legal = match call {
-            Call::Read(saw) => *saw == value,
-            Call::Write(value) => {
+            TinyCall::Read(saw) => *saw == value,
+            TinyCall::Write(value) => {
                 next = vec![(*value, 0)];
                 true
             }
-            Call::Swap(old, new) => {
+            TinyCall::Swap(old, new) => {
                 if *old == value {
                     next = vec![(*new, 0)];
                 }
                 *old == value
             }
-            Call::Insert(value, priority) => {
+            TinyCall::Insert(value, priority) => {
                 next.push((*value, *priority));
                 true
             }
-            Call::Remove(None) => state.is_empty(),
-            Call::Remove(Some(value)) => {
+            TinyCall::Remove(None) => state.is_empty(),
+            TinyCall::Remove(Some(value)) => {
                 let at = self.outgoing(state, *value);
                 at.map(|at| next.remove(at)).is_some()
             }
-            Call::Add(value) => {
+            TinyCall::Add(value) => {
                 next.push((*value, 0));
                 if self.0 == Discipline::Set {
                     next.sort_unstable();
                 }
                 true
             }
-            Call::Saw(values) => state.iter().map(|(value, _)| *value).eq(values.iter().copied()),
+            TinyCall::Saw(values) => state.iter().map(|(value, _)| *value).eq(values.iter().copied()),
         };
         (legal || !seen).then_some(next)
     }
@@ -86,24 +86,24 @@ impl Model for Tiny {
         self.0
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &TinyCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = 0;
         match call {
-            Call::Read(_) | Call::Saw(_) if !seen => {}
-            Call::Swap(..) | Call::Remove(_) if !seen => return false,
-            Call::Read(value) => out.push(Access::Read { object, value: *value }),
-            Call::Write(value) => out.push(Access::Write { object, value: *value }),
-            Call::Swap(old, new) => {
+            TinyCall::Read(_) | TinyCall::Saw(_) if !seen => {}
+            TinyCall::Swap(..) | TinyCall::Remove(_) if !seen => return false,
+            TinyCall::Read(value) => out.push(Access::Read { object, value: *value }),
+            TinyCall::Write(value) => out.push(Access::Write { object, value: *value }),
+            TinyCall::Swap(old, new) => {
                 out.push(Access::Read { object, value: *old });
                 out.push(Access::Write { object, value: *new });
             }
-            Call::Insert(value, priority) => {
+            TinyCall::Insert(value, priority) => {
                 out.push(Access::Insert { object, value: *value, priority: *priority });
             }
-            Call::Remove(Some(value)) => out.push(Access::Remove { object, value: *value }),
-            Call::Remove(None) => out.push(Access::Empty { object }),
-            Call::Add(value) => out.push(Access::Add { object, value: *value }),
-            Call::Saw(values) => {
+            TinyCall::Remove(Some(value)) => out.push(Access::Remove { object, value: *value }),
+            TinyCall::Remove(None) => out.push(Access::Empty { object }),
+            TinyCall::Add(value) => out.push(Access::Add { object, value: *value }),
+            TinyCall::Saw(values) => {
                 let ordered = self.0 == Discipline::List;
                 out.push(Access::Saw { object, values: values.clone().into(), ordered });
             }
@@ -130,7 +130,7 @@ fn value_at(state: &[(u32, i64)], at: usize) -> Option<u32> {
 }
 
 /// Tries every order.
-fn brute(model: &Tiny, items: &[Item<Call>], done: u32, state: &Vec<(u32, i64)>) -> bool {
+fn brute(model: &Tiny, items: &[Item<TinyCall>], done: u32, state: &Vec<(u32, i64)>) -> bool {
     let is_left = |at: usize| done & (1 << at) == 0;
     if (0..items.len()).all(|at| !is_left(at) || !items[at].certain) {
         return true;
@@ -148,12 +148,12 @@ fn brute(model: &Tiny, items: &[Item<Call>], done: u32, state: &Vec<(u32, i64)>)
 struct Draft {
     from: u64,
     until: u64,
-    call: Call,
+    call: TinyCall,
     certain: bool,
 }
 
 /// A correct execution, possibly changed afterwards.
-fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<Call>> {
+fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<TinyCall>> {
     let spread = [2, 8, 16, 40][rng.below(4) as usize];
     let swaps = rng.chance(1, 3);
     let model = Tiny(discipline);
@@ -162,7 +162,8 @@ fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<Cal
     for place in 0..count {
         let at = 1000 + 10 * place as u64;
         let call = next_call(discipline, swaps, rng, place as u32, &state);
-        let can_doubt = matches!(call, Call::Write(_) | Call::Insert(..) | Call::Add(_) | Call::Read(_));
+        let can_doubt =
+            matches!(call, TinyCall::Write(_) | TinyCall::Insert(..) | TinyCall::Add(_) | TinyCall::Read(_));
         let certain = !(can_doubt && rng.chance(1, 6));
         if certain || rng.chance(1, 2) {
             state = model.step(&state, &call, certain).expect("the call was made for this state");
@@ -180,22 +181,28 @@ fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<Cal
     ranked(rng, drafts)
 }
 
-fn next_call(discipline: Discipline, swaps: bool, rng: &mut Rng, place: u32, state: &[(u32, i64)]) -> Call {
+fn next_call(
+    discipline: Discipline,
+    swaps: bool,
+    rng: &mut Rng,
+    place: u32,
+    state: &[(u32, i64)],
+) -> TinyCall {
     // Neither consecutive nor ascending.
     let fresh = (place * 5 + 3) % 37;
     let does_change = rng.chance(1, 2);
     match discipline {
         Discipline::Register if does_change && swaps && rng.chance(2, 3) => {
-            Call::Swap(value_at(state, 0), fresh)
+            TinyCall::Swap(value_at(state, 0), fresh)
         }
-        Discipline::Register if does_change => Call::Write(fresh),
-        Discipline::Register => Call::Read(value_at(state, 0)),
-        Discipline::Set | Discipline::List if does_change => Call::Add(fresh),
-        Discipline::Set | Discipline::List => Call::Saw(state.iter().map(|(value, _)| *value).collect()),
-        _ if does_change => Call::Insert(fresh, rng.below(3) as i64),
-        Discipline::Fifo => Call::Remove(value_at(state, 0)),
-        Discipline::Lifo => Call::Remove(state.last().map(|(value, _)| *value)),
-        _ => Call::Remove(state.iter().min_by_key(|(_, priority)| *priority).map(|(value, _)| *value)),
+        Discipline::Register if does_change => TinyCall::Write(fresh),
+        Discipline::Register => TinyCall::Read(value_at(state, 0)),
+        Discipline::Set | Discipline::List if does_change => TinyCall::Add(fresh),
+        Discipline::Set | Discipline::List => TinyCall::Saw(state.iter().map(|(value, _)| *value).collect()),
+        _ if does_change => TinyCall::Insert(fresh, rng.below(3) as i64),
+        Discipline::Fifo => TinyCall::Remove(value_at(state, 0)),
+        Discipline::Lifo => TinyCall::Remove(state.last().map(|(value, _)| *value)),
+        _ => TinyCall::Remove(state.iter().min_by_key(|(_, priority)| *priority).map(|(value, _)| *value)),
     }
 }
 
@@ -203,7 +210,8 @@ fn next_call(discipline: Discipline, swaps: bool, rng: &mut Rng, place: u32, sta
 fn mutate(rng: &mut Rng, drafts: &mut [Draft]) {
     let [a, b] = [0; 2].map(|_| rng.below(drafts.len() as u64) as usize);
     let shift = rng.below(40);
-    let is_result = |call: &Call| matches!(call, Call::Read(_) | Call::Remove(_) | Call::Saw(_));
+    let is_result =
+        |call: &TinyCall| matches!(call, TinyCall::Read(_) | TinyCall::Remove(_) | TinyCall::Saw(_));
     match rng.below(6) {
         0 | 1 if drafts[a].certain && drafts[b].certain => {
             let call = drafts[a].call.clone();
@@ -218,8 +226,8 @@ fn mutate(rng: &mut Rng, drafts: &mut [Draft]) {
         }
         4 => drafts[a].from -= shift,
         _ => match &mut drafts[a].call {
-            Call::Remove(value) | Call::Read(value) => *value = None,
-            Call::Saw(values) if !values.is_empty() => {
+            TinyCall::Remove(value) | TinyCall::Read(value) => *value = None,
+            TinyCall::Saw(values) if !values.is_empty() => {
                 values.remove(rng.below(values.len() as u64) as usize);
             }
             _ => {}
@@ -228,7 +236,7 @@ fn mutate(rng: &mut Rng, drafts: &mut [Draft]) {
 }
 
 /// Replaces times by ranks. Equal times are ordered arbitrarily.
-fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<Call>> {
+fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<TinyCall>> {
     let mut points = Vec::new();
     for (at, draft) in drafts.iter().enumerate() {
         points.push((draft.from, rng.next_u64(), false, at));
@@ -242,7 +250,7 @@ fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<Call>> {
         let rank = Point(rank as u32);
         *(if is_return { &mut ranks[at].1 } else { &mut ranks[at].0 }) = rank;
     }
-    let mut items: Vec<Item<Call>> = drafts
+    let mut items: Vec<Item<TinyCall>> = drafts
         .into_iter()
         .zip(ranks)
         .map(|(draft, (from, until))| {
@@ -256,16 +264,16 @@ fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<Call>> {
     items
 }
 
-fn by_id(items: &[Item<Call>], id: OpId) -> &Item<Call> {
+fn by_id(items: &[Item<TinyCall>], id: OpId) -> &Item<TinyCall> {
     items.iter().find(|item| item.id == id).expect("verdicts name operations of the history")
 }
 
 /// Checks that the order contains each certain operation once, respects real time, and is legal.
-fn assert_witness(model: &Tiny, items: &[Item<Call>], witness: &Witness, context: &str) {
+fn assert_witness(model: &Tiny, items: &[Item<TinyCall>], witness: &Witness, context: &str) {
     let Witness::Orders(sequences) = witness else { panic!("{witness:?} {context}") };
     assert_eq!((sequences.len(), &*sequences[0].scope), (1, "it"), "{context}");
-    let order: Vec<&Item<Call>> = sequences[0].ops.iter().map(|id| by_id(items, *id)).collect();
-    let times = |item: &Item<Call>| order.iter().filter(|other| other.id == item.id).count();
+    let order: Vec<&Item<TinyCall>> = sequences[0].ops.iter().map(|id| by_id(items, *id)).collect();
+    let times = |item: &Item<TinyCall>| order.iter().filter(|other| other.id == item.id).count();
     assert!(items.iter().all(|item| times(item) == 1 || !item.certain && times(item) == 0), "{context}");
     let mut state = model.initial();
     let mut latest = Point(0);
@@ -278,7 +286,7 @@ fn assert_witness(model: &Tiny, items: &[Item<Call>], witness: &Witness, context
 }
 
 /// Checks that the named operations have no legal order by themselves, and that real-time edges are correct.
-fn assert_violation(model: &Tiny, items: &[Item<Call>], violation: &Violation, context: &str) {
+fn assert_violation(model: &Tiny, items: &[Item<TinyCall>], violation: &Violation, context: &str) {
     let ops = &violation.ops;
     assert!(ops.is_sorted_by(|a, b| a < b) && !ops.is_empty(), "{violation:?} {context}");
     let core: Vec<_> = items.iter().filter(|item| ops.contains(&item.id)).cloned().collect();

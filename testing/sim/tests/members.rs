@@ -9,7 +9,7 @@ use quorate_node::{Answer, Group, Node, Shard};
 use quorate_sim::draw::{Wishes, draw};
 use quorate_sim::oracle::Oracle;
 use quorate_sim::scenario::{
-    Call, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Target,
+    ApiCall, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Target,
 };
 use quorate_sim::trace::{Actor, EventKind};
 use quorate_sim::{Invariant, Outcome, run};
@@ -17,10 +17,10 @@ use quorate_table::MemoryTables;
 use quorate_types::{LogIndex, NodeId, Term, Time};
 
 /// A cluster with three initial and two new members, a client that writes at node 2, and an operator.
-fn with(changes: &[(u64, u64, Call)], faults: Vec<Fault>) -> Scenario {
-    let write = |n: u64| (300_000 + 20_000 * n, 1, 2, Call::Put { key: 1, value: n + 1 });
+fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
+    let write = |n: u64| (300_000 + 20_000 * n, 1, 2, ApiCall::Put { key: 1, value: n + 1 });
     let changes = changes.iter().map(|(at_ms, node, call)| (1_000 * at_ms, 2, *node, call.clone()));
-    let mut calls: Vec<(u64, u64, u64, Call)> = (0..100).map(write).chain(changes).collect();
+    let mut calls: Vec<(u64, u64, u64, ApiCall)> = (0..100).map(write).chain(changes).collect();
     calls.sort_by_key(|(at_us, ..)| *at_us);
     let operation = |(at_us, client, node, call)| Operation { at_us, client, node, call };
     Scenario {
@@ -60,7 +60,7 @@ fn has_left(outcome: &Outcome, node: u64) -> bool {
 
 #[test]
 fn a_member_can_be_replaced_during_writes() {
-    let changes = [(600, 2, Call::AddMember { member: 4 }), (900, 2, Call::RemoveMember { member: 1 })];
+    let changes = [(600, 2, ApiCall::AddMember { member: 4 }), (900, 2, ApiCall::RemoveMember { member: 1 })];
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [true, false, false, false, false]);
     assert!(outcome.counts.done > 90, "{:?}", outcome.counts);
@@ -69,7 +69,7 @@ fn a_member_can_be_replaced_during_writes() {
 
 #[test]
 fn a_membership_change_continues_after_its_leader_has_crashed() {
-    let changes = [(600, 2, Call::AddMember { member: 4 }), (600, 3, Call::AddMember { member: 5 })];
+    let changes = [(600, 2, ApiCall::AddMember { member: 4 }), (600, 3, ApiCall::AddMember { member: 5 })];
     for after_effects in [0, 5, 10, 20, 30] {
         let kind = FaultKind::Crash { target: Target::Leader, after_effects, power: true };
         kept(&with(&changes, vec![Fault { at_us: 602_000, for_us: 300_000, kind }]));
@@ -79,7 +79,7 @@ fn a_membership_change_continues_after_its_leader_has_crashed() {
 /// Isolates or stops the leader at each step of a membership change in turn.
 #[test]
 fn a_fault_waits_for_the_next_step_of_a_change() {
-    let changes = [(600, 2, Call::AddMember { member: 4 }), (600, 3, Call::RemoveMember { member: 1 })];
+    let changes = [(600, 2, ApiCall::AddMember { member: 4 }), (600, 3, ApiCall::RemoveMember { member: 1 })];
     let target = Target::ChangingLeader;
     let (mut steps, mut begun) = (0, 0);
     for kind in [
@@ -101,8 +101,8 @@ fn a_fault_waits_for_the_next_step_of_a_change() {
 
 #[test]
 fn all_members_can_be_replaced() {
-    let add = |at_ms, member| (at_ms, 2, Call::AddMember { member });
-    let remove = |at_ms, node, member| (at_ms, node, Call::RemoveMember { member });
+    let add = |at_ms, member| (at_ms, 2, ApiCall::AddMember { member });
+    let remove = |at_ms, node, member| (at_ms, node, ApiCall::RemoveMember { member });
     let changes = [add(600, 4), add(610, 5), remove(800, 2, 1), remove(810, 2, 3), remove(1_200, 5, 2)];
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [true, true, true, false, false]);
@@ -111,10 +111,10 @@ fn all_members_can_be_replaced() {
 #[test]
 fn learners_can_be_promoted_or_removed() {
     let changes = [
-        (600, 2, Call::AddLearner { member: 4 }),
-        (1_000, 2, Call::Promote { member: 4 }),
-        (1_200, 3, Call::AddLearner { member: 5 }),
-        (1_600, 3, Call::RemoveMember { member: 5 }),
+        (600, 2, ApiCall::AddLearner { member: 4 }),
+        (1_000, 2, ApiCall::Promote { member: 4 }),
+        (1_200, 3, ApiCall::AddLearner { member: 5 }),
+        (1_600, 3, ApiCall::RemoveMember { member: 5 }),
     ];
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [false, false, false, false, true]);
@@ -126,14 +126,14 @@ fn learners_can_be_promoted_or_removed() {
 #[test]
 fn a_promoted_learner_can_replace_all_initial_members() {
     let changes = [
-        (600, 2, Call::AddLearner { member: 4 }),
-        (900, 2, Call::Promote { member: 4 }),
-        (1_100, 2, Call::AddLearner { member: 5 }),
-        (1_200, 2, Call::RemoveMember { member: 1 }),
-        (1_210, 2, Call::RemoveMember { member: 3 }),
-        (1_600, 4, Call::RemoveMember { member: 2 }),
+        (600, 2, ApiCall::AddLearner { member: 4 }),
+        (900, 2, ApiCall::Promote { member: 4 }),
+        (1_100, 2, ApiCall::AddLearner { member: 5 }),
+        (1_200, 2, ApiCall::RemoveMember { member: 1 }),
+        (1_210, 2, ApiCall::RemoveMember { member: 3 }),
+        (1_600, 4, ApiCall::RemoveMember { member: 2 }),
         // Fails, because the other member has no vote.
-        (2_000, 4, Call::RemoveMember { member: 4 }),
+        (2_000, 4, ApiCall::RemoveMember { member: 4 }),
     ];
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [true, true, true, false, false]);
@@ -241,7 +241,7 @@ fn snapshots_of_a_new_leader_contain_the_members() {
     let transfer =
         |n: u64| Fault { at_us: 640_000 + 10_000 * n, for_us: 0, kind: FaultKind::Transfer { to: 4 } };
     faults.extend((0..40).map(transfer));
-    let mut scenario = with(&[(600, 2, Call::AddMember { member: 4 })], faults);
+    let mut scenario = with(&[(600, 2, ApiCall::AddMember { member: 4 })], faults);
     scenario.settings.apply_max_us = 400_000;
     scenario.settings.disk.persist_every_ms = 20;
     (scenario.settings.bounds.log_tail_bytes, scenario.settings.bounds.log_tail_entries) = (0, 0);

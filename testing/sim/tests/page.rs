@@ -13,7 +13,7 @@ const HOSTILE: &str = "</script><!--\"'><b onclick=\"x\">&amp;\\u003c\u{2028}\u{
 
 fn scenario() -> Scenario {
     let operation =
-        |at_us| Operation { at_us, client: 1, node: 1, call: quorate_sim::scenario::Call::WatchProgress };
+        |at_us| Operation { at_us, client: 1, node: 1, call: quorate_sim::scenario::ApiCall::WatchProgress };
     Scenario {
         format: 1,
         note: HOSTILE.to_owned(),

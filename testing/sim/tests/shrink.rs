@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
 
 use quorate_sim::scenario::{
-    Call, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target, Wiped,
+    ApiCall, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target, Wiped,
 };
 use quorate_sim::shrink::{Options, Shrunk, Size, shrink};
 use quorate_sim::{Invariant, Violation};
@@ -77,10 +77,10 @@ fn fault(at_us: u64, nodes: u64, rng: &mut Rng) -> Fault {
 fn operation(position: u64, at_us: u64, nodes: u64, rng: &mut Rng) -> Operation {
     let key = 3 + rng.below(4);
     let call = match rng.below(4) {
-        0 => Call::Get { key },
-        1 => Call::Put { key, value: position + 1 },
-        2 => Call::Transact { reads: vec![1, 2], appends: vec![(3, position + 1), (4, position + 1_001)] },
-        _ => Call::Increment { counter: key },
+        0 => ApiCall::Get { key },
+        1 => ApiCall::Put { key, value: position + 1 },
+        2 => ApiCall::Transact { reads: vec![1, 2], appends: vec![(3, position + 1), (4, position + 1_001)] },
+        _ => ApiCall::Increment { counter: key },
     };
     Operation { at_us, client: 1 + rng.below(6), node: 1 + rng.below(nodes), call }
 }
@@ -107,7 +107,7 @@ fn overlap_then_put(scenario: &Scenario) -> Option<Violation> {
         .map(|(crash, cut)| crash.at_us.max(cut.at_us))
         .min()?;
     let puts =
-        |operation: &&Operation| matches!(operation.call, Call::Put { .. }) && operation.at_us >= both_us;
+        |operation: &&Operation| matches!(operation.call, ApiCall::Put { .. }) && operation.at_us >= both_us;
     violation(INVARIANT, scenario.operations.iter().find(puts)?.at_us)
 }
 
@@ -193,8 +193,8 @@ fn unnecessary_links_are_removed() {
 fn calls_become_reads_if_possible() {
     let run = |scenario: &Scenario| violation(INVARIANT, scenario.operations.get(1)?.at_us);
     let (shrunk, _) = shrunk(large(12), &ENOUGH, run);
-    let calls: Vec<&Call> = shrunk.scenario.operations.iter().map(|operation| &operation.call).collect();
-    assert!(matches!(calls[..], [Call::Get { .. }, Call::Get { .. }]), "{calls:?}");
+    let calls: Vec<&ApiCall> = shrunk.scenario.operations.iter().map(|operation| &operation.call).collect();
+    assert!(matches!(calls[..], [ApiCall::Get { .. }, ApiCall::Get { .. }]), "{calls:?}");
 }
 
 #[test]
@@ -217,20 +217,22 @@ fn unnecessary_membership_changes_are_removed() {
     scenario.faults.retain(|fault| !fault.kind.harms_disk());
     let last_us = scenario.operations.last().map_or(0, |operation| operation.at_us);
     for call in [
-        Call::AddMember { member: 6 },
-        Call::AddMember { member: 7 },
-        Call::RemoveMember { member: 2 },
-        Call::RemoveMember { member: 6 },
+        ApiCall::AddMember { member: 6 },
+        ApiCall::AddMember { member: 7 },
+        ApiCall::RemoveMember { member: 2 },
+        ApiCall::RemoveMember { member: 6 },
     ] {
         scenario.operations.push(Operation { at_us: last_us, client: 9, node: 7, call });
     }
     // The violation needs a new member and the removal of an initial one.
     let run = |scenario: &Scenario| {
         let initial_members = scenario.nodes;
-        let adds = |call: &Call| matches!(call, Call::AddMember { member } if *member > initial_members);
+        let adds =
+            |call: &ApiCall| matches!(call, ApiCall::AddMember { member } if *member > initial_members);
         let removes =
-            |call: &Call| matches!(call, Call::RemoveMember { member } if *member <= initial_members);
-        let has = |is_it: &dyn Fn(&Call) -> bool| scenario.operations.iter().any(|other| is_it(&other.call));
+            |call: &ApiCall| matches!(call, ApiCall::RemoveMember { member } if *member <= initial_members);
+        let has =
+            |is_it: &dyn Fn(&ApiCall) -> bool| scenario.operations.iter().any(|other| is_it(&other.call));
         if has(&adds) && has(&removes) { violation(INVARIANT, 1) } else { None }
     };
     let (shrunk, _) = shrunk(scenario, &ENOUGH, run);

@@ -3,7 +3,7 @@
 use quorate_node::declaration::{Durability, Level};
 use quorate_sim::draw::{Wishes, draw};
 use quorate_sim::scenario::{
-    Call, FORMAT, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Target, Wiped,
+    ApiCall, FORMAT, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Target, Wiped,
 };
 use quorate_sim::trace::{Actor, EventKind};
 use quorate_sim::{Outcome, run};
@@ -12,7 +12,7 @@ use quorate_types::NodeId;
 /// A cluster with three nodes, a client that writes or reads every 20 ms, and one fault after 700 ms.
 fn with(kind: FaultKind, for_ms: u64) -> Scenario {
     let calls = (0..100).map(|n| {
-        let call = if n % 2 == 0 { Call::Put { key: 1, value: n + 1 } } else { Call::Get { key: 1 } };
+        let call = if n % 2 == 0 { ApiCall::Put { key: 1, value: n + 1 } } else { ApiCall::Get { key: 1 } };
         Operation { at_us: 300_000 + 20_000 * n, client: 1, node: n % 3 + 1, call }
     });
     Scenario {

@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::{Call, Core, MAX_ATTEMPTS, SESSION_HEADER};
+use super::{Core, MAX_ATTEMPTS, Rpc, SESSION_HEADER};
 use crate::once::HEADER;
 use crate::{Config, Error, Routing};
 
@@ -20,7 +20,7 @@ fn core(endpoints: usize, timeout: Duration) -> Core {
 }
 
 /// The result of a call, and how often it was sent, if every attempt ends with `status`.
-async fn check(call: Call, core: &Core, status: impl Fn() -> Status + Sync) -> (Error, u32) {
+async fn check(call: Rpc, core: &Core, status: impl Fn() -> Status + Sync) -> (Error, u32) {
     let sent = AtomicU32::new(0);
     let send = |_: Channel, _: Request<()>| {
         sent.fetch_add(1, Ordering::Relaxed);
@@ -36,8 +36,8 @@ fn never_sent() -> Status {
     status
 }
 
-const READ: Call = Call::read("read");
-const WRITE: Call = Call::write("write");
+const READ: Rpc = Rpc::read("read");
+const WRITE: Rpc = Rpc::write("write");
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(start_paused = true)]

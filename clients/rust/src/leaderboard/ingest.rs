@@ -70,7 +70,7 @@ pub enum NotTaken {
 #[derive(Debug)]
 struct Shared {
     merge: Merge,
-    state: Mutex<State>,
+    state: Mutex<Backlog>,
     /// Notified when there are scores to send, or no more will come.
     work: Notify,
     /// Notified when scores were sent, or the ingest has ended.
@@ -78,7 +78,7 @@ struct Shared {
 }
 
 #[derive(Default, Debug)]
-struct State {
+struct Backlog {
     gathered: HashMap<String, f64>,
     /// The number of accepted scores, and of delivered ones.
     given: u64,
@@ -164,7 +164,7 @@ impl Ingest {
     }
 
     /// Repeats `attempt` after each progress until it succeeds, or the ingest has ended.
-    async fn until<T>(&self, mut attempt: impl FnMut(&mut State) -> Option<T>) -> Result<T, Ended> {
+    async fn until<T>(&self, mut attempt: impl FnMut(&mut Backlog) -> Option<T>) -> Result<T, Ended> {
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);
@@ -206,7 +206,7 @@ impl Shared {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut Backlog)) {
         change(&mut self.state.hold());
         self.progress.notify_waiters();
     }

@@ -36,10 +36,10 @@ pub enum Answer {
 /// A running server; it stops with the test's runtime.
 pub struct Fake {
     pub address: String,
-    state: State,
+    state: SharedSeen,
 }
 
-type State = Arc<Mutex<Seen>>;
+type SharedSeen = Arc<Mutex<Seen>>;
 
 /// What is still to be answered, and what was asked so far.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Fake {
     pub async fn start(script: impl IntoIterator<Item = Answer>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
-        let state = State::default();
+        let state = SharedSeen::default();
         lock(&state).script.extend(script);
         let shared = Arc::clone(&state);
         tokio::spawn(async move {
@@ -98,11 +98,11 @@ pub fn header(revision: i64) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { revision, ..Default::default() })
 }
 
-fn lock(state: &State) -> MutexGuard<'_, Seen> {
+fn lock(state: &SharedSeen) -> MutexGuard<'_, Seen> {
     state.lock().expect("no test panics while it holds this lock")
 }
 
-async fn serve(stream: TcpStream, state: State) {
+async fn serve(stream: TcpStream, state: SharedSeen) {
     let death = Arc::new(Notify::new());
     let mut connection = h2::server::handshake(stream).await.expect("the client speaks HTTP/2");
     loop {
@@ -120,7 +120,7 @@ async fn serve(stream: TcpStream, state: State) {
 async fn answer(
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
-    state: State,
+    state: SharedSeen,
     death: Arc<Notify>,
 ) {
     let answer = next_answer(&request, &state);
@@ -144,7 +144,7 @@ enum Script {
     Play(Answer),
 }
 
-fn next_answer(request: &Request<RecvStream>, state: &State) -> Script {
+fn next_answer(request: &Request<RecvStream>, state: &SharedSeen) -> Script {
     let mut seen = lock(state);
     if request.uri().path().ends_with("/Authenticate") {
         seen.logins += 1;
@@ -175,7 +175,7 @@ async fn watch(
     mut body: RecvStream,
     respond: SendResponse<Bytes>,
     responses: Vec<pb::WatchResponse>,
-    state: &State,
+    state: &SharedSeen,
 ) -> Result<(), h2::Error> {
     let request: pb::WatchRequest = receive(&mut body).await;
     if let Some(pb::watch_request::RequestUnion::CreateRequest(create)) = request.request_union {

@@ -109,7 +109,7 @@ impl Caller {
             let deadline = upstream.on_request(self.time(now), callers);
             let may_repeat = options.repeat != Repeat::Never && upstream.can_repeat();
             let is_callers_deadline = callers == Some(deadline);
-            Call { deadline, is_callers_deadline, options: &options, may_repeat, attempts: 0 }
+            Attempts { deadline, is_callers_deadline, options: &options, may_repeat, attempts: 0 }
         };
         let mut sent = self.send(&mut attempt, now, None, &mut call)?;
         loop {
@@ -154,7 +154,7 @@ impl Caller {
         attempt: &mut impl FnMut(Try) -> F,
         now: Instant,
         previous: Option<&Arc<str>>,
-        call: &mut Call<'_>,
+        call: &mut Attempts<'_>,
     ) -> Result<Sent<'_, F>, Refusal> {
         let Options { deadline: latest, priority, operation, upload, .. } = call.options;
         let request = Request { priority: *priority, operation: *operation, is_upload: upload.is_some() };
@@ -226,7 +226,7 @@ impl Caller {
 }
 
 /// A request with all its attempts.
-struct Call<'a> {
+struct Attempts<'a> {
     deadline: Time,
     /// Whether the policy would have allowed more time.
     is_callers_deadline: bool,

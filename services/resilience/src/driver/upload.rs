@@ -8,10 +8,10 @@ use tokio::time::Instant;
 /// How far such a body has come. The time for an attempt begins anew with each part: an upload may take long, but must
 /// not get stuck.
 #[derive(Debug)]
-pub struct Upload(Mutex<State>);
+pub struct Upload(Mutex<Progress>);
 
 #[derive(Clone, Copy, Debug)]
-struct State {
+struct Progress {
     /// The caller has to send the next part, or the last one was invalid.
     is_owed: bool,
     /// When the last part was passed on.
@@ -20,14 +20,14 @@ struct State {
 
 impl Default for Upload {
     fn default() -> Upload {
-        Upload(Mutex::new(State { is_owed: false, moved_at: Instant::now() }))
+        Upload(Mutex::new(Progress { is_owed: false, moved_at: Instant::now() }))
     }
 }
 
 impl Upload {
     /// A part was passed on, or the end.
     pub fn on_part(&self) {
-        *self.0.hold() = State { is_owed: false, moved_at: Instant::now() };
+        *self.0.hold() = Progress { is_owed: false, moved_at: Instant::now() };
     }
 
     /// The next part is awaited, or the last one was invalid. If the request fails now, the upstream is not to blame.
@@ -46,7 +46,7 @@ impl Upload {
     /// Until when the upstream has time, if it has `patience` for each part. The body itself limits how long the next
     /// part may take.
     pub(crate) fn deadline(&self, patience: Duration) -> Instant {
-        let State { is_owed, moved_at } = *self.0.hold();
+        let Progress { is_owed, moved_at } = *self.0.hold();
         if is_owed { Instant::now() + patience } else { moved_at + patience }
     }
 }

@@ -19,11 +19,11 @@ use std::sync::{Arc, Mutex};
 /// and [`LaggingEngine::wipe`] end it, and every commit through a handle of an earlier one fails.
 #[derive(Clone, Default, Debug)]
 pub struct LaggingEngine {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<Slots>>,
 }
 
 #[derive(Default, Debug)]
-struct State {
+struct Slots {
     live: BTreeMap<String, SlotId>,
     staged: BTreeMap<String, SlotId>,
     /// What handles write to. A handle whose slot is gone was replaced, and writes for nobody.
@@ -62,7 +62,7 @@ impl Slot {
     }
 }
 
-impl State {
+impl Slots {
     fn new_slot(&mut self) -> SlotId {
         let id = self.next_slot;
         self.next_slot += 1;
@@ -148,7 +148,7 @@ impl LaggingEngine {
     /// A copy of everything that was committed, which no process has opened yet.
     #[must_use]
     pub fn copy(&self) -> LaggingEngine {
-        let (state, mut copy) = (self.state.hold(), State::default());
+        let (state, mut copy) = (self.state.hold(), Slots::default());
         for (space, slot) in &state.live {
             let id = copy.new_slot();
             copy.slots
@@ -168,9 +168,9 @@ impl LaggingEngine {
         state.live.insert(space.to_owned(), id).and_then(|old| state.slots.remove(&old));
     }
 
-    fn handle(&self, state: &State, slot: SlotId) -> Box<dyn Tables> {
+    fn handle(&self, state: &Slots, slot: SlotId) -> Box<dyn Tables> {
         let maps = Arc::clone(state.slots[&slot].visible());
-        let place = Place { engine: self.clone(), slot, process: state.process };
+        let place = CommitTarget { engine: self.clone(), slot, process: state.process };
         Box::new(LaggingTables { maps, place, failed: false })
     }
 }
@@ -214,7 +214,7 @@ impl Engine for LaggingEngine {
 
 /// Where a handle's commits go.
 #[derive(Clone)]
-struct Place {
+struct CommitTarget {
     engine: LaggingEngine,
     slot: SlotId,
     process: u64,
@@ -222,7 +222,7 @@ struct Place {
 
 struct LaggingTables {
     maps: Arc<Maps>,
-    place: Place,
+    place: CommitTarget,
     /// A commit failed: there is no going on.
     failed: bool,
 }
@@ -265,7 +265,7 @@ impl Tables for LaggingTables {
     }
 }
 
-impl Persist for Place {
+impl Persist for CommitTarget {
     fn persist(&self) -> Result<(), TableError> {
         let mut state = self.engine.state.hold();
         state.check(self.process)?;

@@ -11,22 +11,22 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub struct Incomplete {
     max: usize,
-    state: Mutex<State>,
+    state: Mutex<Registry>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Registry {
     next: u64,
     /// By age. A connection is closed when its sender is dropped.
     pending: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-struct Place<'a> {
+struct Registration<'a> {
     all: &'a Incomplete,
     number: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.all.state().pending.remove(&self.number);
     }
@@ -39,7 +39,7 @@ impl Incomplete {
         Incomplete { max, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, Registry> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -55,7 +55,7 @@ impl Incomplete {
         done
     }
 
-    fn enter(&self) -> (Place<'_>, oneshot::Receiver<()>) {
+    fn enter(&self) -> (Registration<'_>, oneshot::Receiver<()>) {
         let (evict, evicted) = oneshot::channel();
         let mut state = self.state();
         if state.pending.len() >= self.max {
@@ -64,7 +64,7 @@ impl Incomplete {
         let number = state.next;
         state.next += 1;
         state.pending.insert(number, evict);
-        (Place { all: self, number }, evicted)
+        (Registration { all: self, number }, evicted)
     }
 }
 

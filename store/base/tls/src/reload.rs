@@ -28,10 +28,10 @@ type Build<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;
 pub(crate) struct Reloading<T> {
     files: Vec<PathBuf>,
     build: Build<T>,
-    state: Mutex<State<T>>,
+    state: Mutex<Loaded<T>>,
 }
 
-struct State<T> {
+struct Loaded<T> {
     current: Arc<T>,
     /// The versions of the files before `current` was read; `None` if a file could not be accessed.
     stamps: Vec<Option<Stamp>>,
@@ -51,7 +51,7 @@ impl<T> Reloading<T> {
     ) -> Result<Self, TlsError> {
         let stamps = stamps(&files);
         let current = Arc::new(build()?);
-        let state = State { current, stamps, checked_at: Instant::now(), complaint: None };
+        let state = Loaded { current, stamps, checked_at: Instant::now(), complaint: None };
         Ok(Reloading { files, build: Box::new(build), state: Mutex::new(state) })
     }
 
@@ -76,7 +76,7 @@ impl<T> Reloading<T> {
         self.lock().current.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
+    fn lock(&self) -> MutexGuard<'_, Loaded<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -38,12 +38,12 @@ pub struct Waiting {
     arrivals: u64,
     waiters: BTreeMap<u64, Waiter>,
     by_client: BTreeMap<u64, u64>,
-    by_place: BTreeMap<Place, BTreeSet<u64>>,
+    by_queue: BTreeMap<QueueKey, BTreeSet<u64>>,
 }
 
 /// Where clients queue: a database and a key, the type that they expect, and the group of the stream's consumers to
 /// which they belong.
-type Place = (u16, Bytes, Group, Option<Bytes>);
+type QueueKey = (u16, Bytes, Group, Option<Bytes>);
 
 /// The result for a client that waited.
 #[derive(Clone, PartialEq, Debug)]
@@ -133,7 +133,7 @@ impl Waiting {
             arrivals: 0,
             waiters: BTreeMap::new(),
             by_client: BTreeMap::new(),
-            by_place: BTreeMap::new(),
+            by_queue: BTreeMap::new(),
         }
     }
 
@@ -161,8 +161,8 @@ impl Waiting {
         }
         self.arrivals += 1;
         let command = command.since_now(dataset);
-        for place in places(&command) {
-            self.by_place.entry(place).or_default().insert(self.arrivals);
+        for queue_key in queues(&command) {
+            self.by_queue.entry(queue_key).or_default().insert(self.arrivals);
         }
         self.by_client.insert(client, self.arrivals);
         self.waiters.insert(self.arrivals, Waiter { client, command });
@@ -174,13 +174,13 @@ impl Waiting {
         let Some(arrival) = self.by_client.remove(&client) else { return false };
         let Waiter { command, .. } =
             self.waiters.remove(&arrival).expect("a client's arrival is that of a waiter");
-        for place in places(&command) {
-            let is_last = self.by_place.get_mut(&place).is_some_and(|queue| {
+        for queue_key in queues(&command) {
+            let is_last = self.by_queue.get_mut(&queue_key).is_some_and(|queue| {
                 queue.remove(&arrival);
                 queue.is_empty()
             });
             if is_last {
-                self.by_place.remove(&place);
+                self.by_queue.remove(&queue_key);
             }
         }
         true
@@ -202,14 +202,14 @@ impl Waiting {
         let mut ready: VecDeque<_> = grown(effects).into();
         let mut served = self.end_groups(dataset, now, effects);
         while let Some((database, key)) = ready.pop_front() {
-            for place in self.places_at(database, Some(&key)) {
+            for queue_key in self.queues_at(database, Some(&key)) {
                 let mut last = 0;
-                while let Some(arrival) = self.next_at(&place, last, dataset, now) {
+                while let Some(arrival) = self.next_at(&queue_key, last, dataset, now) {
                     last = arrival;
                     let Waiter { client, command } = &self.waiters[&arrival];
                     let client = *client;
                     let evaluated = dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key));
-                    match (&evaluated.outcome, &place) {
+                    match (&evaluated.outcome, &queue_key) {
                         (Outcome::Reply(_), _) => {}
                         // The others in the group get nothing either.
                         (_, (.., Group::Stream, Some(_))) => break,
@@ -227,22 +227,24 @@ impl Waiting {
     }
 
     /// The places for a key, or for all keys of the database.
-    fn places_at(&self, database: u16, key: Option<&Bytes>) -> Vec<Place> {
+    fn queues_at(&self, database: u16, key: Option<&Bytes>) -> Vec<QueueKey> {
         let first = (database, key.cloned().unwrap_or_default(), Group::Generic, None);
-        let places = self.by_place.range(first..).map(|(place, _)| place);
-        let is_here = |place: &&Place| place.0 == database && key.is_none_or(|key| *key == place.1);
-        places.take_while(is_here).cloned().collect()
+        let queues = self.by_queue.range(first..).map(|(queue_key, _)| queue_key);
+        let is_here =
+            |queue_key: &&QueueKey| queue_key.0 == database && key.is_none_or(|key| *key == queue_key.1);
+        queues.take_while(is_here).cloned().collect()
     }
 
     /// Ends the waiting of clients that read as part of a group, if its stream is gone.
     fn end_groups(&mut self, dataset: &Dataset, now: UnixMs, effects: &[Effect]) -> Vec<Served> {
         let ended = effects.iter().filter_map(Effect::ended);
-        let places = ended.flat_map(|(database, key)| self.places_at(database, key));
-        let is_ended = |(database, key, _, readers): &Place| {
+        let queues = ended.flat_map(|(database, key)| self.queues_at(database, key));
+        let is_ended = |(database, key, _, readers): &QueueKey| {
             let value = dataset.live(*database, key, now).map(|entry| &entry.value);
             readers.is_some() && !matches!(value, Some(Value::Stream(_)))
         };
-        let arrivals = places.filter(is_ended).flat_map(|place| self.by_place[&place].iter().copied());
+        let arrivals =
+            queues.filter(is_ended).flat_map(|queue_key| self.by_queue[&queue_key].iter().copied());
         let arrivals: BTreeSet<u64> = arrivals.collect();
         let clients: Vec<u64> = arrivals.iter().map(|arrival| self.waiters[arrival].client).collect();
         let end = |client| {
@@ -254,14 +256,14 @@ impl Waiting {
     }
 
     /// The client that has waited longest there, of those that came after `arrival`. None if the key has another type.
-    fn next_at(&self, place: &Place, arrival: u64, dataset: &Dataset, now: UnixMs) -> Option<u64> {
-        let group = match dataset.live(place.0, &place.1, now)?.value {
+    fn next_at(&self, queue_key: &QueueKey, arrival: u64, dataset: &Dataset, now: UnixMs) -> Option<u64> {
+        let group = match dataset.live(queue_key.0, &queue_key.1, now)?.value {
             Value::List(_) => Group::List,
             Value::SortedSet(_) => Group::SortedSet,
             Value::Stream(_) => Group::Stream,
             _ => return None,
         };
-        let queue = self.by_place.get(place).filter(|_| group == place.2)?;
+        let queue = self.by_queue.get(queue_key).filter(|_| group == queue_key.2)?;
         queue.range(arrival + 1..).next().copied()
     }
 }
@@ -283,7 +285,7 @@ fn awaited(command: &Command) -> impl Iterator<Item = &Bytes> {
     command.keys().take(count)
 }
 
-fn places(command: &Command) -> impl Iterator<Item = Place> {
+fn queues(command: &Command) -> impl Iterator<Item = QueueKey> {
     let readers = match command.spec.keys {
         Keys::Streams => ReadArguments::parse(&command.arguments).ok().and_then(|read| read.group),
         _ => None,

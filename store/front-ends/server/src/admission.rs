@@ -1,7 +1,7 @@
 //! Authenticates callers, and checks whether they may call a method.
 //!
 //! **Problem.** A method that forgets to check permissions is a security hole. **Idea.** Only [`authorize`] creates a
-//! [`Call`], and it looks the method up in one table (`access::rights`); methods that are not in the table need the
+//! [`Rpc`], and it looks the method up in one table (`access::rights`); methods that are not in the table need the
 //! root role. Permissions for keys are decided by `kv::rights` in two places that no handler can bypass: on the view
 //! that a read uses, and when a write is applied. **Invariant.** This module only decides who the caller is.
 //!
@@ -11,7 +11,7 @@
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
 use crate::access::{Caller, Right, rights};
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::counters::Method;
 use crate::error;
 use crate::secure::PeerIdentity;
@@ -41,8 +41,8 @@ pub(crate) async fn authorize(
     method: Method,
     headers: &HeaderMap,
     extensions: &Extensions,
-) -> Result<Call, Status> {
-    let mut call = Call::read(server, method, headers)?;
+) -> Result<Rpc, Status> {
+    let mut call = Rpc::read(server, method, headers)?;
     call.await_leader().await?;
     call.peer_identity = extensions.get().and_then(|PeerIdentity(name)| name.clone());
     call.caller = caller(&call, method, headers).await?;
@@ -53,7 +53,7 @@ pub(crate) async fn authorize(
 ///
 /// # Errors
 /// The status for the client, if it may not call `method`.
-async fn caller(call: &Call, method: Method, headers: &HeaderMap) -> Result<Option<Caller>, Status> {
+async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Option<Caller>, Status> {
     let right = rights::of(method);
     let users = &call.server.default_keyspace().keyspace;
     let mut view = users.local_view();

@@ -1,7 +1,7 @@
 //! Handles one call, from its HTTP request to its HTTP response.
 
 use crate::admission::authorize;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::counters::Method;
 use crate::error;
 use crate::grpc::{
@@ -33,7 +33,7 @@ pub(crate) fn unary<Q, F, R>(
 ) -> Answering
 where
     Q: Message + Default,
-    F: FnOnce(Call, Q) -> R + Send + 'static,
+    F: FnOnce(Rpc, Q) -> R + Send + 'static,
     R: Future<Output = Result<Reply, Status>> + Send + 'static,
 {
     let handle = |call, bytes| -> Handling {
@@ -53,7 +53,7 @@ async fn exchange(
     server: Arc<Server>,
     method: Method,
     request: Request<Incoming>,
-    handle: Box<dyn FnOnce(Call, Bytes) -> Handling + Send>,
+    handle: Box<dyn FnOnce(Rpc, Bytes) -> Handling + Send>,
 ) -> Response<Body> {
     let Some(open) = server.client.open_call() else { return too_many(&server, method) };
     let started = Instant::now();
@@ -126,7 +126,7 @@ pub(crate) async fn streaming<F, R>(
     handler: F,
 ) -> Response<Body>
 where
-    F: FnOnce(Call, Messages<Incoming>) -> R,
+    F: FnOnce(Rpc, Messages<Incoming>) -> R,
     R: Future<Output = Result<Streamed, Status>>,
 {
     let Some(open) = server.client.open_stream() else { return too_many(&server, method) };

@@ -34,7 +34,7 @@ const CONSISTENCY: &str = "quorate-consistency";
 const HAS_LEADER: &str = "hasleader";
 const API_VERSION: &str = "client-api-version";
 
-pub(crate) struct Call {
+pub(crate) struct Rpc {
     pub(crate) server: Arc<Server>,
     pub(crate) served: Arc<Served>,
     /// The selected keyspace, if it has Redis data. Only snapshots support that; `served` is the default keyspace then.
@@ -67,7 +67,7 @@ pub(crate) struct Done {
     pub(crate) index: LogIndex,
 }
 
-impl Call {
+impl Rpc {
     /// Reads a call's metadata. The user is not known yet: only `admission` may create calls.
     pub(crate) fn read(server: Arc<Server>, method: Method, headers: &HeaderMap) -> Result<Self, Status> {
         let named = headers.get(KEYSPACE).filter(|_| !method.is_about_cluster());
@@ -98,7 +98,7 @@ impl Call {
         let numbered = numbered.transpose()?;
         let options = RequestOptions { timeout: timeout(headers), require_leader, trace: None };
         let (peer_identity, caller, started) = (None, None, Instant::now());
-        Ok(Call {
+        Ok(Rpc {
             server,
             served,
             redis_keyspace,

@@ -23,13 +23,13 @@ pub struct Roster {
     /// The id of the cluster according to the start options. A cluster that was restored from a backup has a different
     /// one.
     pub configured_cluster: ClusterId,
-    state: Mutex<State>,
+    state: Mutex<Peers>,
     /// Grows whenever the set of accepted nodes may have changed.
     changes: AtomicU64,
     visits: Notify,
 }
 
-struct State {
+struct Peers {
     known: KnownMembers,
     /// The members in the start options, because the list may still have old addresses.
     configured: BTreeMap<NodeId, Member>,
@@ -52,7 +52,7 @@ pub struct Introduction {
     pub redis_address: String,
 }
 
-impl State {
+impl Peers {
     /// The addresses of `id` in the list and in the start options. For a member that joined later, the start options
     /// contain its name, but not its id.
     fn known_addresses(&self, id: NodeId) -> Vec<String> {
@@ -75,7 +75,7 @@ impl State {
 impl Roster {
     /// The cluster as node `me` was started. `is_new`: it is an initial member that starts for the first time.
     pub fn new(me: NodeId, members: &[Member], is_new: bool) -> Self {
-        let state = State {
+        let state = Peers {
             known: KnownMembers::new(me, members.to_vec(), is_new),
             configured: members.iter().map(|member| (member.id, member.clone())).collect(),
             join: Vec::new(),
@@ -179,7 +179,7 @@ impl Roster {
 
     /// Stores the addresses of a node that was accepted, or of this one when it starts.
     pub fn introduce(&self, id: NodeId, node: Introduction) {
-        let State { known, introduced, .. } = &mut *self.state.hold();
+        let Peers { known, introduced, .. } = &mut *self.state.hold();
         if introduced.len() >= INTRODUCED_MAX {
             introduced.retain(|id, _| known.list().present.contains_key(id));
         }

@@ -11,7 +11,7 @@
 use super::bad_input::Reason;
 use super::event::{Event, EventKind, Whole};
 use super::faults::Faults;
-use crate::history::{Builder, Call, History, Misuse, Order, Outcome, Return, Stamp, Value};
+use crate::history::{Builder, History, Invoke, Misuse, Order, Outcome, Return, Stamp, Value};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -180,7 +180,7 @@ impl Assembly {
                 name
             }
         };
-        let call = Call {
+        let call = Invoke {
             process: &process,
             session: event.session.as_deref(),
             node: event.node,

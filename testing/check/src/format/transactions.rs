@@ -6,7 +6,7 @@
 //! In formats that write the initial version as 0, a read of 0 becomes a read of nil, unless the file itself writes 0
 //! to that key.
 
-use crate::history::{Builder, Call, History, Misuse, Order, Outcome, Return, Stamp, Value};
+use crate::history::{Builder, History, Invoke, Misuse, Order, Outcome, Return, Stamp, Value};
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub fn history(mut transactions: Vec<Transaction>, zero_is_initial: bool) -> Res
         let (process, line) = (&*transaction.session, transaction.line);
         let (f, at) = (Arc::clone(&txn), Stamp::Next);
         let key = Value::Nil;
-        builder.call(Call { process, session: None, node: None, f, key, input, at, line, time: None })?;
+        builder.call(Invoke { process, session: None, node: None, f, key, input, at, line, time: None })?;
         builder.ret(process, Return { outcome: transaction.outcome, output, at, line, time: None })?;
     }
     builder.finish()

@@ -48,7 +48,7 @@ pub enum Misuse {
 
 /// A call from a source.
 #[derive(Clone, Debug)]
-pub struct Call<'a> {
+pub struct Invoke<'a> {
     pub process: &'a str,
     /// The name of the session. By default, each process is a session.
     pub session: Option<&'a str>,
@@ -87,11 +87,11 @@ pub struct Builder {
     processes: Names,
     sessions: Names,
     /// The pending call and the current session of each process.
-    states: Vec<State>,
+    states: Vec<ProcessState>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct State {
+struct ProcessState {
     open: Option<u32>,
     /// Number of its operations with an unknown result. Each of them ends a session.
     generation: u32,
@@ -155,12 +155,12 @@ impl Builder {
     ///
     /// # Errors
     /// If the process has a pending call, or if there are too many operations. Then nothing is added.
-    pub fn call(&mut self, call: Call<'_>) -> Result<(), Misuse> {
+    pub fn call(&mut self, call: Invoke<'_>) -> Result<(), Misuse> {
         if self.ops.len() >= MAX_OPS {
             return Err(Misuse::TooMany);
         }
         let process = ProcessId(self.processes.id(call.process));
-        self.states.resize(self.processes.names.len(), State::default());
+        self.states.resize(self.processes.names.len(), ProcessState::default());
         let state = self.states[process.0 as usize];
         if let Some(open) = state.open {
             let line = self.ops[open as usize].0.lines.call;
@@ -302,12 +302,12 @@ fn check_sessions(history: &History) -> Result<(), Misuse> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Builder, Call, Misuse, Return, Stamp};
+    use super::{Builder, Invoke, Misuse, Return, Stamp};
     use crate::history::{History, OpId, Order, Outcome, Point, Value};
 
-    fn call(process: &str, at: Stamp) -> Call<'_> {
+    fn call(process: &str, at: Stamp) -> Invoke<'_> {
         let (key, input) = (Value::Nil, Value::Nil);
-        Call { process, session: None, node: None, f: "read".into(), key, input, at, line: 0, time: None }
+        Invoke { process, session: None, node: None, f: "read".into(), key, input, at, line: 0, time: None }
     }
 
     fn ret(outcome: Outcome, at: Stamp) -> Return {

@@ -13,7 +13,7 @@ mod builder;
 mod recorder;
 mod value;
 
-pub use builder::{Builder, Call, MAX_OPS, Misuse, Return, Stamp};
+pub use builder::{Builder, Invoke, MAX_OPS, Misuse, Return, Stamp};
 pub use recorder::{ActiveFault, Client, Pending, Recorder};
 pub use value::Value;
 

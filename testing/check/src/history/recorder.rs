@@ -9,7 +9,7 @@
 //!
 //! It works in threads and in async tasks: the lock is held only while an event is added.
 
-use super::{Builder, Call, History, Nanos, Order, Outcome, Return, Stamp, Value};
+use super::{Builder, History, Invoke, Nanos, Order, Outcome, Return, Stamp, Value};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Records the operations of many clients. Clones record into the same history.
@@ -131,7 +131,7 @@ impl Client {
         let recorded = !is_full && {
             let (node, key, input) = (self.node.clone(), key.into(), input.into());
             let process = &self.name;
-            let call = Call { process, session: None, node, f, key, input, at: Stamp::Next, line: 0, time };
+            let call = Invoke { process, session: None, node, f, key, input, at: Stamp::Next, line: 0, time };
             shared.builder.call(call).is_ok()
         };
         shared.refused_count += u64::from(!recorded);

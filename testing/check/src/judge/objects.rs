@@ -14,8 +14,8 @@ use rustc_hash::FxHashSet;
 pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Result<Report, BadHistory> {
     let mut board = Board::new(&OBJECT_LEVELS);
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Objects(kind), history));
-    let question = Question { calls: kind.parse(history)?, history, runner: settings.runner };
-    decide_all(&mut board, &plan(settings.level, demanded), demanded, settings.allowance, &question);
+    let problem = Problem { calls: kind.parse(history)?, history, runner: settings.runner };
+    decide_all(&mut board, &plan(settings.level, demanded), demanded, settings.allowance, &problem);
     Ok(Report { model: kind.name(), levels: board.finish(), findings: Vec::new(), facts: Vec::new() })
 }
 
@@ -32,13 +32,13 @@ fn plan(wanted: Option<Level>, demanded: Level) -> Vec<Level> {
     }
 }
 
-struct Question<'a> {
+struct Problem<'a> {
     calls: Calls,
     history: &'a History,
     runner: &'a dyn Runner,
 }
 
-impl Decider for Question<'_> {
+impl Decider for Problem<'_> {
     fn decide(&self, level: Level, budget: &Budget<'_>) -> Verdict {
         decide(level, &self.calls, self.history, budget, self.runner)
     }
@@ -67,7 +67,7 @@ fn decide(
     }
 }
 
-impl Question<'_> {
+impl Problem<'_> {
     /// The violation in another history of the same kind, if there is one.
     fn violation_of(&self, level: Level, part: &History, budget: &Budget<'_>) -> Option<Violation> {
         let calls = self.calls.model.parse(part).ok()?;

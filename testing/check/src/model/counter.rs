@@ -22,7 +22,7 @@ pub struct Counter {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct CounterCall {
     object: u32,
     delta: i64,
     result: Option<Returned>,
@@ -68,11 +68,11 @@ fn echo(op: &Op) -> Result<Option<Returned>, Misfit> {
 
 impl Model for Counter {
     type State = i64;
-    type Call = Call;
+    type Call = CounterCall;
 
     const NAME: &'static str = "counter";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<CounterCall, Misfit> {
         let (delta, result) = match &*op.f {
             "read" | "r" | "get" if op.output.is_nil() => (0, Some(Returned::Before(self.initial))),
             "read" | "r" | "get" => (0, returned(op)?.map(Returned::Before)),
@@ -86,10 +86,10 @@ impl Model for Counter {
             }
             _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
         };
-        Ok(Call { object: self.objects.id(&op.key), delta, result })
+        Ok(CounterCall { object: self.objects.id(&op.key), delta, result })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &CounterCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -106,7 +106,7 @@ impl Model for Counter {
         self.initial
     }
 
-    fn step(&self, state: &i64, call: &Call, seen: bool) -> Option<i64> {
+    fn step(&self, state: &i64, call: &CounterCall, seen: bool) -> Option<i64> {
         let after = state.wrapping_add(call.delta);
         let fits = match call.result {
             _ if !seen => true,
@@ -117,7 +117,7 @@ impl Model for Counter {
         fits.then_some(after)
     }
 
-    fn reads_only(&self, call: &Call, _: bool) -> bool {
+    fn reads_only(&self, call: &CounterCall, _: bool) -> bool {
         call.delta == 0
     }
 }

@@ -24,7 +24,7 @@ pub struct FencedLock {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct LockCall {
     object: u32,
     process: ProcessId,
     what: Function,
@@ -45,7 +45,7 @@ enum Function {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct State {
+pub struct LockState {
     owner: Option<ProcessId>,
     /// The newest token so far. It can be lower than the real one, if that is unknown.
     given: Option<i64>,
@@ -64,12 +64,12 @@ fn token(value: &Value) -> Option<i64> {
 }
 
 impl Model for FencedLock {
-    type State = State;
-    type Call = Call;
+    type State = LockState;
+    type Call = LockCall;
 
     const NAME: &'static str = "fenced-lock";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<LockCall, Misfit> {
         let done = op.output != Value::Bool(false);
         let what = match &*op.f {
             "acquire" | "lock" if op.outcome != Outcome::Ok || !done => Function::Acquire(None),
@@ -85,10 +85,10 @@ impl Model for FencedLock {
             }
             _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
         };
-        Ok(Call { object: self.objects.id(&op.key), process: op.process, what })
+        Ok(LockCall { object: self.objects.id(&op.key), process: op.process, what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &LockCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -96,45 +96,45 @@ impl Model for FencedLock {
         self.objects.name(object)
     }
 
-    fn initial(&self) -> State {
-        State { owner: None, given: None, met: None }
+    fn initial(&self) -> LockState {
+        LockState { owner: None, given: None, met: None }
     }
 
-    fn step(&self, state: &State, call: &Call, seen: bool) -> Option<State> {
+    fn step(&self, state: &LockState, call: &LockCall, seen: bool) -> Option<LockState> {
         let owner = Some(call.process);
         match call.what {
             Function::Acquire(_) if !seen && state.owner.is_some() => Some(state.clone()),
             Function::Acquire(_) if !seen => {
                 let given = Some(state.given.map_or(i64::MIN, |given| given.saturating_add(1)));
-                Some(State { owner, given, ..*state })
+                Some(LockState { owner, given, ..*state })
             }
             Function::Acquire(Some(token)) => {
                 let fits = state.owner.is_none() && state.given.is_none_or(|given| given < token);
-                fits.then_some(State { owner, given: Some(token), ..*state })
+                fits.then_some(LockState { owner, given: Some(token), ..*state })
             }
             Function::Acquire(None) => state.owner.is_some().then(|| state.clone()),
             Function::Release { done } => {
                 let fits = state.owner == owner;
-                let after = || if fits { State { owner: None, ..*state } } else { state.clone() };
+                let after = || if fits { LockState { owner: None, ..*state } } else { state.clone() };
                 (!seen || fits == done).then(after)
             }
-            Function::Expire => Some(State { owner: None, ..*state }),
+            Function::Expire => Some(LockState { owner: None, ..*state }),
             Function::Guarded { token, admitted } => {
                 let fits = state.met.is_none_or(|met| met <= token);
-                let after = || if fits { State { met: Some(token), ..*state } } else { state.clone() };
+                let after = || if fits { LockState { met: Some(token), ..*state } } else { state.clone() };
                 (!seen || fits == admitted).then(after)
             }
         }
     }
 
-    fn reads_only(&self, call: &Call, seen: bool) -> bool {
+    fn reads_only(&self, call: &LockCall, seen: bool) -> bool {
         let refused = Function::Release { done: false };
         seen && (call.what == Function::Acquire(None)
             || call.what == refused
             || matches!(call.what, Function::Guarded { admitted: false, .. }))
     }
 
-    fn show_state(&self, state: &State) -> String {
+    fn show_state(&self, state: &LockState) -> String {
         let number = |token: Option<i64>| token.map_or_else(|| "none".to_owned(), |token| token.to_string());
         let held = if state.owner.is_some() { "held" } else { "free" };
         format!("{held}, newest token given {}, met {}", number(state.given), number(state.met))

@@ -27,7 +27,7 @@ pub struct Kv {
 
 /// A call. `None` means no value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct KvCall {
     object: u32,
     what: Function,
 }
@@ -175,11 +175,11 @@ impl Kv {
 
 impl Model for Kv {
     type State = Text;
-    type Call = Call;
+    type Call = KvCall;
 
     const NAME: &'static str = "kv";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<KvCall, Misfit> {
         let f = &*op.f;
         let has_argument = !matches!(f, "get" | "read" | "r" | "delete" | "remove" | "del");
         let (key, arguments) = keyed(op, has_argument);
@@ -196,10 +196,10 @@ impl Model for Kv {
             "cas" | "compare-and-set" => self.cas(op, arguments)?,
             _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
         };
-        Ok(Call { object, what })
+        Ok(KvCall { object, what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &KvCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -211,7 +211,7 @@ impl Model for Kv {
         Text::default()
     }
 
-    fn step(&self, state: &Text, call: &Call, seen: bool) -> Option<Text> {
+    fn step(&self, state: &Text, call: &KvCall, seen: bool) -> Option<Text> {
         match &call.what {
             Function::Get(returned) => (!seen || state.is(returned.as_ref())).then(|| state.clone()),
             Function::Put(piece) => Some(Text::of(piece.as_ref())),
@@ -225,7 +225,7 @@ impl Model for Kv {
         }
     }
 
-    fn reads_only(&self, call: &Call, seen: bool) -> bool {
+    fn reads_only(&self, call: &KvCall, seen: bool) -> bool {
         match call.what {
             Function::Get(_) | Function::Append(None) => true,
             Function::Cas { done, .. } => seen && !done,
@@ -233,7 +233,7 @@ impl Model for Kv {
         }
     }
 
-    fn overwrites(&self, call: &Call, _: bool) -> bool {
+    fn overwrites(&self, call: &KvCall, _: bool) -> bool {
         matches!(call.what, Function::Put(_))
     }
 
@@ -243,7 +243,7 @@ impl Model for Kv {
         format!("{:?}", pieces.concat())
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &KvCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         let id = |piece: &Option<Piece>| piece.as_ref().map(|piece| piece.id);
         match &call.what {

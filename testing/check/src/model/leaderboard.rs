@@ -22,7 +22,7 @@ pub struct Leaderboard {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct BoardCall {
     object: u32,
     what: Function,
 }
@@ -40,26 +40,26 @@ enum Function {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct State {
+pub struct Standings {
     scores: Ordered<Member, i64>,
     order: Ordered<(i64, Member)>,
 }
 
-impl State {
+impl Standings {
     fn score(&self, member: &Member) -> Option<i64> {
         self.scores.get(member).copied()
     }
 
-    fn with(&self, member: &Member, score: i64) -> State {
-        let State { scores, order } = self.without(member);
+    fn with(&self, member: &Member, score: i64) -> Standings {
+        let Standings { scores, order } = self.without(member);
         let (by_member, by_score) = (Arc::clone(member), Arc::clone(member));
-        State { scores: scores.with(by_member, score), order: order.with((score, by_score), ()) }
+        Standings { scores: scores.with(by_member, score), order: order.with((score, by_score), ()) }
     }
 
-    fn without(&self, member: &Member) -> State {
+    fn without(&self, member: &Member) -> Standings {
         let Some(score) = self.score(member) else { return self.clone() };
         let order = self.order.without(&(score, Arc::clone(member)));
-        State { scores: self.scores.without(member), order }
+        Standings { scores: self.scores.without(member), order }
     }
 
     fn rank(&self, member: &Member) -> Option<i64> {
@@ -127,12 +127,12 @@ fn top(op: &Op) -> Result<Function, Misfit> {
 }
 
 impl Model for Leaderboard {
-    type State = State;
-    type Call = Call;
+    type State = Standings;
+    type Call = BoardCall;
 
     const NAME: &'static str = "leaderboard";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<BoardCall, Misfit> {
         let what = match &*op.f {
             "add" | "set-score" | "zadd" => {
                 let (member, score) = scored(op)?;
@@ -148,10 +148,10 @@ impl Model for Leaderboard {
             "top" | "top-n" | "zrevrange" => top(op)?,
             _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
         };
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(BoardCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &BoardCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -159,11 +159,11 @@ impl Model for Leaderboard {
         self.objects.name(object)
     }
 
-    fn initial(&self) -> State {
-        State::default()
+    fn initial(&self) -> Standings {
+        Standings::default()
     }
 
-    fn step(&self, state: &State, call: &Call, seen: bool) -> Option<State> {
+    fn step(&self, state: &Standings, call: &BoardCall, seen: bool) -> Option<Standings> {
         let fits = |returned: Option<bool>, is: bool| !seen || returned.is_none_or(|returned| returned == is);
         match &call.what {
             Function::Add { member, score, was_new } => {
@@ -186,11 +186,11 @@ impl Model for Leaderboard {
         }
     }
 
-    fn reads_only(&self, call: &Call, _: bool) -> bool {
+    fn reads_only(&self, call: &BoardCall, _: bool) -> bool {
         matches!(call.what, Function::Score { .. } | Function::Rank { .. } | Function::Top { .. })
     }
 
-    fn show_state(&self, state: &State) -> String {
+    fn show_state(&self, state: &Standings) -> String {
         let entries = state.order.iter_back();
         let entries =
             entries.map(|((score, member), ())| Value::list([Value::text(member), Value::Int(*score)]));

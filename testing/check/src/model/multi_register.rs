@@ -26,7 +26,7 @@ pub struct MultiRegister {
 
 /// The reads and writes of a call, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct TxnCall {
     mops: Box<[Mop]>,
 }
 
@@ -94,11 +94,11 @@ impl MultiRegister {
 
 impl Model for MultiRegister {
     type State = Ordered<u32, u32>;
-    type Call = Call;
+    type Call = TxnCall;
 
     const NAME: &'static str = "multi-register";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<TxnCall, Misfit> {
         let is_read = match &*op.f {
             "txn" | "transaction" => None,
             "read" | "r" => Some(true),
@@ -120,10 +120,10 @@ impl Model for MultiRegister {
             (_, source) => self.mops(op, source)?,
         };
         self.connect(&mops);
-        Ok(Call { mops })
+        Ok(TxnCall { mops })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &TxnCall) -> Option<u32> {
         // A transaction without reads and writes is always legal. It belongs to the first key.
         Some(call.mops.first().map_or(0, |mop| self.root(mop.key)))
     }
@@ -145,7 +145,7 @@ impl Model for MultiRegister {
         Ordered::default()
     }
 
-    fn step(&self, state: &Ordered<u32, u32>, call: &Call, seen: bool) -> Option<Ordered<u32, u32>> {
+    fn step(&self, state: &Ordered<u32, u32>, call: &TxnCall, seen: bool) -> Option<Ordered<u32, u32>> {
         let mut state = state.clone();
         for mop in &call.mops {
             if mop.is_read {
@@ -162,7 +162,7 @@ impl Model for MultiRegister {
         Some(state)
     }
 
-    fn reads_only(&self, call: &Call, _: bool) -> bool {
+    fn reads_only(&self, call: &TxnCall, _: bool) -> bool {
         call.mops.iter().all(|mop| mop.is_read)
     }
 
@@ -173,7 +173,7 @@ impl Model for MultiRegister {
         Value::map(pairs).to_string()
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &TxnCall, seen: bool, out: &mut Vec<Access>) -> bool {
         // Accesses describe only one object, so they cannot describe several reads and writes.
         match &*call.mops {
             [] => true,

@@ -18,7 +18,7 @@ pub struct Mutex {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct MutexCall {
     object: u32,
     process: ProcessId,
     is_acquire: bool,
@@ -27,21 +27,21 @@ pub struct Call {
 
 impl Model for Mutex {
     type State = Option<ProcessId>;
-    type Call = Call;
+    type Call = MutexCall;
 
     const NAME: &'static str = "mutex";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<MutexCall, Misfit> {
         let is_acquire = match &*op.f {
             "acquire" | "lock" => true,
             "release" | "unlock" => false,
             _ => return Err(Misfit::function::<Self>(op, "acquire and release")),
         };
         let done = op.output != Value::Bool(false);
-        Ok(Call { object: self.objects.id(&op.key), process: op.process, is_acquire, done })
+        Ok(MutexCall { object: self.objects.id(&op.key), process: op.process, is_acquire, done })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &MutexCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -53,7 +53,7 @@ impl Model for Mutex {
         None
     }
 
-    fn step(&self, owner: &Option<ProcessId>, call: &Call, seen: bool) -> Option<Option<ProcessId>> {
+    fn step(&self, owner: &Option<ProcessId>, call: &MutexCall, seen: bool) -> Option<Option<ProcessId>> {
         let (fits, after) = if call.is_acquire {
             (owner.is_none(), Some(call.process))
         } else {
@@ -62,7 +62,7 @@ impl Model for Mutex {
         (!seen || fits == call.done).then_some(if fits { after } else { *owner })
     }
 
-    fn reads_only(&self, call: &Call, seen: bool) -> bool {
+    fn reads_only(&self, call: &MutexCall, seen: bool) -> bool {
         seen && !call.done
     }
 

@@ -29,7 +29,7 @@ enum Inserted {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct HeapCall {
     object: u32,
     what: Function,
 }
@@ -52,7 +52,7 @@ type Content = Ordered<(i64, u32), u32>;
 
 /// The possible contents of the queue: at least one, sorted by hash, without duplicates.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct State(Box<[Content]>);
+pub struct Contents(Box<[Content]>);
 
 const FUNCTIONS: &str = "insert and delete-min";
 
@@ -117,12 +117,12 @@ fn removed(content: &Content, returned: Option<Returned>, out: &mut Vec<Content>
 }
 
 impl Model for PriorityQueue {
-    type State = State;
-    type Call = Call;
+    type State = Contents;
+    type Call = HeapCall;
 
     const NAME: &'static str = "priority-queue";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<HeapCall, Misfit> {
         let what = match &*op.f {
             "insert" | "enqueue" | "push" | "add" | "offer" => match (&op.input, op.input.as_pair()) {
                 (_, Some((Value::Int(priority), value))) if !value.is_nil() => {
@@ -141,10 +141,10 @@ impl Model for PriorityQueue {
         if let Function::Insert { priority, value } = what {
             self.note(value, priority);
         }
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(HeapCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &HeapCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -152,11 +152,11 @@ impl Model for PriorityQueue {
         self.objects.name(object)
     }
 
-    fn initial(&self) -> State {
-        State([Content::default()].into())
+    fn initial(&self) -> Contents {
+        Contents([Content::default()].into())
     }
 
-    fn step(&self, state: &State, call: &Call, seen: bool) -> Option<State> {
+    fn step(&self, state: &Contents, call: &HeapCall, seen: bool) -> Option<Contents> {
         let mut after: Vec<Content> = Vec::with_capacity(state.0.len());
         for content in &state.0 {
             match call.what {
@@ -170,14 +170,14 @@ impl Model for PriorityQueue {
             });
             after.dedup();
         }
-        (!after.is_empty()).then(|| State(after.into()))
+        (!after.is_empty()).then(|| Contents(after.into()))
     }
 
     fn discipline(&self) -> Discipline {
         Discipline::Priority
     }
 
-    fn show_state(&self, state: &State) -> String {
+    fn show_state(&self, state: &Contents) -> String {
         let show = |content: &Content| {
             let entries = content.iter().flat_map(|((priority, value), count)| {
                 let entry = Value::list([Value::Int(*priority), self.values.value(*value).clone()]);
@@ -188,7 +188,7 @@ impl Model for PriorityQueue {
         state.0.iter().map(show).collect::<Vec<_>>().join(" or ")
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &HeapCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         out.push(match call.what {
             Function::Insert { priority, value } => Access::Insert { object, value, priority },

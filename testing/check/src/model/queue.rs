@@ -19,7 +19,7 @@ pub struct Queue {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct QueueCall {
     object: u32,
     what: Function,
 }
@@ -92,11 +92,11 @@ impl Hash for Line {
 
 impl Model for Queue {
     type State = Line;
-    type Call = Call;
+    type Call = QueueCall;
 
     const NAME: &'static str = "queue";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<QueueCall, Misfit> {
         let what = match &*op.f {
             "enqueue" | "enq" | "offer" | "send" if op.input.is_nil() => {
                 return Err(Misfit::value::<Self>(op, "a value", &op.input));
@@ -106,10 +106,10 @@ impl Model for Queue {
             "dequeue" | "deq" | "poll" | "receive" => Function::Dequeue(Some(self.values.id(&op.output))),
             _ => return Err(Misfit::function::<Self>(op, "enqueue and dequeue")),
         };
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(QueueCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &QueueCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -121,7 +121,7 @@ impl Model for Queue {
         Line::default()
     }
 
-    fn step(&self, state: &Line, call: &Call, seen: bool) -> Option<Line> {
+    fn step(&self, state: &Line, call: &QueueCall, seen: bool) -> Option<Line> {
         match call.what {
             Function::Enqueue(value) => Some(state.push(value)),
             Function::Dequeue(returned) => match state.pop() {
@@ -139,7 +139,7 @@ impl Model for Queue {
         Value::list(state.values().into_iter().map(|value| self.values.value(value).clone())).to_string()
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &QueueCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         out.push(match call.what {
             Function::Enqueue(value) => Access::Insert { object, value, priority: 0 },

@@ -49,7 +49,7 @@ struct Rule {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct LimiterCall {
     object: u32,
     now: i64,
     cost: i64,
@@ -57,7 +57,7 @@ pub struct Call {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct State {
+pub struct Usage {
     /// The time of the last admitted request.
     last: Option<i64>,
     /// Sliding window: time and cost of the requests that may still count, oldest first.
@@ -67,9 +67,9 @@ pub struct State {
     used: i128,
 }
 
-impl State {
+impl Usage {
     /// The state after a request with this cost, if it is admitted.
-    fn admit(&self, rule: Rule, now: i64, cost: i64) -> Option<State> {
+    fn admit(&self, rule: Rule, now: i64, cost: i64) -> Option<Usage> {
         let now = self.last.map_or(now, |last| now.max(last));
         let (limit, window, cost_wide) = (i128::from(rule.limit), i128::from(rule.window), i128::from(cost));
         let last = Some(now);
@@ -79,18 +79,18 @@ impl State {
                 let still = self.admitted.iter().copied().filter(counts);
                 let used: i128 = still.clone().map(|(_, cost)| i128::from(cost)).sum();
                 let admitted = still.chain([(now, cost)]).collect();
-                (used + cost_wide <= limit).then_some(State { last, admitted, used: 0 })
+                (used + cost_wide <= limit).then_some(Usage { last, admitted, used: 0 })
             }
             Algorithm::FixedWindow => {
                 let is_same =
                     self.last.is_some_and(|last| last.div_euclid(rule.window) == now.div_euclid(rule.window));
                 let used = if is_same { self.used } else { 0 } + cost_wide;
-                (used <= limit).then_some(State { last, admitted: Box::default(), used })
+                (used <= limit).then_some(Usage { last, admitted: Box::default(), used })
             }
             Algorithm::TokenBucket => {
                 let passed = self.last.map_or(0, |last| i128::from(now) - i128::from(last));
                 let used = (self.used - passed * limit).max(0) + cost_wide * window;
-                (used <= limit * window).then_some(State { last, admitted: Box::default(), used })
+                (used <= limit * window).then_some(Usage { last, admitted: Box::default(), used })
             }
         }
     }
@@ -153,12 +153,12 @@ impl RateLimiter {
 }
 
 impl Model for RateLimiter {
-    type State = State;
-    type Call = Call;
+    type State = Usage;
+    type Call = LimiterCall;
 
     const NAME: &'static str = "rate-limiter";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<LimiterCall, Misfit> {
         if !matches!(&*op.f, "allow" | "acquire" | "try-acquire" | "request" | "take") {
             return Err(Misfit::function::<Self>(op, "allow"));
         }
@@ -177,10 +177,10 @@ impl Model for RateLimiter {
         if self.rules[object as usize] != rule {
             return Err(Misfit::value::<Self>(op, "the same limits as other requests of its key", &op.input));
         }
-        Ok(Call { object, now, cost, admitted })
+        Ok(LimiterCall { object, now, cost, admitted })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &LimiterCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -188,24 +188,24 @@ impl Model for RateLimiter {
         self.objects.name(object)
     }
 
-    fn initial(&self) -> State {
-        State::default()
+    fn initial(&self) -> Usage {
+        Usage::default()
     }
 
-    fn step(&self, state: &State, call: &Call, seen: bool) -> Option<State> {
+    fn step(&self, state: &Usage, call: &LimiterCall, seen: bool) -> Option<Usage> {
         let after = state.admit(self.rules[call.object as usize], call.now, call.cost);
         (!seen || after.is_some() == call.admitted).then(|| after.unwrap_or_else(|| state.clone()))
     }
 
-    fn reads_only(&self, call: &Call, seen: bool) -> bool {
+    fn reads_only(&self, call: &LimiterCall, seen: bool) -> bool {
         seen && !call.admitted
     }
 
-    fn state_bytes(&self, state: &State) -> usize {
-        size_of::<State>() + size_of_val(&*state.admitted)
+    fn state_bytes(&self, state: &Usage) -> usize {
+        size_of::<Usage>() + size_of_val(&*state.admitted)
     }
 
-    fn show_state(&self, state: &State) -> String {
+    fn show_state(&self, state: &Usage) -> String {
         match state.last {
             None => "nothing admitted".to_owned(),
             Some(last) if state.admitted.is_empty() => format!("used {} at {last}", state.used),

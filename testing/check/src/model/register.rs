@@ -21,7 +21,7 @@ pub struct Register {
 
 /// Values are numbers; `None` is the initial value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct RegisterCall {
     object: u32,
     what: Function,
 }
@@ -41,11 +41,11 @@ impl Register {
 
 impl Model for Register {
     type State = Option<u32>;
-    type Call = Call;
+    type Call = RegisterCall;
 
     const NAME: &'static str = "register";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<RegisterCall, Misfit> {
         let what = match &*op.f {
             "read" | "r" | "get" => Function::Read(self.number(&op.output)),
             "write" | "w" | "put" | "set" => Function::Write(self.number(&op.input)),
@@ -58,10 +58,10 @@ impl Model for Register {
             }
             _ => return Err(Misfit::function::<Self>(op, "read, write, cas and delete")),
         };
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(RegisterCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &RegisterCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -78,7 +78,7 @@ impl Model for Register {
         None
     }
 
-    fn step(&self, state: &Option<u32>, call: &Call, seen: bool) -> Option<Option<u32>> {
+    fn step(&self, state: &Option<u32>, call: &RegisterCall, seen: bool) -> Option<Option<u32>> {
         match call.what {
             Function::Read(value) => (!seen || value == *state).then_some(*state),
             Function::Write(value) => Some(value),
@@ -89,7 +89,7 @@ impl Model for Register {
         }
     }
 
-    fn reads_only(&self, call: &Call, seen: bool) -> bool {
+    fn reads_only(&self, call: &RegisterCall, seen: bool) -> bool {
         match call.what {
             Function::Read(_) => true,
             Function::Cas { done, .. } => seen && !done,
@@ -97,7 +97,7 @@ impl Model for Register {
         }
     }
 
-    fn overwrites(&self, call: &Call, _: bool) -> bool {
+    fn overwrites(&self, call: &RegisterCall, _: bool) -> bool {
         matches!(call.what, Function::Write(_))
     }
 
@@ -105,7 +105,7 @@ impl Model for Register {
         state.map_or(&self.initial, |value| self.values.value(value)).to_string()
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &RegisterCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         match call.what {
             Function::Read(value) => {

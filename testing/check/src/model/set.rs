@@ -21,7 +21,7 @@ pub struct Set {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct SetCall {
     object: u32,
     what: Function,
 }
@@ -71,11 +71,11 @@ impl Set {
 
 impl Model for Set {
     type State = Ordered<u32>;
-    type Call = Call;
+    type Call = SetCall;
 
     const NAME: &'static str = "set";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<SetCall, Misfit> {
         let what = match &*op.f {
             "add" | "insert" => Function::Add { element: self.elements.id(&op.input), was_new: truth(op) },
             "remove" | "delete" | "del" => {
@@ -92,10 +92,10 @@ impl Model for Set {
             "read" | "read-all" | "members" | "elements" => Function::Read(self.content(op)?),
             _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
         };
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(SetCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &SetCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -107,7 +107,7 @@ impl Model for Set {
         Ordered::default()
     }
 
-    fn step(&self, state: &Ordered<u32>, call: &Call, seen: bool) -> Option<Ordered<u32>> {
+    fn step(&self, state: &Ordered<u32>, call: &SetCall, seen: bool) -> Option<Ordered<u32>> {
         let fits = |returned: Option<bool>, is: bool| !seen || returned.is_none_or(|returned| returned == is);
         match &call.what {
             Function::Add { element, was_new } => {
@@ -125,7 +125,7 @@ impl Model for Set {
         }
     }
 
-    fn reads_only(&self, call: &Call, _: bool) -> bool {
+    fn reads_only(&self, call: &SetCall, _: bool) -> bool {
         matches!(call.what, Function::Contains { .. } | Function::Read(_))
     }
 
@@ -137,7 +137,7 @@ impl Model for Set {
         Value::set(state.iter().map(|(element, ())| self.elements.value(*element).clone())).to_string()
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &SetCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         match &call.what {
             Function::Add { element, was_new } if !seen || was_new.is_none() => {

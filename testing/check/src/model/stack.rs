@@ -17,7 +17,7 @@ pub struct Stack {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct StackCall {
     object: u32,
     what: Function,
 }
@@ -30,11 +30,11 @@ enum Function {
 
 impl Model for Stack {
     type State = Chain<u32>;
-    type Call = Call;
+    type Call = StackCall;
 
     const NAME: &'static str = "stack";
 
-    fn parse(&mut self, op: &Op) -> Result<Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<StackCall, Misfit> {
         let what = match &*op.f {
             "push" if op.input.is_nil() => return Err(Misfit::value::<Self>(op, "a value", &op.input)),
             "push" => Function::Push(self.values.id(&op.input)),
@@ -42,10 +42,10 @@ impl Model for Stack {
             "pop" => Function::Pop(Some(self.values.id(&op.output))),
             _ => return Err(Misfit::function::<Self>(op, "push and pop")),
         };
-        Ok(Call { object: self.objects.id(&op.key), what })
+        Ok(StackCall { object: self.objects.id(&op.key), what })
     }
 
-    fn object(&self, call: &Call) -> Option<u32> {
+    fn object(&self, call: &StackCall) -> Option<u32> {
         Some(call.object)
     }
 
@@ -57,7 +57,7 @@ impl Model for Stack {
         Chain::default()
     }
 
-    fn step(&self, state: &Chain<u32>, call: &Call, seen: bool) -> Option<Chain<u32>> {
+    fn step(&self, state: &Chain<u32>, call: &StackCall, seen: bool) -> Option<Chain<u32>> {
         match call.what {
             Function::Push(value) => {
                 let hash = state.hash().wrapping_mul(BASE).wrapping_add(spread(value.into()));
@@ -79,7 +79,7 @@ impl Model for Stack {
         format!("{} (top first)", Value::list(top_first))
     }
 
-    fn accesses(&self, call: &Call, seen: bool, out: &mut Vec<Access>) -> bool {
+    fn accesses(&self, call: &StackCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
         out.push(match call.what {
             Function::Push(value) => Access::Insert { object, value, priority: 0 },

@@ -49,7 +49,7 @@ struct Object {
     waiting: VecDeque<Event>,
     /// Called operations that have not returned, except those that still wait.
     active: Vec<Active>,
-    states: Vec<State>,
+    states: Vec<Candidate>,
     /// Memory reserved for the states.
     state_bytes: u64,
 }
@@ -88,7 +88,7 @@ enum Action {
 
 /// The value, and the active operations that have taken effect, in ascending order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct State {
+struct Candidate {
     value: Value,
     certain: Vec<OpId>,
     doubtful: Vec<OpId>,
@@ -128,7 +128,7 @@ impl Action {
     }
 }
 
-impl State {
+impl Candidate {
     fn has(&self, id: OpId) -> bool {
         self.certain.binary_search(&id).is_ok() || self.doubtful.binary_search(&id).is_ok()
     }
@@ -149,13 +149,13 @@ impl State {
     }
 
     /// The state after an active operation that may change the value, if it can take effect now.
-    fn after(&self, op: &Active) -> Option<State> {
+    fn after(&self, op: &Active) -> Option<Candidate> {
         let value = op.what.step(&self.value).filter(|_| !op.what.only_looks())?;
         if !op.certain && *value == self.value {
             // An operation that may not have happened is irrelevant if it changes nothing.
             return None;
         }
-        let mut next = State { value: value.clone(), ..self.clone() };
+        let mut next = Candidate { value: value.clone(), ..self.clone() };
         let done = if op.certain { &mut next.certain } else { &mut next.doubtful };
         let at = done.binary_search(&op.id).err()?;
         done.insert(at, op.id);
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Whether every continuation of `other` is also possible from this state.
-    fn is_as_good_as(&self, other: &State) -> bool {
+    fn is_as_good_as(&self, other: &Candidate) -> bool {
         self.value == other.value
             && self.certain == other.certain
             && self.doubtful.iter().all(|id| other.doubtful.binary_search(id).is_ok())
@@ -171,7 +171,7 @@ impl State {
 }
 
 /// Adds a state, unless an existing one makes it redundant.
-fn add(states: &mut Vec<State>, state: State) -> bool {
+fn add(states: &mut Vec<Candidate>, state: Candidate) -> bool {
     if states.iter().any(|known| known.is_as_good_as(&state)) {
         return false;
     }
@@ -181,7 +181,7 @@ fn add(states: &mut Vec<State>, state: State) -> bool {
 
 impl Object {
     fn new() -> Self {
-        let first = State { value: Value::Nil, certain: Vec::new(), doubtful: Vec::new() };
+        let first = Candidate { value: Value::Nil, certain: Vec::new(), doubtful: Vec::new() };
         Object { waiting: VecDeque::new(), active: Vec::new(), states: vec![first], state_bytes: 0 }
     }
 
@@ -226,8 +226,8 @@ impl Object {
 
     /// Keeps the states in which `id` has taken effect or can do so now. Returns whether there are any.
     fn returned(&mut self, id: OpId, budget: &Budget<'_>, held: &mut Held<'_, '_>) -> Result<bool, Stop> {
-        let mut left: Vec<State> = Vec::new();
-        let mut seen: Vec<State> = Vec::new();
+        let mut left: Vec<Candidate> = Vec::new();
+        let mut seen: Vec<Candidate> = Vec::new();
         let mut next = self.states.clone();
         let mut bytes = 0;
         while let Some(state) = next.pop() {
@@ -255,7 +255,7 @@ impl Object {
         held.shrink(EVENT_BYTES);
         left.iter_mut().for_each(|state| state.certain.retain(|done| *done != id));
         held.shrink(self.state_bytes);
-        self.state_bytes = left.iter().map(State::bytes).sum();
+        self.state_bytes = left.iter().map(Candidate::bytes).sum();
         held.grow(self.state_bytes)?;
         self.states = left;
         Ok(true)

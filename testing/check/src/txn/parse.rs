@@ -298,7 +298,7 @@ fn unknown_function(kind: Kind, given: &str) -> Flaw {
 #[cfg(test)]
 mod tests {
     use super::parse;
-    use crate::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+    use crate::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
     use crate::txn::{Kind, Mop, Seen, Txns};
 
     fn word(word: &str) -> Value {
@@ -317,7 +317,7 @@ mod tests {
     fn history(ops: &[(&str, Value, Value, Value, Outcome)]) -> History {
         let mut builder = Builder::new(Order::RealTime);
         for (f, key, input, output, outcome) in ops {
-            let call = Call {
+            let call = Invoke {
                 process: "0",
                 session: None,
                 node: None,

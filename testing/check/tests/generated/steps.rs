@@ -1,7 +1,7 @@
 //! Which steps each model accepts and rejects.
 
 use crate::generate::{Fault, Transactions, transactions};
-use quorate_check::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::limits::Budget;
 use quorate_check::model::{Access, Algorithm, Calls, Kind, RateLimiter};
 use quorate_check::txn;
@@ -15,7 +15,7 @@ fn history(steps: &[Step<'_>]) -> History {
         let process = process.to_string();
         let (session, node, key, at, line, time) = (None, None, Value::Nil, Stamp::Next, 0, None);
         let (f, input) = ((*f).into(), input.clone());
-        let call = Call { process: &process, session, node, f, key, input, at, line, time };
+        let call = Invoke { process: &process, session, node, f, key, input, at, line, time };
         builder.call(call).expect("it is idle");
         let ret = Return { outcome: Outcome::Ok, output: output.clone(), at, line, time };
         builder.ret(&process, ret).expect("it has called");

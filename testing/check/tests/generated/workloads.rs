@@ -1,7 +1,7 @@
 //! Tests the workloads with examples and simple reference implementations.
 
 use crate::generate::{Fault, Rng, Transactions, transactions};
-use quorate_check::history::{Builder, Call, History, OpId, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
 use quorate_check::txn;
@@ -17,7 +17,7 @@ fn history(ops: &[Operation<'_>]) -> History {
     let mut builder = Builder::new(Order::RealTime);
     for (at, Operation(process, f, input, output, outcome, from, until)) in ops.iter().enumerate() {
         let line = at as u32 + 1;
-        let call = Call {
+        let call = Invoke {
             process,
             session: None,
             node: None,

@@ -7,7 +7,7 @@ mod models;
 mod reference;
 
 use models::{Elements, Silent, Totals};
-use quorate_check::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
 use quorate_check::model::{Calls, Kind, Model, Queue, Register, Stack};
@@ -27,7 +27,7 @@ fn history(lines: &[Line]) -> History {
         let (f, key, input, line) = ((*f).into(), Value::Int(*key), input.clone(), at as u32 + 1);
         let (session, node, time, stamp) = (None, None, None, Stamp::Next);
         builder
-            .call(Call { process: &process, session, node, f, key, input, at: stamp, line, time })
+            .call(Invoke { process: &process, session, node, f, key, input, at: stamp, line, time })
             .unwrap();
         let (outcome, output) = (*outcome, output.clone());
         builder.ret(&process, Return { outcome, output, at: stamp, line, time }).unwrap();

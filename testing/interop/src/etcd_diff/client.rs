@@ -2,7 +2,7 @@
 
 use super::SILENCE;
 use super::mask::{Names, mask};
-use super::script::{Call, Step};
+use super::script::{Invocation, Step};
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -52,7 +52,7 @@ impl<'a> Client<'a> {
         mask(&said.replace(&self.scratch, SCRATCH), &self.names)
     }
 
-    fn start(&self, call: &Call) -> Result<Child, String> {
+    fn start(&self, call: &Invocation) -> Result<Child, String> {
         let mut command = Command::new(self.program);
         command.args(["--endpoints", &self.endpoint]);
         command.args(
@@ -68,7 +68,7 @@ impl<'a> Client<'a> {
         Ok(child)
     }
 
-    fn to_the_end(&self, call: &Call) -> Result<Output, String> {
+    fn to_the_end(&self, call: &Invocation) -> Result<Output, String> {
         self.start(call)?.wait_with_output().map_err(|source| self.lost(&source))
     }
 

@@ -6,7 +6,7 @@
 
 use super::SILENCE;
 use super::mask::{Names, mask_message};
-use super::script::{Call, Step};
+use super::script::{Invocation, Step};
 use serde_json::Value;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -23,7 +23,7 @@ pub struct Gateway {
 }
 
 /// Whether this request is for [`Gateway`]: a method and a path, optionally after the name of a token.
-pub fn is_page(call: &Call) -> bool {
+pub fn is_page(call: &Invocation) -> bool {
     METHODS.iter().any(|method| split_token(&call.text).1.starts_with(method))
 }
 
@@ -58,13 +58,13 @@ impl Gateway {
         Ok(mask_message(&answer, &self.names))
     }
 
-    fn call(&self, call: &Call, patience: Duration) -> io::Result<String> {
+    fn call(&self, call: &Invocation, patience: Duration) -> io::Result<String> {
         let mut stream = self.send(call)?;
         stream.set_read_timeout(Some(patience))?;
         Ok(written(&heard(&mut stream)?))
     }
 
-    fn converse(&self, opening: &Call, meanwhile: &[Call]) -> io::Result<String> {
+    fn converse(&self, opening: &Invocation, meanwhile: &[Invocation]) -> io::Result<String> {
         let mut stream = self.send(opening)?;
         std::thread::sleep(SILENCE);
         let others =
@@ -74,7 +74,7 @@ impl Gateway {
         Ok(others + &written(&heard(&mut stream)?))
     }
 
-    fn send(&self, call: &Call) -> io::Result<TcpStream> {
+    fn send(&self, call: &Invocation) -> io::Result<TcpStream> {
         let (token, rest) = split_token(&call.text);
         let (method, rest) = rest.split_once(' ').unwrap_or((rest, ""));
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));

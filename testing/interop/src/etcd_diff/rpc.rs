@@ -5,7 +5,7 @@
 
 use super::SILENCE;
 use super::mask::{Names, mask_message};
-use super::script::{Call, Step};
+use super::script::{Invocation, Step};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct Rpc {
 }
 
 /// Whether this request is for [`Rpc`]: it starts with a service and a method.
-pub fn is_direct(call: &Call) -> bool {
+pub fn is_direct(call: &Invocation) -> bool {
     call.text.starts_with(|c: char| c == TOKEN_MARK || c.is_ascii_uppercase())
 }
 
@@ -79,7 +79,7 @@ impl Rpc {
         Ok(mask_message(&answer, &self.names))
     }
 
-    async fn call(&self, call: &Call) -> Result<String, String> {
+    async fn call(&self, call: &Invocation) -> Result<String, String> {
         let (method, request) = self.request(call)?;
         if method.is_client_streaming() || method.is_server_streaming() {
             return Err(format!("streams begin with `&`: {}", call.text));
@@ -94,7 +94,7 @@ impl Rpc {
     }
 
     /// Opens a stream and records the responses, to the first message and to each later one.
-    async fn converse(&self, opening: &Call, meanwhile: &[Call]) -> Result<String, String> {
+    async fn converse(&self, opening: &Invocation, meanwhile: &[Invocation]) -> Result<String, String> {
         let (method, request) = self.request(opening)?;
         let (sender, mut incoming) = self.open(&method, request).await?;
         let mut page = heard(&mut incoming).await;
@@ -150,7 +150,7 @@ impl Rpc {
         Ok(grpc)
     }
 
-    fn request(&self, call: &Call) -> Result<(MethodDescriptor, Request<DynamicMessage>), String> {
+    fn request(&self, call: &Invocation) -> Result<(MethodDescriptor, Request<DynamicMessage>), String> {
         let text = &call.text;
         let (token, rest) = match text.strip_prefix(TOKEN_MARK) {
             Some(marked) => {

@@ -14,14 +14,14 @@ pub struct Step {
     pub is_chance: bool,
     /// The name for the first long number in the response.
     pub name: Option<String>,
-    pub call: Call,
+    pub call: Invocation,
     /// The request does not end by itself: these run meanwhile, and it is stopped once it is silent.
-    pub meanwhile: Option<Vec<Call>>,
+    pub meanwhile: Option<Vec<Invocation>>,
 }
 
 /// One run of the client.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Call {
+pub struct Invocation {
     /// The line in the script.
     pub text: String,
     /// The arguments after the name of the program.
@@ -69,14 +69,14 @@ fn step(line: &str, following: &mut Peekable<Lines<'_>>) -> Step {
     }
 }
 
-fn call(line: &str) -> Call {
+fn call(line: &str) -> Invocation {
     let (arguments, input) = if let Some((arguments, count)) = line.split_once(" <<* ") {
         (arguments, "x".repeat(count.parse().expect("the script says how many letters")))
     } else {
         let (arguments, input) = line.split_once(" << ").unwrap_or((line, ""));
         (arguments, input.replace("\\n", "\n"))
     };
-    Call { text: line.to_owned(), arguments: words(arguments), input }
+    Invocation { text: line.to_owned(), arguments: words(arguments), input }
 }
 
 /// Splits at spaces outside of single quotes.
@@ -107,7 +107,7 @@ fn word(rest: &mut Peekable<Chars<'_>>) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::SCRIPTS;
-    use super::{Call, parse, words};
+    use super::{Invocation, parse, words};
 
     #[test]
     fn quotes_keep_words_together() {
@@ -126,7 +126,8 @@ mod tests {
         assert_eq!(steps[0].known.as_deref(), Some("slow"));
         assert_eq!(steps[0].name.as_deref(), Some("L"));
         assert_eq!(steps[1].known, None);
-        let put = Call { text: "put a 1".to_owned(), arguments: words("put a 1"), input: String::new() };
+        let put =
+            Invocation { text: "put a 1".to_owned(), arguments: words("put a 1"), input: String::new() };
         assert_eq!(steps[1].meanwhile, Some(vec![put]));
         assert_eq!(steps[2].call.input, "\n\n");
         assert_eq!(steps[2].meanwhile, None);

@@ -2,7 +2,7 @@
 
 use super::course::{End, Knowledge, Next, Request, Why};
 use super::redis::{ACCOUNTS, account, words};
-use crate::scenario::Call;
+use crate::scenario::ApiCall;
 use quorate_node::Parts;
 use quorate_node::declaration::SELECT_END;
 use quorate_redis_data::{Command, CutRequest, Dataset, Request as RedisRequest, Response, UnixMs};
@@ -36,11 +36,11 @@ pub(super) struct Backup {
 
 impl Backup {
     /// Begins a backup for some of the calls that only read several parts.
-    pub(super) fn instead_of(call: &Call, knows: &Knowledge) -> Option<(Backup, Next)> {
+    pub(super) fn instead_of(call: &ApiCall, knows: &Knowledge) -> Option<(Backup, Next)> {
         let count = knows.parts.filter(|_| knows.position.0 % BACKUP_ONE_OF == 1)?;
         let reads = match call {
-            Call::Balances => (1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect(),
-            Call::Transact { reads, appends } if appends.is_empty() => {
+            ApiCall::Balances => (1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect(),
+            ApiCall::Transact { reads, appends } if appends.is_empty() => {
                 reads.iter().map(|list| words(&["LRANGE", &format!("list/{list}"), "0", "-1"])).collect()
             }
             _ => return None,

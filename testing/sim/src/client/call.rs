@@ -9,7 +9,7 @@ use super::command::{SeenList, Unreadable};
 use super::course::{End, Knowledge, Next, Request, Why, mops, value_of};
 use super::redis;
 use super::request::Response;
-use crate::scenario::{Call, Keyspace};
+use crate::scenario::{ApiCall, Keyspace};
 use crate::trace::CallOutcome;
 use quorate_check::history::Value;
 use quorate_kv::{Command, Outcome, View};
@@ -40,53 +40,53 @@ pub(super) enum Step {
 }
 
 /// The first request of a call. Watch calls use streams instead of requests.
-pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
+pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     if knows.keyspace != Keyspace::Default && call.changed_member().is_none() {
         let (step, next) = redis::begin(call, knows);
         return (Step::Redis(step), next);
     }
     let command = match call {
-        Call::Get { .. } | Call::Transact { .. } | Call::Increment { .. } => {
+        ApiCall::Get { .. } | ApiCall::Transact { .. } | ApiCall::Increment { .. } => {
             return (Step::Read, Next::Send(Request::Read(Duration::ZERO)));
         }
-        Call::GetLocal { .. } => return (Step::Read, Next::Send(Request::Look)),
-        Call::GetRecent { max_staleness_ms, .. } => {
+        ApiCall::GetLocal { .. } => return (Step::Read, Next::Send(Request::Look)),
+        ApiCall::GetRecent { max_staleness_ms, .. } => {
             let max_staleness = Duration::from_millis(*max_staleness_ms);
             return (Step::Read, Next::Send(Request::Read(max_staleness)));
         }
-        Call::Grant { lease, ttl_s } | Call::Lock { lease, ttl_s, .. } => {
+        ApiCall::Grant { lease, ttl_s } | ApiCall::Lock { lease, ttl_s, .. } => {
             return (Step::Grant, Next::Send(Request::Write(command::grant(*lease, *ttl_s).into())));
         }
-        Call::Watch { .. } | Call::WatchProgress => unreachable!("watch calls use a stream"),
-        Call::PutFor { .. }
-        | Call::Count { .. }
-        | Call::Burst { .. }
-        | Call::Push { .. }
-        | Call::Pop { .. }
-        | Call::AwaitPop { .. }
-        | Call::Score { .. }
-        | Call::Gain { .. }
-        | Call::Retire { .. }
-        | Call::Rank { .. }
-        | Call::Top { .. }
-        | Call::Transfer { .. }
-        | Call::Balances => unreachable!("only Redis keyspaces support these calls"),
-        Call::Put { key, value } => Ok(command::put_register(*key, *value, knows.value_bytes)),
-        Call::CompareAndSet { key, from, to } => {
+        ApiCall::Watch { .. } | ApiCall::WatchProgress => unreachable!("watch calls use a stream"),
+        ApiCall::PutFor { .. }
+        | ApiCall::Count { .. }
+        | ApiCall::Burst { .. }
+        | ApiCall::Push { .. }
+        | ApiCall::Pop { .. }
+        | ApiCall::AwaitPop { .. }
+        | ApiCall::Score { .. }
+        | ApiCall::Gain { .. }
+        | ApiCall::Retire { .. }
+        | ApiCall::Rank { .. }
+        | ApiCall::Top { .. }
+        | ApiCall::Transfer { .. }
+        | ApiCall::Balances => unreachable!("only Redis keyspaces support these calls"),
+        ApiCall::Put { key, value } => Ok(command::put_register(*key, *value, knows.value_bytes)),
+        ApiCall::CompareAndSet { key, from, to } => {
             Ok(command::compare_and_set(*key, *from, *to, knows.value_bytes))
         }
-        Call::Delete { key, end } => Ok(command::delete_registers(*key, *end)),
-        Call::Renew { lease } => Ok(Command::LeaseRenew { ids: vec![command::lease_id(*lease)] }),
-        Call::Revoke { lease } => Ok(Command::LeaseRevoke { id: command::lease_id(*lease) }),
-        Call::Unlock { lock } => match knows.tokens.get(lock) {
+        ApiCall::Delete { key, end } => Ok(command::delete_registers(*key, *end)),
+        ApiCall::Renew { lease } => Ok(Command::LeaseRenew { ids: vec![command::lease_id(*lease)] }),
+        ApiCall::Revoke { lease } => Ok(Command::LeaseRevoke { id: command::lease_id(*lease) }),
+        ApiCall::Unlock { lock } => match knows.tokens.get(lock) {
             Some(token) => Ok(command::give_lock_back(*lock, *token)),
             None => Err("the client does not hold this lock"),
         },
-        Call::AddMember { member } => Ok(command::add_member(*member)),
-        Call::AddLearner { member } => Ok(command::add_learner(*member)),
-        Call::Promote { member } => Ok(command::promote(*member)),
-        Call::RemoveMember { member } => Ok(command::remove_member(*member)),
-        Call::Compact { keep } => match knows.revision.saturating_sub_unsigned(*keep) {
+        ApiCall::AddMember { member } => Ok(command::add_member(*member)),
+        ApiCall::AddLearner { member } => Ok(command::add_learner(*member)),
+        ApiCall::Promote { member } => Ok(command::promote(*member)),
+        ApiCall::RemoveMember { member } => Ok(command::remove_member(*member)),
+        ApiCall::Compact { keep } => match knows.revision.saturating_sub_unsigned(*keep) {
             1.. => Ok(Command::Compact { revision: Revision(knows.revision.saturating_sub_unsigned(*keep)) }),
             _ => Err("there is nothing to compact"),
         },
@@ -99,7 +99,7 @@ pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
 
 impl Step {
     /// Handles the response to a request of `call`.
-    pub(super) fn on_response(&mut self, call: &Call, response: Response, knows: &mut Knowledge) -> Next {
+    pub(super) fn on_response(&mut self, call: &ApiCall, response: Response, knows: &mut Knowledge) -> Next {
         match response {
             Response::Answered(answer) => {
                 knows.learn(answer.revision);
@@ -128,19 +128,25 @@ impl Step {
     }
 
     /// The result of a call whose request failed or has no known result.
-    pub(super) fn on_not_done(&self, call: &Call, may_be_done: bool, why: Why, knows: &mut Knowledge) -> End {
+    pub(super) fn on_not_done(
+        &self,
+        call: &ApiCall,
+        may_be_done: bool,
+        why: Why,
+        knows: &mut Knowledge,
+    ) -> End {
         match (self, call) {
             (Step::Read, _) => End::failed(why),
-            (_, Call::Get { .. } | Call::Count { .. }) => End::failed(why),
+            (_, ApiCall::Get { .. } | ApiCall::Count { .. }) => End::failed(why),
             (Step::Redis(redis::Step::Watch | redis::Step::Compare(_) | redis::Step::Backup(_)), _) => {
                 End::failed(why)
             }
             // Whatever happened to the lease, the lock was taken or never requested.
             (Step::GiveUp, _) => End::other_value("the lock is taken"),
-            (Step::Grant, Call::Lock { .. }) if may_be_done => {
+            (Step::Grant, ApiCall::Lock { .. }) if may_be_done => {
                 End { outcome: CallOutcome::Unknown, ..End::failed(why) }
             }
-            (Step::Take, Call::Lock { lock, .. }) if may_be_done => {
+            (Step::Take, ApiCall::Lock { lock, .. }) if may_be_done => {
                 // If the client has the lock now, it does not know the token. The previous token is no longer valid.
                 knows.tokens.remove(lock);
                 End::unknown(why)
@@ -150,14 +156,14 @@ impl Step {
         }
     }
 
-    fn on_view(&mut self, call: &Call, view: &View) -> Result<Next, Unreadable> {
+    fn on_view(&mut self, call: &ApiCall, view: &View) -> Result<Next, Unreadable> {
         let end = match call {
-            Call::Get { key } | Call::GetLocal { key } | Call::GetRecent { key, .. } => {
+            ApiCall::Get { key } | ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. } => {
                 let found = command::register_in(view, *key)?;
                 let value = found.map_or(Value::Nil, |value| value_of(&String::from_utf8_lossy(&value)));
                 End { seen_at: view.revision(), ..End::done(value) }
             }
-            Call::Transact { reads, appends } => {
+            ApiCall::Transact { reads, appends } => {
                 let lists = reads.iter().copied().chain(appends.iter().map(|(list, _)| *list));
                 let seen = command::lists_in(view, lists)?;
                 if !appends.is_empty() {
@@ -167,7 +173,7 @@ impl Step {
                 }
                 End::done(mops(reads, appends, Some(&seen)))
             }
-            Call::Increment { counter } => {
+            ApiCall::Increment { counter } => {
                 let (count, seen) = command::counter_in(view, *counter)?;
                 *self = Step::Count(count);
                 return Ok(Next::Send(Request::Write(command::increment(*counter, seen).into())));
@@ -177,40 +183,46 @@ impl Step {
         Ok(Next::End(end))
     }
 
-    fn on_done(&mut self, call: &Call, outcome: &Outcome, revision: Revision, knows: &mut Knowledge) -> Next {
+    fn on_done(
+        &mut self,
+        call: &ApiCall,
+        outcome: &Outcome,
+        revision: Revision,
+        knows: &mut Knowledge,
+    ) -> Next {
         let held = matches!(outcome, Outcome::Txn(response) if response.succeeded);
         let end = match (&*self, call) {
-            (Step::Grant, Call::Lock { lock, lease, .. }) => {
+            (Step::Grant, ApiCall::Lock { lock, lease, .. }) => {
                 *self = Step::Take;
                 return Next::Send(Request::Write(command::take_lock(*lock, *lease).into()));
             }
-            (Step::Grant, Call::Grant { lease, .. }) => {
+            (Step::Grant, ApiCall::Grant { lease, .. }) => {
                 *self = Step::PutOnLease;
                 return Next::Send(Request::Write(command::put_on_lease(*lease).into()));
             }
-            (Step::Take, Call::Lock { lock, .. }) if held => {
+            (Step::Take, ApiCall::Lock { lock, .. }) if held => {
                 knows.tokens.insert(*lock, revision);
                 End::done(Value::Int(revision.0))
             }
-            (Step::Take, Call::Lock { lease, .. }) => {
+            (Step::Take, ApiCall::Lock { lease, .. }) => {
                 *self = Step::GiveUp;
                 let id = command::lease_id(*lease);
                 return Next::Send(Request::Write(Command::LeaseRevoke { id }.into()));
             }
             (Step::GiveUp, _) => End::other_value("the lock is taken"),
-            (Step::Append(seen), Call::Transact { reads, appends }) if held => {
+            (Step::Append(seen), ApiCall::Transact { reads, appends }) if held => {
                 End::done(mops(reads, appends, Some(seen)))
             }
             (Step::Count(count), _) if held => End::done(Value::Int(count + 1)),
             (Step::Append(_) | Step::Count(_), _) => {
                 End::failed(Why::Said("the data has changed since it was read"))
             }
-            (_, Call::Unlock { lock }) => {
+            (_, ApiCall::Unlock { lock }) => {
                 knows.tokens.remove(lock);
                 if held { End::done(Value::Nil) } else { End::other_value("the lock was lost") }
             }
-            (_, Call::CompareAndSet { .. }) if !held => End::other_value("the register has another value"),
-            (_, Call::Renew { .. }) if *outcome == (Outcome::LeaseRenewed { ttls_s: vec![None] }) => {
+            (_, ApiCall::CompareAndSet { .. }) if !held => End::other_value("the register has another value"),
+            (_, ApiCall::Renew { .. }) if *outcome == (Outcome::LeaseRenewed { ttls_s: vec![None] }) => {
                 End::failed(Why::Said("there is no such lease"))
             }
             _ => End::done(Value::Nil),

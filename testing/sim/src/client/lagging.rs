@@ -5,7 +5,7 @@
 //! these indexes as time, the objects must be linearizable. This implies sequential consistency, which is hard to
 //! decide from the operations alone. Writes must also be linearizable in real time.
 
-use quorate_check::history::{Builder, Call as Called, History, Op, OpId, Order, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Op, OpId, Order, Return, Stamp, Value};
 use quorate_types::LogIndex;
 use std::collections::BTreeMap;
 
@@ -44,11 +44,11 @@ impl Objects {
     }
 
     /// An operation starts. `position` is the log index that its client knows.
-    pub(super) fn call(&mut self, called: Called<'_>, position: LogIndex) {
+    pub(super) fn call(&mut self, called: Invoke<'_>, position: LogIndex) {
         if let Some(positions) = &mut self.in_positions {
             // After all operations that ended with this log index.
             let at = positions.stamp(called.process, stamp_of(position) + STEP / 2);
-            recorded(positions.builder.call(Called { at, ..called.clone() }));
+            recorded(positions.builder.call(Invoke { at, ..called.clone() }));
         }
         recorded(self.in_real_time.call(called));
     }

@@ -6,8 +6,8 @@
 
 use super::command;
 use super::course::{End, number};
-use crate::scenario::{Call, FaultKind, Keyspace, Scenario};
-use quorate_check::history::{Builder, Call as Called, History, Order, Return, Stamp, Value};
+use crate::scenario::{ApiCall, FaultKind, Keyspace, Scenario};
+use quorate_check::history::{Builder, History, Invoke, Order, Return, Stamp, Value};
 use quorate_node::declaration::Durability;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,11 +29,11 @@ impl MergedRegisters {
             return None;
         }
         let of_clients = scenario.operations.iter().filter(|of| settings.clients.contains(&of.client));
-        let calls: Vec<&Call> = of_clients.map(|operation| &operation.call).collect();
+        let calls: Vec<&ApiCall> = of_clients.map(|operation| &operation.call).collect();
         let ends = |key: u64| {
             calls.iter().any(|call| match call {
-                Call::PutFor { key: ended, .. } => *ended == key,
-                Call::Delete { key: first, end } => {
+                ApiCall::PutFor { key: ended, .. } => *ended == key,
+                ApiCall::Delete { key: first, end } => {
                     command::registers(*first, *end).contains(&command::register(key))
                 }
                 _ => false,
@@ -45,14 +45,14 @@ impl MergedRegisters {
         Some(MergedRegisters { builder, has_tokens, left_out, open: BTreeMap::new() })
     }
 
-    pub(super) fn invoke(&mut self, (client, node): (u64, u64), call: &Call) {
+    pub(super) fn invoke(&mut self, (client, node): (u64, u64), call: &ApiCall) {
         let Some(key) = register(call).filter(|key| !self.left_out.contains(key)) else { return };
         let (f, input) = match call {
-            Call::Put { value, .. } => ("write", number(*value)),
+            ApiCall::Put { value, .. } => ("write", number(*value)),
             _ => ("read", Value::Nil),
         };
         let process = if self.has_tokens { client.to_string() } else { format!("{client} on node {node}") };
-        let called = Called {
+        let called = Invoke {
             process: &process,
             session: None,
             node: Some(node.to_string().into()),
@@ -79,9 +79,9 @@ impl MergedRegisters {
     }
 }
 
-fn register(call: &Call) -> Option<u64> {
+fn register(call: &ApiCall) -> Option<u64> {
     match call {
-        Call::Get { key } | Call::Put { key, .. } => Some(*key),
+        ApiCall::Get { key } | ApiCall::Put { key, .. } => Some(*key),
         _ => None,
     }
 }

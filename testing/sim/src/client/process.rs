@@ -7,7 +7,7 @@ use super::recording::Recorder;
 use super::request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
 use super::watching::{News, Watching};
 use super::words::words;
-use crate::scenario::{Call, Keyspace, Operation, Scenario};
+use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};
 use quorate_check::history::Value;
 use quorate_types::{NodeId, Rng, Time};
@@ -202,7 +202,7 @@ impl Process {
             && until <= turn.now
         {
             let why = Why::Said("timed out");
-            let is_watch = matches!(turn.operations[operation].call, Call::Watch { .. });
+            let is_watch = matches!(turn.operations[operation].call, ApiCall::Watch { .. });
             self.end(&if is_watch { End::unknown(why) } else { End::failed(why) }, turn);
         }
         if self.running.as_ref().and_then(|running| running.again_at).is_some_and(|at| at <= turn.now) {
@@ -237,7 +237,7 @@ impl Process {
         turn.note(self.client, EventKind::Invoked { operation, words });
         let at = (turn.now, self.knows.position);
         turn.recorder(self.knows.keyspace).invoke(at, (self.client, *node), call);
-        if matches!(call, Call::Watch { .. } | Call::WatchProgress) {
+        if matches!(call, ApiCall::Watch { .. } | ApiCall::WatchProgress) {
             self.begin_watch(operation, turn);
             return;
         }
@@ -251,7 +251,7 @@ impl Process {
         let Operation { node, call, .. } = &turn.operations[operation];
         self.running = Some(Running::new(operation, *node, Waits::Stream(until)));
         match call {
-            Call::Watch { back } => {
+            ApiCall::Watch { back } => {
                 if let Some(before) = self.watching.take() {
                     before.close(turn.out);
                 }
@@ -441,7 +441,7 @@ impl Process {
             refused.close(turn.out);
         }
         let Some(Running { waits: Waits::Stream(_), operation, .. }) = &self.running else { return };
-        let is_watch = matches!(turn.operations[*operation].call, Call::Watch { .. });
+        let is_watch = matches!(turn.operations[*operation].call, ApiCall::Watch { .. });
         match news {
             News::Created if is_watch => self.end(&End::done(Value::Nil), turn),
             News::Progress if !is_watch => {

@@ -10,8 +10,9 @@ use super::course::{End, mops, number};
 use super::expiries::Expiries;
 use super::lagging::Objects;
 use super::merged::MergedRegisters;
-use crate::scenario::{Call, Keyspace, Scenario};
-use quorate_check::history::{Builder, Call as Called, History, Op, Order, Outcome, Return, Stamp, Value};
+use crate::scenario::{ApiCall, Keyspace, Scenario};
+use HistoryKind::Rankings;
+use quorate_check::history::{Builder, History, Invoke, Op, Order, Outcome, Return, Stamp, Value};
 use quorate_check::level::Level;
 use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
@@ -146,10 +147,10 @@ impl Recorder {
         let builder = || Builder::new(Order::RealTime);
         let own = scenario.operations.iter().filter(|of| scenario.keyspace_of(of.client) == keyspace);
         let known = own.filter_map(|operation| match operation.call {
-            Call::Get { key }
-            | Call::Put { key, .. }
-            | Call::PutFor { key, .. }
-            | Call::CompareAndSet { key, .. } => Some(key),
+            ApiCall::Get { key }
+            | ApiCall::Put { key, .. }
+            | ApiCall::PutFor { key, .. }
+            | ApiCall::CompareAndSet { key, .. } => Some(key),
             _ => None,
         });
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
@@ -183,12 +184,12 @@ impl Recorder {
     }
 
     /// Remembers when a value can disappear, if it expires or can be evicted.
-    fn note_written(&mut self, now: Time, call: &Call) {
+    fn note_written(&mut self, now: Time, call: &ApiCall) {
         let (written, ttl_ms) = match call {
-            Call::PutFor { key, value, ttl_ms } if !self.is_cache => ((*key, *value), *ttl_ms),
-            Call::Put { key, value }
-            | Call::PutFor { key, value, .. }
-            | Call::CompareAndSet { key, to: value, .. }
+            ApiCall::PutFor { key, value, ttl_ms } if !self.is_cache => ((*key, *value), *ttl_ms),
+            ApiCall::Put { key, value }
+            | ApiCall::PutFor { key, value, .. }
+            | ApiCall::CompareAndSet { key, to: value, .. }
                 if self.is_cache =>
             {
                 ((*key, *value), 0)
@@ -205,7 +206,7 @@ impl Recorder {
             let process = format!("time of {value}");
             let called = called(&process, "cas", Stamp::At(self.next));
             let input = Value::list([number(value), Value::Nil]);
-            self.registers.call(Called { key: number(key), input, ..called }, LogIndex(0));
+            self.registers.call(Invoke { key: number(key), input, ..called }, LogIndex(0));
         }
     }
 
@@ -214,7 +215,7 @@ impl Recorder {
         &mut self,
         (now, position): (Time, LogIndex),
         (client, node): (u64, u64),
-        call: &Call,
+        call: &ApiCall,
     ) {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.invoke((client, node), call));
@@ -226,102 +227,111 @@ impl Recorder {
         let node: Option<Arc<str>> = Some(node.to_string().into());
         let process = client.to_string();
         let (kind, f, key, input) = match call {
-            Call::Get { key } => (HistoryKind::Registers, "read", *key, Value::Nil),
-            Call::Put { key, value } | Call::PutFor { key, value, .. } => {
+            ApiCall::Get { key } => (HistoryKind::Registers, "read", *key, Value::Nil),
+            ApiCall::Put { key, value } | ApiCall::PutFor { key, value, .. } => {
                 (HistoryKind::Registers, "write", *key, number(*value))
             }
-            Call::CompareAndSet { key, from, to } => {
+            ApiCall::CompareAndSet { key, from, to } => {
                 let from = if *from == 0 { Value::Nil } else { number(*from) };
                 (HistoryKind::Registers, "cas", *key, Value::list([from, number(*to)]))
             }
-            Call::Delete { key, end } => {
+            ApiCall::Delete { key, end } => {
                 for (process, key) in self.deleted(client, *key, *end) {
-                    let called = Called { node: node.clone(), ..called(&process, "delete", at) };
-                    self.registers.call(Called { key: number(key), ..called }, position);
+                    let called = Invoke { node: node.clone(), ..called(&process, "delete", at) };
+                    self.registers.call(Invoke { key: number(key), ..called }, position);
                 }
                 return;
             }
-            Call::Transact { reads, appends } => {
+            ApiCall::Transact { reads, appends } => {
                 let input = mops(reads, appends, None);
-                recorded(self.lists.call(Called { node, input, ..called(&process, "txn", at) }));
+                recorded(self.lists.call(Invoke { node, input, ..called(&process, "txn", at) }));
                 return;
             }
-            Call::Increment { counter } => (HistoryKind::Counters, "add-and-get", *counter, Value::Nil),
-            Call::Burst { counter, times } => {
+            ApiCall::Increment { counter } => (HistoryKind::Counters, "add-and-get", *counter, Value::Nil),
+            ApiCall::Burst { counter, times } => {
                 (HistoryKind::Counters, "add-and-get", *counter, number(*times))
             }
-            Call::Count { counter } => (HistoryKind::Counters, "read", *counter, Value::Nil),
-            Call::Push { queue, element } => (HistoryKind::Queues, "enqueue", *queue, number(*element)),
-            Call::Pop { queue } | Call::AwaitPop { queue, .. } => {
+            ApiCall::Count { counter } => (HistoryKind::Counters, "read", *counter, Value::Nil),
+            ApiCall::Push { queue, element } => (HistoryKind::Queues, "enqueue", *queue, number(*element)),
+            ApiCall::Pop { queue } | ApiCall::AwaitPop { queue, .. } => {
                 (HistoryKind::Queues, "dequeue", *queue, Value::Nil)
             }
-            Call::Score { ranking, player, score } => {
-                (HistoryKind::Rankings, "add", *ranking, Value::list([number(*player), number(*score)]))
+            ApiCall::Score { ranking, player, score } => {
+                (Rankings, "add", *ranking, Value::list([number(*player), number(*score)]))
             }
-            Call::Gain { ranking, player, by } => {
-                (HistoryKind::Rankings, "incr", *ranking, Value::list([number(*player), number(*by)]))
+            ApiCall::Gain { ranking, player, by } => {
+                (Rankings, "incr", *ranking, Value::list([number(*player), number(*by)]))
             }
-            Call::Retire { ranking, player } => (HistoryKind::Rankings, "remove", *ranking, number(*player)),
-            Call::Rank { ranking, player } => (HistoryKind::Rankings, "rank", *ranking, number(*player)),
-            Call::Top { ranking, count } => (HistoryKind::Rankings, "top", *ranking, number(*count)),
-            Call::Lock { lock, .. } => {
+            ApiCall::Retire { ranking, player } => (Rankings, "remove", *ranking, number(*player)),
+            ApiCall::Rank { ranking, player } => (Rankings, "rank", *ranking, number(*player)),
+            ApiCall::Top { ranking, count } => (Rankings, "top", *ranking, number(*count)),
+            ApiCall::Lock { lock, .. } => {
                 self.waiting.insert(client, (*lock, self.next));
                 (HistoryKind::Locks, "acquire", *lock, Value::Nil)
             }
-            Call::Unlock { lock } => (HistoryKind::Locks, "release", *lock, Value::Nil),
+            ApiCall::Unlock { lock } => (HistoryKind::Locks, "release", *lock, Value::Nil),
             _ => return,
         };
-        let called = Called { node, key: number(key), input, ..called(&process, f, at) };
+        let called = Invoke { node, key: number(key), input, ..called(&process, f, at) };
         match kind {
             HistoryKind::Registers => self.registers.call(called, position),
             HistoryKind::Counters => self.counters.call(called, position),
             HistoryKind::Queues => recorded(self.queues.call(called)),
-            HistoryKind::Rankings => self.rankings.call(called, position),
+            Rankings => self.rankings.call(called, position),
             HistoryKind::Locks => recorded(self.locks.call(called)),
         }
     }
 
-    pub(super) fn ended(&mut self, (now, position): (Time, LogIndex), client: u64, call: &Call, end: &End) {
+    pub(super) fn ended(
+        &mut self,
+        (now, position): (Time, LogIndex),
+        client: u64,
+        call: &ApiCall,
+        end: &End,
+    ) {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.ended(client, end));
         }
         self.expire(now);
         self.next += 1;
         let (outcome, output) = end.recorded.clone();
-        if let (Call::GetLocal { key } | Call::GetRecent { key, .. }, Outcome::Ok) = (call, outcome) {
+        if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) = (call, outcome) {
             // Redis data has no revisions. The oracle checks these reads.
             if self.keyspace == Keyspace::Default {
                 self.looks.push(Look { revision: end.seen_at.0, key: *key, value: output });
             }
             return;
         }
-        if let Call::Lock { .. } = call {
+        if let ApiCall::Lock { .. } = call {
             self.held(client, outcome, &output);
         }
-        self.has_left_queue |= matches!((call, outcome), (Call::AwaitPop { .. }, Outcome::Info));
+        self.has_left_queue |= matches!((call, outcome), (ApiCall::AwaitPop { .. }, Outcome::Info));
         let ret = Return { outcome, output, at: Stamp::At(self.next), line: 0, time: None };
         let process = client.to_string();
         let builder = match call {
-            Call::Get { .. } | Call::Put { .. } | Call::PutFor { .. } | Call::CompareAndSet { .. } => {
+            ApiCall::Get { .. }
+            | ApiCall::Put { .. }
+            | ApiCall::PutFor { .. }
+            | ApiCall::CompareAndSet { .. } => {
                 return self.registers.ret(&process, ret, position);
             }
-            Call::Delete { key, end } => {
+            ApiCall::Delete { key, end } => {
                 for (process, _) in self.deleted(client, *key, *end) {
                     self.registers.ret(&process, ret.clone(), position);
                 }
                 return;
             }
-            Call::Transact { .. } => &mut self.lists,
-            Call::Increment { .. } | Call::Burst { .. } | Call::Count { .. } => {
+            ApiCall::Transact { .. } => &mut self.lists,
+            ApiCall::Increment { .. } | ApiCall::Burst { .. } | ApiCall::Count { .. } => {
                 return self.counters.ret(&process, ret, position);
             }
-            Call::Push { .. } | Call::Pop { .. } | Call::AwaitPop { .. } => &mut self.queues,
-            Call::Score { .. }
-            | Call::Gain { .. }
-            | Call::Retire { .. }
-            | Call::Rank { .. }
-            | Call::Top { .. } => return self.rankings.ret(&process, ret, position),
-            Call::Lock { .. } | Call::Unlock { .. } => &mut self.locks,
+            ApiCall::Push { .. } | ApiCall::Pop { .. } | ApiCall::AwaitPop { .. } => &mut self.queues,
+            ApiCall::Score { .. }
+            | ApiCall::Gain { .. }
+            | ApiCall::Retire { .. }
+            | ApiCall::Rank { .. }
+            | ApiCall::Top { .. } => return self.rankings.ret(&process, ret, position),
+            ApiCall::Lock { .. } | ApiCall::Unlock { .. } => &mut self.locks,
             _ => return,
         };
         recorded(builder.ret(&process, ret));
@@ -345,7 +355,7 @@ impl Recorder {
         for (at, hold) in self.holds.iter().enumerate() {
             let process = format!("lease of hold {at}");
             let called = called(&process, "expire", Stamp::At(hold.called_at));
-            recorded(self.locks.call(Called { key: number(hold.lock), ..called }));
+            recorded(self.locks.call(Invoke { key: number(hold.lock), ..called }));
             let later = self.holds.iter().filter(|later| later.lock == hold.lock && later.token > hold.token);
             let next = later.min_by_key(|later| later.token).filter(|_| hold.token.is_some());
             if let Some(next) = next {
@@ -363,7 +373,7 @@ impl Recorder {
         let mut builder = Builder::new(Order::Sessions);
         let mut add = |process: &str, f: &str, key: &Value, (input, output): (Value, Value), outcome| {
             let key = key.clone();
-            recorded(builder.call(Called { key, input, ..called(process, f, Stamp::Next) }));
+            recorded(builder.call(Invoke { key, input, ..called(process, f, Stamp::Next) }));
             recorded(builder.ret(process, Return { outcome, output, at: Stamp::Next, line: 0, time: None }));
         };
         self.looks.sort_by_key(|look| look.revision);
@@ -442,9 +452,9 @@ fn effect(op: &Op) -> Option<(&'static str, Value)> {
     }
 }
 
-fn called<'a>(process: &'a str, f: &str, at: Stamp) -> Called<'a> {
+fn called<'a>(process: &'a str, f: &str, at: Stamp) -> Invoke<'a> {
     let (session, node, key, input) = (None, None, Value::Nil, Value::Nil);
-    Called { process, session, node, f: f.into(), key, input, at, line: 0, time: None }
+    Invoke { process, session, node, f: f.into(), key, input, at, line: 0, time: None }
 }
 
 fn recorded<E: std::fmt::Debug>(result: Result<(), E>) {

@@ -7,7 +7,7 @@
 use super::backup::Backup;
 use super::command::{self, SeenList};
 use super::course::{End, Knowledge, Next, Request, Why, mops, number, value_of};
-use crate::scenario::{Call, Keyspace};
+use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_node::{Optimistic, Parts, Progress, RedisResponse};
 use quorate_redis_data::{Command, Request as RedisRequest, Response, SLOTS, Watched};
@@ -133,23 +133,23 @@ fn register(key: u64) -> String {
 }
 
 /// The commands for a call to the counter that is a rate limiter.
-fn limited(call: &Call) -> Option<Vec<Command>> {
+fn limited(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
-        Call::Increment { counter: LIMITED } => Some(vec![throttle(1)]),
-        Call::Count { counter: LIMITED } => Some(vec![throttle(0)]),
-        Call::Burst { counter: LIMITED, times } => Some((0..*times).map(|_| throttle(1)).collect()),
+        ApiCall::Increment { counter: LIMITED } => Some(vec![throttle(1)]),
+        ApiCall::Count { counter: LIMITED } => Some(vec![throttle(0)]),
+        ApiCall::Burst { counter: LIMITED, times } => Some((0..*times).map(|_| throttle(1)).collect()),
         _ => None,
     }
 }
 
 /// The commands for a call to the queue that is a stream.
-fn streamed(call: &Call) -> Vec<Command> {
+fn streamed(call: &ApiCall) -> Vec<Command> {
     match call {
-        Call::Push { element, .. } => vec![
+        ApiCall::Push { element, .. } => vec![
             words(&["XGROUP", "CREATE", STREAM, GROUP, "0", "MKSTREAM"]),
             words(&["XADD", STREAM, "*", "element", &element.to_string()]),
         ],
-        Call::AwaitPop { wait_ms, .. } => vec![take_entry(Some(*wait_ms))],
+        ApiCall::AwaitPop { wait_ms, .. } => vec![take_entry(Some(*wait_ms))],
         _ => vec![take_entry(None)],
     }
 }
@@ -170,7 +170,7 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
 }
 
 /// The first request of a call.
-pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
+pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     let one = |command| (Step::Only, send(RedisRequest::Commands(vec![command])));
     let filled = |value: u64| command::filled(value, knows.value_bytes);
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
@@ -180,21 +180,23 @@ pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
         return (Step::Backup(backup), next);
     }
     match call {
-        Call::Get { key } | Call::GetRecent { key, .. } => one(words(&["GET", &register(*key)])),
-        Call::Put { key, value } => one(words(&["SET", &register(*key), &filled(*value)])),
-        Call::PutFor { key, value, ttl_ms } => {
+        ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => one(words(&["GET", &register(*key)])),
+        ApiCall::Put { key, value } => one(words(&["SET", &register(*key), &filled(*value)])),
+        ApiCall::PutFor { key, value, ttl_ms } => {
             one(words(&["SET", &register(*key), &filled(*value), "PX", &ttl_ms.to_string()]))
         }
-        Call::CompareAndSet { key, from: 0, to } => one(words(&["SET", &register(*key), &filled(*to), "NX"])),
-        Call::CompareAndSet { key, .. } => watch(register(*key)),
-        Call::Transfer { from, to, amount } => transfer(*from, *to, *amount),
-        Call::Balances => one(balances()),
-        Call::Delete { key, end } => {
+        ApiCall::CompareAndSet { key, from: 0, to } => {
+            one(words(&["SET", &register(*key), &filled(*to), "NX"]))
+        }
+        ApiCall::CompareAndSet { key, .. } => watch(register(*key)),
+        ApiCall::Transfer { from, to, amount } => transfer(*from, *to, *amount),
+        ApiCall::Balances => one(balances()),
+        ApiCall::Delete { key, end } => {
             let keys: Vec<String> = (*key..*end).map(register).collect();
             let all: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
             one(words(&all))
         }
-        Call::Transact { reads, appends } => {
+        ApiCall::Transact { reads, appends } => {
             let list = |list: &u64| format!("list/{list}");
             let reads = reads.iter().map(|of| words(&["LRANGE", &list(of), "0", "-1"]));
             let appends =
@@ -203,39 +205,39 @@ pub(super) fn begin(call: &Call, knows: &Knowledge) -> (Step, Next) {
             (Step::Only, send(RedisRequest::Transaction { watched: Vec::new(), commands }))
         }
         // With a leader, a script increments the other counter.
-        Call::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
+        ApiCall::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
             one(words(&["EVAL", INCREMENT, "1", &format!("counter/{counter}")]))
         }
-        Call::Increment { counter } => one(words(&["INCR", &format!("counter/{counter}")])),
-        Call::Count { counter } => one(words(&["GET", &format!("counter/{counter}")])),
-        Call::Burst { counter, times } => (Step::Only, send(increments(*counter, *times, knows.keyspace))),
-        Call::Push { queue: STREAMED, .. }
-        | Call::Pop { queue: STREAMED }
-        | Call::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
-        Call::Push { queue: to, element } => one(words(&["RPUSH", &queue(*to), &element.to_string()])),
-        Call::Pop { queue: from } => one(words(&["LPOP", &queue(*from)])),
-        Call::AwaitPop { queue: from, wait_ms, .. } => {
+        ApiCall::Increment { counter } => one(words(&["INCR", &format!("counter/{counter}")])),
+        ApiCall::Count { counter } => one(words(&["GET", &format!("counter/{counter}")])),
+        ApiCall::Burst { counter, times } => (Step::Only, send(increments(*counter, *times, knows.keyspace))),
+        ApiCall::Push { queue: STREAMED, .. }
+        | ApiCall::Pop { queue: STREAMED }
+        | ApiCall::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
+        ApiCall::Push { queue: to, element } => one(words(&["RPUSH", &queue(*to), &element.to_string()])),
+        ApiCall::Pop { queue: from } => one(words(&["LPOP", &queue(*from)])),
+        ApiCall::AwaitPop { queue: from, wait_ms, .. } => {
             let wait = format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
             one(words(&["BLPOP", &queue(*from), &wait]))
         }
-        Call::Score { ranking, player, score } => {
+        ApiCall::Score { ranking, player, score } => {
             let rest = [score.to_string(), player.to_string()];
             together(ranked(*ranking, "ZADD", "LB.ADD", &[&rest[0], &rest[1]], true))
         }
-        Call::Gain { ranking, player, by } => {
+        ApiCall::Gain { ranking, player, by } => {
             let rest = [by.to_string(), player.to_string()];
             together(ranked(*ranking, "ZINCRBY", "ZINCRBY", &[&rest[0], &rest[1]], true))
         }
-        Call::Retire { ranking, player } => {
+        ApiCall::Retire { ranking, player } => {
             together(ranked(*ranking, "ZREM", "ZREM", &[&player.to_string()], false))
         }
-        Call::Rank { ranking, player } => {
+        ApiCall::Rank { ranking, player } => {
             together(ranked(*ranking, "ZREVRANK", "LB.RANK", &[&player.to_string()], false))
         }
-        Call::Top { ranking: DECLARED, count } => {
+        ApiCall::Top { ranking: DECLARED, count } => {
             together(ranked(DECLARED, "", "LB.TOP", &[&count.to_string()], false))
         }
-        Call::Top { ranking, count } => {
+        ApiCall::Top { ranking, count } => {
             let last = (count - 1).to_string();
             together(ranked(*ranking, "ZREVRANGE", "", &["0", &last, "WITHSCORES"], false))
         }
@@ -293,7 +295,7 @@ impl Step {
     /// If the response does not fit the request.
     pub(super) fn on_answered(
         &mut self,
-        call: &Call,
+        call: &ApiCall,
         answered: RedisResponse,
         knows: &mut Knowledge,
     ) -> Next {
@@ -317,12 +319,16 @@ impl Step {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
                 Next::End(End::failed(Why::Said("the keys are in several parts")))
             }
-            (Step::Watch, Call::CompareAndSet { key, .. }, Response::Watching(watched)) => {
+            (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 let get = words(&["GET", &register(*key)]);
                 send(RedisRequest::Commands(vec![get]))
             }
-            (Step::Compare(watched), Call::CompareAndSet { key, from, to }, Response::Replies(replies)) => {
+            (
+                Step::Compare(watched),
+                ApiCall::CompareAndSet { key, from, to },
+                Response::Replies(replies),
+            ) => {
                 if value(&replies[0]) != number(*from) {
                     return Next::End(End::other_value("the register has another value"));
                 }
@@ -331,11 +337,11 @@ impl Step {
                 let set = words(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
                 send(RedisRequest::Transaction { watched, commands: vec![set] })
             }
-            (Step::Watch, Call::Transfer { from, .. }, Response::Watching(watched)) => {
+            (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 send(RedisRequest::Commands(vec![words(&["GET", &account(*from)])]))
             }
-            (Step::Compare(watched), Call::Transfer { from, to, amount }, Response::Replies(replies)) => {
+            (Step::Compare(watched), ApiCall::Transfer { from, to, amount }, Response::Replies(replies)) => {
                 if balance(&replies[0]) + CREDIT < amount.cast_signed() {
                     return Next::End(End::failed(Why::Said("the account has too little money")));
                 }
@@ -345,10 +351,10 @@ impl Step {
                 let commands = moves.map(|one| words(&one)).to_vec();
                 send(RedisRequest::Transaction { watched, commands })
             }
-            (Step::Write | Step::Optimistic { .. }, Call::Transfer { .. }, Response::Replies(replies)) => {
+            (Step::Write | Step::Optimistic { .. }, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
                 Next::End(transferred(&replies, knows))
             }
-            (_, Call::Balances, Response::Replies(replies)) => {
+            (_, ApiCall::Balances, Response::Replies(replies)) => {
                 let [Reply::Array(all)] = &replies[..] else { panic!("{replies:?} are no balances") };
                 let sum: i64 = all.iter().map(balance).sum();
                 assert!(sum == 0 || knows.is_cache, "money was made or lost: {all:?}");
@@ -407,44 +413,45 @@ pub(crate) fn delivered(reply: &Reply) -> Option<Bytes> {
 }
 
 /// The result of a call with a single request.
-fn end(call: &Call, replies: &[Reply]) -> End {
+fn end(call: &ApiCall, replies: &[Reply]) -> End {
     match (call, replies) {
-        (Call::Pop { queue: STREAMED } | Call::AwaitPop { queue: STREAMED, .. }, [reply]) => {
+        (ApiCall::Pop { queue: STREAMED } | ApiCall::AwaitPop { queue: STREAMED, .. }, [reply]) => {
             End::done(delivered(reply).map_or(Value::Nil, |element| value(&Reply::Bulk(element))))
         }
-        (Call::Count { .. }, [reply @ Reply::Array(_)]) => {
+        (ApiCall::Count { .. }, [reply @ Reply::Array(_)]) => {
             End::done(Some(count(reply)).filter(|count| *count > 0).map_or(Value::Nil, Value::Int))
         }
-        (Call::Get { .. } | Call::GetRecent { .. } | Call::Count { .. } | Call::Pop { .. }, [reply]) => {
-            End::done(value(reply))
-        }
-        (Call::Put { .. } | Call::PutFor { .. } | Call::CompareAndSet { .. }, [reply])
+        (
+            ApiCall::Get { .. } | ApiCall::GetRecent { .. } | ApiCall::Count { .. } | ApiCall::Pop { .. },
+            [reply],
+        ) => End::done(value(reply)),
+        (ApiCall::Put { .. } | ApiCall::PutFor { .. } | ApiCall::CompareAndSet { .. }, [reply])
             if *reply == Reply::OK =>
         {
             End::done(Value::Nil)
         }
-        (Call::CompareAndSet { .. }, [Reply::Null]) => End::other_value("the register has another value"),
-        (Call::Delete { .. } | Call::Push { .. }, [Reply::Integer(_)]) => End::done(Value::Nil),
+        (ApiCall::CompareAndSet { .. }, [Reply::Null]) => End::other_value("the register has another value"),
+        (ApiCall::Delete { .. } | ApiCall::Push { .. }, [Reply::Integer(_)]) => End::done(Value::Nil),
         // The consumer group may already exist.
-        (Call::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),
-        (Call::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
-        (Call::Burst { .. }, [Reply::Array(all)]) => end(call, all),
-        (Call::Burst { times, .. }, all) => {
+        (ApiCall::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),
+        (ApiCall::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
+        (ApiCall::Burst { .. }, [Reply::Array(all)]) => end(call, all),
+        (ApiCall::Burst { times, .. }, all) => {
             let follow = all.iter().zip(&all[1..]).all(|(one, next)| count(one) + 1 == count(next));
             assert!(follow && all.len() as u64 == *times, "a pipeline got the replies {all:?}");
             End::done(Value::Int(all.last().map_or(0, count)))
         }
         (
-            Call::Score { .. }
-            | Call::Gain { .. }
-            | Call::Retire { .. }
-            | Call::Rank { .. }
-            | Call::Top { .. },
+            ApiCall::Score { .. }
+            | ApiCall::Gain { .. }
+            | ApiCall::Retire { .. }
+            | ApiCall::Rank { .. }
+            | ApiCall::Top { .. },
             [.., reply],
         ) => End::done(standing(call, &reply.clone().plain())),
-        (Call::AwaitPop { .. }, [Reply::NullArray]) => End::done(Value::Nil),
-        (Call::AwaitPop { .. }, [Reply::Array(pair)]) => End::done(value(&pair[1])),
-        (Call::Transact { reads, appends }, [Reply::Array(all)]) => {
+        (ApiCall::AwaitPop { .. }, [Reply::NullArray]) => End::done(Value::Nil),
+        (ApiCall::AwaitPop { .. }, [Reply::Array(pair)]) => End::done(value(&pair[1])),
+        (ApiCall::Transact { reads, appends }, [Reply::Array(all)]) => {
             let lists = reads.iter().zip(all).map(|(list, reply)| {
                 let Reply::Array(elements) = reply else { panic!("{reply:?} is not a list") };
                 (*list, SeenList::of(elements.iter().map(|element| value(element).to_string()).collect()))
@@ -456,29 +463,29 @@ fn end(call: &Call, replies: &[Reply]) -> End {
 }
 
 /// The result of a call about a ranking, in the format of histories.
-fn standing(call: &Call, reply: &Reply) -> Value {
+fn standing(call: &ApiCall, reply: &Reply) -> Value {
     let whole = |score: &Reply| match score {
         Reply::Double(score) => Value::Int(*score as i64),
         other => panic!("{other:?} is not a score"),
     };
     match (call, reply) {
         // The leaderboard has not been declared yet.
-        (Call::Rank { .. } | Call::Top { .. }, Reply::Error(_) | Reply::Null | Reply::NullArray) => {
+        (ApiCall::Rank { .. } | ApiCall::Top { .. }, Reply::Error(_) | Reply::Null | Reply::NullArray) => {
             Value::Nil
         }
         // The reply contains the score, but not whether the player is new.
-        (Call::Score { .. }, Reply::Array(_)) => Value::Nil,
-        (Call::Score { .. } | Call::Retire { .. }, Reply::Integer(count)) => Value::Bool(*count > 0),
-        (Call::Gain { .. }, score) => whole(score),
-        (Call::Rank { .. }, Reply::Integer(ahead)) => Value::Int(*ahead),
-        (Call::Rank { .. }, Reply::Array(told)) => match told[0] {
+        (ApiCall::Score { .. }, Reply::Array(_)) => Value::Nil,
+        (ApiCall::Score { .. } | ApiCall::Retire { .. }, Reply::Integer(count)) => Value::Bool(*count > 0),
+        (ApiCall::Gain { .. }, score) => whole(score),
+        (ApiCall::Rank { .. }, Reply::Integer(ahead)) => Value::Int(*ahead),
+        (ApiCall::Rank { .. }, Reply::Array(told)) => match told[0] {
             Reply::Integer(rank) => Value::Int(rank - 1),
             ref other => panic!("{other:?} is not a rank"),
         },
-        (Call::Top { .. }, Reply::Pairs(rows)) => {
+        (ApiCall::Top { .. }, Reply::Pairs(rows)) => {
             Value::list(rows.iter().map(|(player, score)| Value::list([value(player), whole(score)])))
         }
-        (Call::Top { .. }, Reply::Array(rows)) => {
+        (ApiCall::Top { .. }, Reply::Array(rows)) => {
             let row = |row: &Reply| match row {
                 Reply::Array(row) => Value::list([value(&row[1]), whole(&row[2])]),
                 other => panic!("{other:?} is not a row"),

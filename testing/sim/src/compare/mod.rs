@@ -10,7 +10,7 @@ pub use page::{chart, markdown, table};
 
 use crate::run::run;
 use crate::scenario::{
-    Call, DiskSettings, FORMAT, Fault, FaultKind, NetworkSettings, Operation, Scenario, Settings, Target,
+    ApiCall, DiskSettings, FORMAT, Fault, FaultKind, NetworkSettings, Operation, Scenario, Settings, Target,
 };
 use crate::trace::{Actor, Event, EventKind};
 use quorate_protocols::Protocol;
@@ -108,7 +108,7 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scena
         at_us: 1_000 * timing.start_ms,
         client: 1,
         node: 1,
-        call: Call::Put { key: 1, value: 1 },
+        call: ApiCall::Put { key: 1, value: 1 },
     }];
     Scenario {
         format: FORMAT,
@@ -155,7 +155,7 @@ fn cost(protocol: Protocol, nodes: u64, leader: u64, lost: &[u64]) -> Cost {
     let with_commands = |count: usize| {
         let mut scenario = scenario(protocol, nodes, QUIET, 1);
         let first = scenario.operations[0].clone();
-        let call = |value| Call::Put { key: 1, value };
+        let call = |value| ApiCall::Put { key: 1, value };
         let operations =
             (1..=count as u64).map(|value| Operation { node: leader, call: call(value), ..first.clone() });
         scenario.operations = operations.collect();

@@ -9,7 +9,7 @@
 use super::choice::{Range, banded, some, within};
 use super::membership::{OPERATOR, add_calls, spread};
 use super::partitions;
-use crate::scenario::{Call, Fault, FaultKind, Operation, Shape, Target};
+use crate::scenario::{ApiCall, Fault, FaultKind, Operation, Shape, Target};
 use quorate_types::Rng;
 
 /// 1 of this many runs with new members has such an exchange.
@@ -64,7 +64,7 @@ impl Exchange {
     }
 
     /// Adds all new members and removes at least half of the initial ones, either random ones or the first ones.
-    fn changes(&mut self) -> Vec<Call> {
+    fn changes(&mut self) -> Vec<ApiCall> {
         let rng = &mut self.rng;
         let initial_members: Vec<u64> = (1..=self.nodes).collect();
         let count = within(rng, (self.nodes.div_ceil(2), self.nodes)) as usize;
@@ -74,8 +74,8 @@ impl Exchange {
             initial_members[..count].to_vec()
         };
         let arriving =
-            (self.nodes + 1..=self.nodes + self.new_members).map(|member| Call::AddMember { member });
-        arriving.chain(leaving.into_iter().map(|member| Call::RemoveMember { member })).collect()
+            (self.nodes + 1..=self.nodes + self.new_members).map(|member| ApiCall::AddMember { member });
+        arriving.chain(leaving.into_iter().map(|member| ApiCall::RemoveMember { member })).collect()
     }
 
     /// Moves many of the faults to the time of the exchange.

@@ -5,7 +5,7 @@
 //! rest of a scenario. A host is removed at most once and never added again. At least one member is never removed.
 
 use super::choice::{Range, banded, one, shuffled, weighted, within};
-use crate::scenario::{Call, Operation};
+use crate::scenario::{ApiCall, Operation};
 use quorate_types::Rng;
 
 /// 1 of this many runs has membership changes.
@@ -74,7 +74,7 @@ pub fn add_calls(
     rng: &mut Rng,
     nodes: u64,
     faulty_us: u64,
-    (mut at_us, client, call): (u64, u64, &Call),
+    (mut at_us, client, call): (u64, u64, &ApiCall),
     operations: &mut Vec<Operation>,
 ) {
     for _ in 0..within(rng, TRIES) {
@@ -104,19 +104,19 @@ pub fn spread(
 }
 
 /// Adds every new member, and removes some members, including new ones.
-fn changes(rng: &mut Rng, nodes: u64, new_members: u64) -> Vec<Call> {
+fn changes(rng: &mut Rng, nodes: u64, new_members: u64) -> Vec<ApiCall> {
     let mut arriving = shuffled(rng, &(nodes + 1..=nodes + new_members).collect::<Vec<_>>());
     let mut present = shuffled(rng, &(1..=nodes).collect::<Vec<_>>());
     let mut calls = Vec::new();
     while !arriving.is_empty() || present.len() > 1 {
         if rng.chance(1, 2) {
             if let Some(member) = arriving.pop() {
-                calls.push(Call::AddMember { member });
+                calls.push(ApiCall::AddMember { member });
                 present.push(member);
             }
         } else if present.len() > 1 {
             let member = present.remove(rng.below(present.len() as u64) as usize);
-            calls.push(Call::RemoveMember { member });
+            calls.push(ApiCall::RemoveMember { member });
         }
         if arriving.is_empty() && rng.chance(1, 2) {
             break;
@@ -144,18 +144,18 @@ pub fn without_votes(
         }
         let mut added_us = None;
         for operation in &mut operations {
-            if operation.call == (Call::AddMember { member: host }) {
-                operation.call = Call::AddLearner { member: host };
+            if operation.call == (ApiCall::AddMember { member: host }) {
+                operation.call = ApiCall::AddLearner { member: host };
                 added_us.get_or_insert(operation.at_us);
             }
         }
         let Some(added_us) = added_us else { continue };
         let (call, at_us) = if own.chance(PROMOTED_OF_TEN, 10) {
-            (Call::Promote { member: host }, added_us + banded(own, &PROMOTED_AFTER_US))
+            (ApiCall::Promote { member: host }, added_us + banded(own, &PROMOTED_AFTER_US))
         } else {
-            let remove = Call::RemoveMember { member: host };
+            let remove = ApiCall::RemoveMember { member: host };
             let is_removed = |host: u64| {
-                let removes = Call::RemoveMember { member: host };
+                let removes = ApiCall::RemoveMember { member: host };
                 operations.iter().any(|operation| operation.call == removes)
             };
             let is_last = (1..=nodes + new_members).all(|other| other == host || is_removed(other));

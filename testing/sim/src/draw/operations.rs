@@ -6,7 +6,7 @@
 
 use super::choice::{Range, banded, some, weighted, within};
 use super::classes::Workload;
-use crate::scenario::{Call, Operation};
+use crate::scenario::{ApiCall, Operation};
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,10 +150,11 @@ pub fn draw(rng: &mut Rng, nodes: u64, faulty_us: u64, workloads: &[Workload]) -
 pub fn bound_staleness(seed: u64, operations: &mut [Operation]) {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     for operation in operations {
-        if let Call::GetLocal { key } = operation.call
+        if let ApiCall::GetLocal { key } = operation.call
             && rng.chance(1, 2)
         {
-            operation.call = Call::GetRecent { key, max_staleness_ms: banded(&mut rng, &MAX_STALENESS_MS) };
+            operation.call =
+                ApiCall::GetRecent { key, max_staleness_ms: banded(&mut rng, &MAX_STALENESS_MS) };
         }
     }
 }
@@ -175,7 +176,7 @@ fn moments(rng: &mut Rng, count: u64, faulty_us: u64) -> Vec<u64> {
 }
 
 /// Assigns calls to nodes. A client usually stays on its node.
-fn on_nodes(rng: &mut Rng, calls: Vec<(u64, u64, Call)>, nodes: u64) -> Vec<Operation> {
+fn on_nodes(rng: &mut Rng, calls: Vec<(u64, u64, ApiCall)>, nodes: u64) -> Vec<Operation> {
     let moves_per_mille = weighted(rng, &MOVES_PER_MILLE);
     let mut homes: BTreeMap<u64, u64> = BTreeMap::new();
     let operation = |(at_us, client, call)| {
@@ -195,7 +196,7 @@ fn one_of_rankings(rng: &mut Rng) -> (u64, u64) {
 
 /// The calls so far (time, client, call), and the state that later calls need.
 struct Script {
-    calls: Vec<(u64, u64, Call)>,
+    calls: Vec<(u64, u64, ApiCall)>,
     clients: u64,
     faulty_us: u64,
     registers: u64,
@@ -233,65 +234,65 @@ impl Script {
         let call = match step {
             Step::LeaseSession => return self.lease_session(rng, at_us, client),
             Step::LockSession => return self.lock_session(rng, at_us, client),
-            Step::Get => Call::Get { key },
-            Step::GetLocal => Call::GetLocal { key },
-            Step::Put => Call::Put { key, value: self.value_for(key) },
+            Step::Get => ApiCall::Get { key },
+            Step::GetLocal => ApiCall::GetLocal { key },
+            Step::Put => ApiCall::Put { key, value: self.value_for(key) },
             Step::CompareAndSet => {
                 let from = self.expected(rng, key);
-                Call::CompareAndSet { key, from, to: self.value_for(key) }
+                ApiCall::CompareAndSet { key, from, to: self.value_for(key) }
             }
             Step::Transact => self.transact(rng),
-            Step::Increment => Call::Increment { counter: rng.between(1, COUNTERS) },
+            Step::Increment => ApiCall::Increment { counter: rng.between(1, COUNTERS) },
             Step::Delete => self.delete(rng, key),
             Step::StrayRenew | Step::StrayRevoke if self.granted.is_empty() => {
                 return self.lease_session(rng, at_us, client);
             }
-            Step::StrayRenew => Call::Renew { lease: self.some_lease(rng) },
-            Step::StrayRevoke => Call::Revoke { lease: self.some_lease(rng) },
-            Step::WatchProgress if self.watching.contains(&client) => Call::WatchProgress,
+            Step::StrayRenew => ApiCall::Renew { lease: self.some_lease(rng) },
+            Step::StrayRevoke => ApiCall::Revoke { lease: self.some_lease(rng) },
+            Step::WatchProgress if self.watching.contains(&client) => ApiCall::WatchProgress,
             Step::Watch | Step::WatchProgress => {
                 self.watching.insert(client);
-                Call::Watch { back: banded(rng, &WATCH_BACK) }
+                ApiCall::Watch { back: banded(rng, &WATCH_BACK) }
             }
-            Step::Compact => Call::Compact { keep: banded(rng, &COMPACT_KEEP) },
+            Step::Compact => ApiCall::Compact { keep: banded(rng, &COMPACT_KEEP) },
             Step::PutFor => {
-                Call::PutFor { key, value: self.value_for(key), ttl_ms: banded(rng, &EXPIRES_AFTER_MS) }
+                ApiCall::PutFor { key, value: self.value_for(key), ttl_ms: banded(rng, &EXPIRES_AFTER_MS) }
             }
-            Step::Count => Call::Count { counter: rng.between(1, COUNTERS) },
-            Step::Burst => Call::Burst { counter: rng.between(1, COUNTERS), times: within(rng, BURST) },
+            Step::Count => ApiCall::Count { counter: rng.between(1, COUNTERS) },
+            Step::Burst => ApiCall::Burst { counter: rng.between(1, COUNTERS), times: within(rng, BURST) },
             Step::Push => {
                 self.elements += 1;
-                Call::Push { queue: rng.between(1, QUEUES), element: self.elements }
+                ApiCall::Push { queue: rng.between(1, QUEUES), element: self.elements }
             }
-            Step::Pop => Call::Pop { queue: rng.between(1, QUEUES) },
-            Step::AwaitPop => Call::AwaitPop {
+            Step::Pop => ApiCall::Pop { queue: rng.between(1, QUEUES) },
+            Step::AwaitPop => ApiCall::AwaitPop {
                 queue: rng.between(1, QUEUES),
                 wait_ms: banded(rng, &WAIT_MS),
                 leave_ms: banded(rng, &LEAVE_MS),
             },
             Step::Score => {
                 let (ranking, player) = one_of_rankings(rng);
-                Call::Score { ranking, player, score: rng.between(1, SCORES) }
+                ApiCall::Score { ranking, player, score: rng.between(1, SCORES) }
             }
             Step::Gain => {
                 let (ranking, player) = one_of_rankings(rng);
-                Call::Gain { ranking, player, by: rng.between(1, SCORES) }
+                ApiCall::Gain { ranking, player, by: rng.between(1, SCORES) }
             }
             Step::Retire => {
                 let (ranking, player) = one_of_rankings(rng);
-                Call::Retire { ranking, player }
+                ApiCall::Retire { ranking, player }
             }
             Step::Rank => {
                 let (ranking, player) = one_of_rankings(rng);
-                Call::Rank { ranking, player }
+                ApiCall::Rank { ranking, player }
             }
-            Step::Top => Call::Top { ranking: rng.between(1, RANKINGS), count: rng.between(1, PLAYERS) },
+            Step::Top => ApiCall::Top { ranking: rng.between(1, RANKINGS), count: rng.between(1, PLAYERS) },
             Step::Transfer => {
                 let from = rng.between(1, ACCOUNTS);
                 let to = 1 + (from - 1 + rng.between(1, ACCOUNTS - 1)) % ACCOUNTS;
-                Call::Transfer { from, to, amount: rng.between(1, AMOUNTS) }
+                ApiCall::Transfer { from, to, amount: rng.between(1, AMOUNTS) }
             }
-            Step::Balances => Call::Balances,
+            Step::Balances => ApiCall::Balances,
         };
         self.calls.push((at_us, client, call));
     }
@@ -319,7 +320,7 @@ impl Script {
         }
     }
 
-    fn transact(&mut self, rng: &mut Rng) -> Call {
+    fn transact(&mut self, rng: &mut Rng) -> ApiCall {
         let reads = within(rng, READS) as usize;
         let appends = weighted(rng, &APPENDS) as usize;
         let mut reads = some(rng, &self.lists, reads);
@@ -329,12 +330,12 @@ impl Script {
         }
         let first = self.elements + 1;
         self.elements += appends.len() as u64;
-        Call::Transact { reads, appends: appends.into_iter().zip(first..).collect() }
+        ApiCall::Transact { reads, appends: appends.into_iter().zip(first..).collect() }
     }
 
-    fn delete(&self, rng: &mut Rng, key: u64) -> Call {
+    fn delete(&self, rng: &mut Rng, key: u64) -> ApiCall {
         let end = if rng.chance(2, 3) { key + 1 } else { rng.between(key + 1, self.registers + 1) };
-        Call::Delete { key, end }
+        ApiCall::Delete { key, end }
     }
 
     fn new_lease(&mut self) -> u64 {
@@ -352,15 +353,15 @@ impl Script {
     fn lease_session(&mut self, rng: &mut Rng, at_us: u64, client: u64) {
         let (lease, ttl_s) = (self.new_lease(), within(rng, TTL_S));
         self.granted.push(lease);
-        self.calls.push((at_us, client, Call::Grant { lease, ttl_s }));
+        self.calls.push((at_us, client, ApiCall::Grant { lease, ttl_s }));
         let mut at_us = at_us;
         for _ in 0..banded(rng, &RENEWALS) {
             at_us += 1_000 * ttl_s * banded(rng, &RENEW_AFTER_PER_MILLE);
-            self.later(at_us, client, Call::Renew { lease });
+            self.later(at_us, client, ApiCall::Renew { lease });
         }
         if rng.chance(REVOKED_OF_TEN, 10) {
             at_us += rng.below(1_000_000 * ttl_s);
-            self.later(at_us, client, Call::Revoke { lease });
+            self.later(at_us, client, ApiCall::Revoke { lease });
         }
     }
 
@@ -368,15 +369,15 @@ impl Script {
     fn lock_session(&mut self, rng: &mut Rng, at_us: u64, client: u64) {
         let lock = rng.between(1, LOCKS);
         let (lease, ttl_s) = (self.new_lease(), within(rng, TTL_S));
-        self.calls.push((at_us, client, Call::Lock { lock, lease, ttl_s }));
+        self.calls.push((at_us, client, ApiCall::Lock { lock, lease, ttl_s }));
         let held_us = banded(rng, &HELD_US);
         if rng.chance(UNLOCKED_OF_TEN, 10) {
-            self.later(at_us + held_us, client, Call::Unlock { lock });
+            self.later(at_us + held_us, client, ApiCall::Unlock { lock });
         }
     }
 
     /// Adds a call of a session, unless it is too late.
-    fn later(&mut self, at_us: u64, client: u64, call: Call) {
+    fn later(&mut self, at_us: u64, client: u64, call: ApiCall) {
         if at_us < self.faulty_us {
             self.calls.push((at_us, client, call));
         }

@@ -3,7 +3,7 @@
 use super::choice::{Range, banded, shuffled, subset, weighted, within};
 use super::classes::{FaultClass, Workload};
 use super::{Wishes, draw_product};
-use crate::scenario::{Call, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
+use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
 use quorate_protocols::Protocol;
 use quorate_types::Rng;
 
@@ -131,7 +131,7 @@ fn add_liars(rng: &mut Rng, wished: Option<u64>, scenario: &mut Scenario) {
 /// Clients read only what is agreed on.
 fn without_local_reads(operation: Operation) -> Operation {
     let call = match operation.call {
-        Call::GetLocal { key } | Call::GetRecent { key, .. } => Call::Get { key },
+        ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. } => ApiCall::Get { key },
         call => call,
     };
     Operation { call, ..operation }

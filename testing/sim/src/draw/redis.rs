@@ -6,7 +6,7 @@
 use super::choice::{Range, banded, either_way, subset, weighted, within};
 use super::classes::Workload;
 use super::{ALONE_ONE_OF, operations};
-use crate::scenario::{Call, Keyspace, Operation, RedisSettings};
+use crate::scenario::{ApiCall, Keyspace, Operation, RedisSettings};
 use quorate_node::declaration::{Durability, Level};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
@@ -81,8 +81,8 @@ pub fn add_etcd_clients(
 /// client.
 pub fn read_only_redis(operations: &mut [Operation]) {
     for operation in operations {
-        if let Call::GetLocal { key } = operation.call {
-            operation.call = Call::Get { key };
+        if let ApiCall::GetLocal { key } = operation.call {
+            operation.call = ApiCall::Get { key };
         }
     }
 }

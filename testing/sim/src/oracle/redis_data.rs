@@ -36,7 +36,7 @@ struct OpenRequest {
 }
 
 /// The data after a log entry.
-struct State {
+struct DataAfter {
     /// When a node first applied the entry.
     since: Time,
     /// The data after each effect of the entry, because responses can show a state between two commands. If the entry
@@ -55,7 +55,7 @@ pub(super) struct RedisData {
     last: EntrySequence,
     base: LogIndex,
     /// The data after each entry since `base`.
-    states: Vec<State>,
+    states: Vec<DataAfter>,
     /// The log index of each unique value.
     written: BTreeMap<Written, LogIndex>,
     /// Writes that have certainly failed, according to their responses.
@@ -129,7 +129,7 @@ impl RedisData {
         LogIndex(self.base.0 + self.states.partition_point(|state| state.since < at) as u64)
     }
 
-    fn state(&self, index: LogIndex) -> Option<&State> {
+    fn state(&self, index: LogIndex) -> Option<&DataAfter> {
         self.states.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
@@ -164,7 +164,7 @@ impl RedisData {
             redis_data.push(self.dataset.clone());
         }
         let hash = self.dataset.state_hash();
-        self.states.push(State { since: now, redis_data, hash, term: entry.term });
+        self.states.push(DataAfter { since: now, redis_data, hash, term: entry.term });
         let has_step = promises(&self.dataset) != promised || self.dataset.decisions().count() > decisions;
         Ok(has_step || entry.payload == Payload::NoOp)
     }

@@ -3,7 +3,7 @@
 //! **Idea:** the first member that applies a position decides what is chosen there. Every other one must apply the same
 //! value. So the state of a member follows from the length of its log, and there is one state machine for all.
 
-use crate::scenario::{Call, Operation};
+use crate::scenario::{ApiCall, Operation};
 use crate::violation::Invariant;
 use quorate_protocols::{Command, Position, Value};
 use quorate_types::NodeId;
@@ -72,21 +72,21 @@ impl Agreed {
         Ok(())
     }
 
-    fn execute(&mut self, call: &Call) -> Reply {
+    fn execute(&mut self, call: &ApiCall) -> Reply {
         let read = |key: &u64| self.registers.get(key).copied().unwrap_or_default();
         match call {
-            Call::Put { key, value } => {
+            ApiCall::Put { key, value } => {
                 self.registers.insert(*key, *value);
                 1
             }
-            Call::CompareAndSet { key, from, to } => {
+            ApiCall::CompareAndSet { key, from, to } => {
                 let is_equal = read(key) == *from;
                 if is_equal {
                     self.registers.insert(*key, *to);
                 }
                 is_equal.into()
             }
-            Call::Get { key } => read(key),
+            ApiCall::Get { key } => read(key),
             _ => 0,
         }
     }

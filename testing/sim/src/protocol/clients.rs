@@ -26,10 +26,10 @@ pub struct Clients {
 struct Client {
     /// Operations that have not started, in order.
     queue: VecDeque<usize>,
-    call: Option<Call>,
+    call: Option<OpenCall>,
 }
 
-struct Call {
+struct OpenCall {
     command: Command,
     /// The member that got the last request.
     node: u64,
@@ -98,7 +98,7 @@ impl Clients {
         let (command, replies) = (Command(next as u64), BTreeMap::new());
         let is_reachable = self.members.contains(&operation.node);
         let node = if is_reachable { operation.node } else { self.members[0] };
-        state.call = Some(Call { command, node, replies, after: self.seen });
+        state.call = Some(OpenCall { command, node, replies, after: self.seen });
         Some(Request { command, to: vec![NodeId(node)], again_at: now + self.patience })
     }
 

@@ -4,7 +4,7 @@
 //! twice, would report violations in a correct cluster. **Idea:** [`Scenario::validate`] reports the first mistake, its
 //! position, and how to fix it. **Invariant:** every valid scenario can be run.
 
-use super::{Call, FORMAT, Fault, FaultKind, Keyspace, Link, Operation, Scenario, Target};
+use super::{ApiCall, FORMAT, Fault, FaultKind, Keyspace, Link, Operation, Scenario, Target};
 use quorate_consensus::raft::InvalidConfig;
 use quorate_node::declaration::Level;
 use quorate_types::Bug;
@@ -320,31 +320,31 @@ fn validate_call(operation: &Operation, used: &mut BTreeSet<(&'static str, u64)>
         if used.insert((what, number)) { Ok(()) } else { Err(Mistake::Twice { what, number }) }
     };
     match &operation.call {
-        Call::Put { value, .. } => {
+        ApiCall::Put { value, .. } => {
             bounded(*value, 1, u64::MAX)?;
             use_up("value", *value)
         }
-        Call::CompareAndSet { to, .. } => {
+        ApiCall::CompareAndSet { to, .. } => {
             bounded(*to, 1, u64::MAX)?;
             use_up("value", *to)
         }
-        Call::Transact { appends, .. } => {
+        ApiCall::Transact { appends, .. } => {
             appends.iter().try_for_each(|(_, element)| use_up("element", *element))
         }
-        Call::Grant { lease, ttl_s } | Call::Lock { lease, ttl_s, .. } => {
+        ApiCall::Grant { lease, ttl_s } | ApiCall::Lock { lease, ttl_s, .. } => {
             bounded(*lease, 1, i64::MAX.cast_unsigned())?;
             bounded(*ttl_s, 1, MAX_RUN_MS / 1_000)?;
             use_up("lease", *lease)
         }
-        Call::PutFor { value, ttl_ms, .. } => {
+        ApiCall::PutFor { value, ttl_ms, .. } => {
             bounded(*value, 1, u64::MAX)?;
             bounded(*ttl_ms, 1, MAX_RUN_MS)?;
             use_up("value", *value)
         }
-        Call::Push { element, .. } => use_up("element of a queue", *element),
-        Call::Top { count, .. } => bounded(*count, 1, MAX_BURST),
-        Call::Burst { times, .. } => bounded(*times, 1, MAX_BURST),
-        Call::AwaitPop { wait_ms, leave_ms, .. } => {
+        ApiCall::Push { element, .. } => use_up("element of a queue", *element),
+        ApiCall::Top { count, .. } => bounded(*count, 1, MAX_BURST),
+        ApiCall::Burst { times, .. } => bounded(*times, 1, MAX_BURST),
+        ApiCall::AwaitPop { wait_ms, leave_ms, .. } => {
             bounded(*wait_ms, 0, MAX_RUN_MS)?;
             bounded(*leave_ms, 1, MAX_WAIT_MS)
         }

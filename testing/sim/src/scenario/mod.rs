@@ -20,7 +20,7 @@ pub use check::{Flaw, FlawLocation, MAX_NODES, Mistake};
 pub use fault::{Direction, Fault, FaultKind, Link, Shape, Target, Wiped};
 pub use file::BadScenario;
 pub use keyspace::{Keyspace, LeaderlessSettings};
-pub use operation::{Call, Operation};
+pub use operation::{ApiCall, Operation};
 pub use redis::RedisSettings;
 pub use settings::{Bounds, ClockSettings, DiskSettings, NetworkSettings, Settings};
 

@@ -14,12 +14,12 @@ pub struct Operation {
     /// The node that receives the request.
     pub node: u64,
     #[serde(flatten)]
-    pub call: Call,
+    pub call: ApiCall,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "kebab-case")]
-pub enum Call {
+pub enum ApiCall {
     /// A linearizable read of a register.
     Get { key: u64 },
     /// A read of a register from the applied state of the node.
@@ -93,32 +93,35 @@ pub enum Call {
     RemoveMember { member: u64 },
 }
 
-impl Call {
+impl ApiCall {
     /// Whether a keyspace supports this call.
     #[must_use]
     pub fn is_understood(&self, by: Keyspace) -> bool {
         match self {
-            Call::Get { .. } | Call::Put { .. } | Call::Delete { .. } | Call::Increment { .. } => true,
-            Call::CompareAndSet { .. }
-            | Call::GetRecent { .. }
-            | Call::Transact { .. }
-            | Call::AddMember { .. }
-            | Call::AddLearner { .. }
-            | Call::Promote { .. }
-            | Call::RemoveMember { .. } => by.has_leader(),
-            Call::PutFor { .. }
-            | Call::Count { .. }
-            | Call::Burst { .. }
-            | Call::Score { .. }
-            | Call::Gain { .. }
-            | Call::Retire { .. }
-            | Call::Rank { .. }
-            | Call::Top { .. } => by != Keyspace::Default,
-            Call::Push { .. }
-            | Call::Pop { .. }
-            | Call::AwaitPop { .. }
-            | Call::Transfer { .. }
-            | Call::Balances => by == Keyspace::Redis,
+            ApiCall::Get { .. }
+            | ApiCall::Put { .. }
+            | ApiCall::Delete { .. }
+            | ApiCall::Increment { .. } => true,
+            ApiCall::CompareAndSet { .. }
+            | ApiCall::GetRecent { .. }
+            | ApiCall::Transact { .. }
+            | ApiCall::AddMember { .. }
+            | ApiCall::AddLearner { .. }
+            | ApiCall::Promote { .. }
+            | ApiCall::RemoveMember { .. } => by.has_leader(),
+            ApiCall::PutFor { .. }
+            | ApiCall::Count { .. }
+            | ApiCall::Burst { .. }
+            | ApiCall::Score { .. }
+            | ApiCall::Gain { .. }
+            | ApiCall::Retire { .. }
+            | ApiCall::Rank { .. }
+            | ApiCall::Top { .. } => by != Keyspace::Default,
+            ApiCall::Push { .. }
+            | ApiCall::Pop { .. }
+            | ApiCall::AwaitPop { .. }
+            | ApiCall::Transfer { .. }
+            | ApiCall::Balances => by == Keyspace::Redis,
             _ => by == Keyspace::Default,
         }
     }
@@ -127,7 +130,7 @@ impl Call {
     #[must_use]
     pub fn leave_after(&self) -> Option<Duration> {
         match self {
-            Call::AwaitPop { leave_ms, .. } => Some(Duration::from_millis(*leave_ms)),
+            ApiCall::AwaitPop { leave_ms, .. } => Some(Duration::from_millis(*leave_ms)),
             _ => None,
         }
     }
@@ -136,7 +139,7 @@ impl Call {
     #[must_use]
     pub fn max_staleness(&self) -> Option<Duration> {
         match self {
-            Call::GetRecent { max_staleness_ms, .. } => Some(Duration::from_millis(*max_staleness_ms)),
+            ApiCall::GetRecent { max_staleness_ms, .. } => Some(Duration::from_millis(*max_staleness_ms)),
             _ => None,
         }
     }
@@ -147,13 +150,13 @@ impl Call {
         self.clone().changed_member_mut().copied()
     }
 
-    /// [`Call::changed_member`], mutable.
+    /// [`ApiCall::changed_member`], mutable.
     pub fn changed_member_mut(&mut self) -> Option<&mut u64> {
         match self {
-            Call::AddMember { member }
-            | Call::AddLearner { member }
-            | Call::Promote { member }
-            | Call::RemoveMember { member } => Some(member),
+            ApiCall::AddMember { member }
+            | ApiCall::AddLearner { member }
+            | ApiCall::Promote { member }
+            | ApiCall::RemoveMember { member } => Some(member),
             _ => None,
         }
     }

@@ -1,7 +1,7 @@
 //! Scenarios for a single consensus protocol.
 
 use super::check::{Flaw, FlawLocation, MAX_NODES, Mistake, field, within};
-use super::{Call, FaultKind, Scenario};
+use super::{ApiCall, FaultKind, Scenario};
 use quorate_protocols::{Bug, Protocol};
 
 impl Scenario {
@@ -37,8 +37,9 @@ impl Scenario {
         if let Some(position) = self.faults.iter().position(|fault| fault.kind.needs_product()) {
             return Err(Flaw { place: FlawLocation::Fault(position), what: Mistake::NotInProtocol });
         }
-        let is_of_register =
-            |call: &Call| matches!(call, Call::Get { .. } | Call::Put { .. } | Call::CompareAndSet { .. });
+        let is_of_register = |call: &ApiCall| {
+            matches!(call, ApiCall::Get { .. } | ApiCall::Put { .. } | ApiCall::CompareAndSet { .. })
+        };
         match self.operations.iter().position(|operation| !is_of_register(&operation.call)) {
             Some(position) => {
                 Err(Flaw { place: FlawLocation::Operation(position), what: Mistake::NotInProtocol })

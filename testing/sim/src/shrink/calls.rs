@@ -1,7 +1,7 @@
 //! Simplifies calls: lower client and key numbers, shorter transactions.
 
 use super::search::Search;
-use crate::scenario::{Call, Scenario};
+use crate::scenario::{ApiCall, Scenario};
 use std::collections::BTreeMap;
 
 /// Replacing calls by reads is tried only for scenarios with at most this many calls, because each attempt takes a run.
@@ -43,8 +43,9 @@ fn number_fewer(search: &mut Search<'_>) {
 /// Adds members as voters instead of learners.
 fn add_with_votes(search: &mut Search<'_>) {
     for position in 0..search.best().operations.len() {
-        if let Call::AddLearner { member } = search.best().operations[position].call {
-            search.attempt_with(|scenario| scenario.operations[position].call = Call::AddMember { member });
+        if let ApiCall::AddLearner { member } = search.best().operations[position].call {
+            search
+                .attempt_with(|scenario| scenario.operations[position].call = ApiCall::AddMember { member });
         }
     }
 }
@@ -54,15 +55,15 @@ fn read_instead(search: &mut Search<'_>) {
     let count = search.best().operations.len();
     for position in 0..if count > MAX_READ_TRIES { 0 } else { count } {
         let key = match &search.best().operations[position].call {
-            Call::Get { .. } => continue,
-            Call::Put { key, .. }
-            | Call::PutFor { key, .. }
-            | Call::CompareAndSet { key, .. }
-            | Call::GetLocal { key }
-            | Call::GetRecent { key, .. } => *key,
+            ApiCall::Get { .. } => continue,
+            ApiCall::Put { key, .. }
+            | ApiCall::PutFor { key, .. }
+            | ApiCall::CompareAndSet { key, .. }
+            | ApiCall::GetLocal { key }
+            | ApiCall::GetRecent { key, .. } => *key,
             _ => 1,
         };
-        search.attempt_with(|scenario| scenario.operations[position].call = Call::Get { key });
+        search.attempt_with(|scenario| scenario.operations[position].call = ApiCall::Get { key });
     }
 }
 
@@ -72,7 +73,7 @@ fn shorten_transactions(search: &mut Search<'_>) {
         let mut at = 0;
         loop {
             let mut call = search.best().operations[position].call.clone();
-            let Call::Transact { reads, appends } = &mut call else { break };
+            let ApiCall::Transact { reads, appends } = &mut call else { break };
             if at < reads.len() {
                 reads.remove(at);
             } else if at < reads.len() + appends.len() {
@@ -107,35 +108,35 @@ fn first_clients(scenario: &Scenario) -> Scenario {
 /// Does nothing if ranges are deleted, because these depend on the order of keys.
 fn first_keys(scenario: &Scenario) -> Scenario {
     let mut renumbered = scenario.clone();
-    if renumbered.operations.iter().any(|operation| matches!(operation.call, Call::Delete { .. })) {
+    if renumbered.operations.iter().any(|operation| matches!(operation.call, ApiCall::Delete { .. })) {
         return renumbered;
     }
     let [mut registers, mut lists, mut counters, mut locks, mut queues, mut players] =
         [const { Numbers::none() }; 6];
     for operation in &mut renumbered.operations {
         match &mut operation.call {
-            Call::Get { key }
-            | Call::GetLocal { key }
-            | Call::GetRecent { key, .. }
-            | Call::Put { key, .. }
-            | Call::PutFor { key, .. }
-            | Call::CompareAndSet { key, .. } => *key = registers.number(*key),
-            Call::Transact { reads, appends } => {
+            ApiCall::Get { key }
+            | ApiCall::GetLocal { key }
+            | ApiCall::GetRecent { key, .. }
+            | ApiCall::Put { key, .. }
+            | ApiCall::PutFor { key, .. }
+            | ApiCall::CompareAndSet { key, .. } => *key = registers.number(*key),
+            ApiCall::Transact { reads, appends } => {
                 reads.iter_mut().for_each(|list| *list = lists.number(*list));
                 appends.iter_mut().for_each(|(list, _)| *list = lists.number(*list));
             }
-            Call::Increment { counter } | Call::Burst { counter, .. } | Call::Count { counter } => {
+            ApiCall::Increment { counter } | ApiCall::Burst { counter, .. } | ApiCall::Count { counter } => {
                 *counter = counters.number(*counter);
             }
-            Call::Push { queue, .. } | Call::Pop { queue } | Call::AwaitPop { queue, .. } => {
+            ApiCall::Push { queue, .. } | ApiCall::Pop { queue } | ApiCall::AwaitPop { queue, .. } => {
                 *queue = queues.number(*queue);
             }
             // The number of a ranking determines its type, so it does not change.
-            Call::Score { player, .. }
-            | Call::Gain { player, .. }
-            | Call::Retire { player, .. }
-            | Call::Rank { player, .. } => *player = players.number(*player),
-            Call::Lock { lock, .. } | Call::Unlock { lock } => *lock = locks.number(*lock),
+            ApiCall::Score { player, .. }
+            | ApiCall::Gain { player, .. }
+            | ApiCall::Retire { player, .. }
+            | ApiCall::Rank { player, .. } => *player = players.number(*player),
+            ApiCall::Lock { lock, .. } | ApiCall::Unlock { lock } => *lock = locks.number(*lock),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use quorate_kv::{Command, CompareTarget, Envelope, Kv, Operation as Op, View};
 use quorate_node::Answer;
 use quorate_sim::client::{Clients, RequestId, RequestKind, Response, StreamEvent};
 use quorate_sim::scenario::{
-    Bounds, Call, ClockSettings, DiskSettings, FORMAT, NetworkSettings, Operation, Scenario, Settings,
+    ApiCall, Bounds, ClockSettings, DiskSettings, FORMAT, NetworkSettings, Operation, Scenario, Settings,
 };
 use quorate_sim::trace::{CallOutcome, EventKind, Trace};
 use quorate_table::MemoryTables;
@@ -137,7 +137,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
 }
 
 /// One call per millisecond, all from the same client.
-pub fn by_one(calls: impl IntoIterator<Item = Call>) -> Vec<Operation> {
+pub fn by_one(calls: impl IntoIterator<Item = ApiCall>) -> Vec<Operation> {
     let operation = |(at, call)| Operation { at_us: at as u64 * 1000, client: 1, node: 1, call };
     calls.into_iter().enumerate().map(operation).collect()
 }

@@ -8,7 +8,7 @@ use quorate_kv::{Command, Envelope};
 use quorate_sim::Scenario;
 use quorate_sim::client::{Clients, Histories, Promise, RequestKind};
 use quorate_sim::judge::{Judged, judge};
-use quorate_sim::scenario::{Call, Operation};
+use quorate_sim::scenario::{ApiCall, Operation};
 use quorate_sim::trace::CallOutcome::{self, Done, Failed};
 use quorate_types::Rng;
 use std::time::Duration;
@@ -37,72 +37,72 @@ fn random(seed: u64, count: u64, clients: u64) -> Vec<Operation> {
         let (client, node) = (1 + rng.below(clients), 1 + rng.below(NODES));
         let (key, unique) = (rng.below(4), n + 1);
         let call = match rng.below(20) {
-            0..=2 => Call::Get { key },
-            3..=5 => Call::Put { key, value: unique },
+            0..=2 => ApiCall::Get { key },
+            3..=5 => ApiCall::Put { key, value: unique },
             6 | 7 => {
                 let from = if rng.chance(1, 3) { 0 } else { rng.below(unique) };
-                Call::CompareAndSet { key, from, to: unique }
+                ApiCall::CompareAndSet { key, from, to: unique }
             }
-            8 | 9 => Call::GetLocal { key: rng.below(2) },
+            8 | 9 => ApiCall::GetLocal { key: rng.below(2) },
             10..=12 => {
                 let reads = (0..rng.below(3)).map(|n| n + rng.below(2)).collect();
                 let appends = (0..rng.below(3)).map(|n| (rng.below(3), 10 * unique + n)).collect();
-                Call::Transact { reads, appends }
+                ApiCall::Transact { reads, appends }
             }
-            13 | 14 => Call::Increment { counter: rng.below(2) },
-            15 if rng.chance(1, 2) => Call::Delete { key: 2, end: 3 + rng.below(2) },
-            15 => Call::Compact { keep: rng.below(10) },
-            16 => Call::Grant { lease: unique, ttl_s: 2 },
-            17 => Call::Lock { lock: rng.below(2), lease: unique, ttl_s: 2 },
-            18 => Call::Unlock { lock: rng.below(2) },
-            _ if rng.chance(1, 2) => Call::Watch { back: rng.below(5) },
-            _ => Call::WatchProgress,
+            13 | 14 => ApiCall::Increment { counter: rng.below(2) },
+            15 if rng.chance(1, 2) => ApiCall::Delete { key: 2, end: 3 + rng.below(2) },
+            15 => ApiCall::Compact { keep: rng.below(10) },
+            16 => ApiCall::Grant { lease: unique, ttl_s: 2 },
+            17 => ApiCall::Lock { lock: rng.below(2), lease: unique, ttl_s: 2 },
+            18 => ApiCall::Unlock { lock: rng.below(2) },
+            _ if rng.chance(1, 2) => ApiCall::Watch { back: rng.below(5) },
+            _ => ApiCall::WatchProgress,
         };
         Operation { at_us, client, node, call }
     };
     (0..count).map(&mut operation).collect()
 }
 
-fn transact(reads: &[u64], appends: &[(u64, u64)]) -> Call {
-    Call::Transact { reads: reads.into(), appends: appends.into() }
+fn transact(reads: &[u64], appends: &[(u64, u64)]) -> ApiCall {
+    ApiCall::Transact { reads: reads.into(), appends: appends.into() }
 }
 
 #[test]
 fn every_call_returns_its_result() {
-    let lock = |lease| Call::Lock { lock: 1, lease, ttl_s: 2 };
-    let cas = |from, to| Call::CompareAndSet { key: 1, from, to };
-    let table: Vec<(Call, CallOutcome, &str)> = vec![
-        (Call::Get { key: 1 }, Done, "done"),
+    let lock = |lease| ApiCall::Lock { lock: 1, lease, ttl_s: 2 };
+    let cas = |from, to| ApiCall::CompareAndSet { key: 1, from, to };
+    let table: Vec<(ApiCall, CallOutcome, &str)> = vec![
+        (ApiCall::Get { key: 1 }, Done, "done"),
         (cas(0, 4), Done, "done"),
         (cas(0, 5), Failed, "the register has another value"),
         (cas(4, 6), Done, "done"),
-        (Call::Get { key: 1 }, Done, "6"),
-        (Call::Put { key: 1, value: 7 }, Done, "done"),
-        (Call::GetLocal { key: 1 }, Done, "7"),
-        (Call::Delete { key: 1, end: 2 }, Done, "done"),
-        (Call::Get { key: 1 }, Done, "done"),
+        (ApiCall::Get { key: 1 }, Done, "6"),
+        (ApiCall::Put { key: 1, value: 7 }, Done, "done"),
+        (ApiCall::GetLocal { key: 1 }, Done, "7"),
+        (ApiCall::Delete { key: 1, end: 2 }, Done, "done"),
+        (ApiCall::Get { key: 1 }, Done, "done"),
         (transact(&[1, 2], &[(1, 10), (1, 11)]), Done, "[[:r 1 []] [:r 2 []] [:append 1 10] [:append 1 11]]"),
         (transact(&[1], &[(2, 12)]), Done, "[[:r 1 [10 11]] [:append 2 12]]"),
         (transact(&[2], &[]), Done, "[[:r 2 [12]]]"),
-        (Call::Increment { counter: 1 }, Done, "1"),
-        (Call::Increment { counter: 1 }, Done, "2"),
-        (Call::Grant { lease: 5, ttl_s: 2 }, Done, "done"),
-        (Call::Renew { lease: 5 }, Done, "done"),
-        (Call::Renew { lease: 6 }, Failed, "there is no such lease"),
-        (Call::Revoke { lease: 5 }, Done, "done"),
-        (Call::Revoke { lease: 5 }, Failed, "refused: LeaseNotFound"),
-        (Call::Unlock { lock: 1 }, Failed, "the client does not hold this lock"),
+        (ApiCall::Increment { counter: 1 }, Done, "1"),
+        (ApiCall::Increment { counter: 1 }, Done, "2"),
+        (ApiCall::Grant { lease: 5, ttl_s: 2 }, Done, "done"),
+        (ApiCall::Renew { lease: 5 }, Done, "done"),
+        (ApiCall::Renew { lease: 6 }, Failed, "there is no such lease"),
+        (ApiCall::Revoke { lease: 5 }, Done, "done"),
+        (ApiCall::Revoke { lease: 5 }, Failed, "refused: LeaseNotFound"),
+        (ApiCall::Unlock { lock: 1 }, Failed, "the client does not hold this lock"),
         (lock(20), Done, "12"),
         (lock(21), Failed, "the lock is taken"),
-        (Call::Unlock { lock: 1 }, Done, "done"),
+        (ApiCall::Unlock { lock: 1 }, Done, "done"),
         (lock(22), Done, "14"),
-        (Call::Revoke { lease: 22 }, Done, "done"),
-        (Call::Unlock { lock: 1 }, Failed, "the lock was lost"),
-        (Call::WatchProgress, Failed, "there is no watch stream"),
-        (Call::Watch { back: 3 }, Done, "done"),
-        (Call::WatchProgress, Done, "15"),
-        (Call::Compact { keep: 100 }, Failed, "there is nothing to compact"),
-        (Call::Compact { keep: 1 }, Done, "done"),
+        (ApiCall::Revoke { lease: 22 }, Done, "done"),
+        (ApiCall::Unlock { lock: 1 }, Failed, "the lock was lost"),
+        (ApiCall::WatchProgress, Failed, "there is no watch stream"),
+        (ApiCall::Watch { back: 3 }, Done, "done"),
+        (ApiCall::WatchProgress, Done, "15"),
+        (ApiCall::Compact { keep: 100 }, Failed, "there is nothing to compact"),
+        (ApiCall::Compact { keep: 1 }, Done, "done"),
     ];
     let (world, histories) = run(by_one(table.iter().map(|(call, ..)| call.clone())), GOOD, 1);
     let ends = world.ends();
@@ -133,8 +133,8 @@ fn concurrent_transactions_conflict() {
 
 #[test]
 fn a_watch_resumes_at_another_node_without_gaps() {
-    let mut calls = vec![Call::Watch { back: 0 }];
-    calls.extend((1..100).map(|value| Call::Put { key: 1, value }));
+    let mut calls = vec![ApiCall::Watch { back: 0 }];
+    calls.extend((1..100).map(|value| ApiCall::Put { key: 1, value }));
     let mut operations = by_one(calls);
     for operation in &mut operations[1..] {
         operation.client = 2;
@@ -172,8 +172,11 @@ fn timeouts_do_not_depend_on_other_operations() {
         puts.sort();
         puts.into_iter().map(|(_, timeout)| timeout).collect()
     };
-    let puts: Vec<Operation> =
-        operations.iter().filter(|operation| matches!(operation.call, Call::Put { .. })).cloned().collect();
+    let puts: Vec<Operation> = operations
+        .iter()
+        .filter(|operation| matches!(operation.call, ApiCall::Put { .. }))
+        .cloned()
+        .collect();
     assert!(puts.len() > 3);
     assert_eq!(waits(&operations), waits(&puts));
 }

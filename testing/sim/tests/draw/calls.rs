@@ -4,7 +4,7 @@ use super::scenarios;
 use quorate_node::declaration::Durability;
 use quorate_sim::Scenario;
 use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
-use quorate_sim::scenario::{Call, Fault, FaultKind, Keyspace, Shape, Target};
+use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Keyspace, Shape, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The calls that a workload can contain in a keyspace.
@@ -32,7 +32,7 @@ fn calls_of(workload: Workload, keyspace: Keyspace) -> BTreeSet<&'static str> {
 #[test]
 fn every_workload_occurs_alone_and_with_others() {
     let names = |scenario: &Scenario| -> BTreeSet<String> {
-        let name = |call: &Call| serde_json::to_value(call).unwrap()["call"].as_str().unwrap().to_owned();
+        let name = |call: &ApiCall| serde_json::to_value(call).unwrap()["call"].as_str().unwrap().to_owned();
         scenario.operations.iter().map(|operation| name(&operation.call)).collect()
     };
     for keyspace in [Keyspace::Default, Keyspace::Redis] {
@@ -93,23 +93,25 @@ fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
         let (mut values, mut elements, mut leases) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for operation in scenario.operations.iter().filter(|of| scenario.keyspace_of(of.client) == keyspace) {
             let is_new = match &operation.call {
-                Call::Put { value, .. } | Call::PutFor { value, .. } => *value > 0 && values.insert(*value),
-                Call::CompareAndSet { from, to, .. } => {
+                ApiCall::Put { value, .. } | ApiCall::PutFor { value, .. } => {
+                    *value > 0 && values.insert(*value)
+                }
+                ApiCall::CompareAndSet { from, to, .. } => {
                     (*from == 0 || values.contains(from)) && *to > 0 && values.insert(*to)
                 }
-                Call::Transact { reads, appends } => {
+                ApiCall::Transact { reads, appends } => {
                     let lists: BTreeSet<_> = appends.iter().map(|(list, _)| list).collect();
                     lists.len() == appends.len()
                         && reads.iter().collect::<BTreeSet<_>>().len() == reads.len()
                         && reads.len() + appends.len() > 0
                         && appends.iter().all(|(_, element)| elements.insert(*element))
                 }
-                Call::Grant { lease, ttl_s } | Call::Lock { lease, ttl_s, .. } => {
+                ApiCall::Grant { lease, ttl_s } | ApiCall::Lock { lease, ttl_s, .. } => {
                     (1..=3).contains(ttl_s) && leases.insert(*lease)
                 }
-                Call::Renew { lease } | Call::Revoke { lease } => leases.contains(lease),
-                Call::Delete { key, end } => key < end,
-                Call::Compact { keep } => *keep <= 50,
+                ApiCall::Renew { lease } | ApiCall::Revoke { lease } => leases.contains(lease),
+                ApiCall::Delete { key, end } => key < end,
+                ApiCall::Compact { keep } => *keep <= 50,
                 _ => true,
             };
             assert!(is_new, "{}: {operation:?}", scenario.note);
@@ -132,15 +134,15 @@ fn removed_members_never_return_and_at_least_one_stays() {
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         assert_eq!(scenario.core, Vec::from_iter(1..=scenario.hosts()), "{}", scenario.note);
         assert!(!scenario.faults.iter().any(|fault| fault.kind.harms_disk()), "{}", scenario.note);
-        let changes = |is_it: fn(&Call) -> Option<u64>| -> BTreeSet<u64> {
+        let changes = |is_it: fn(&ApiCall) -> Option<u64>| -> BTreeSet<u64> {
             scenario.operations.iter().filter_map(|operation| is_it(&operation.call)).collect()
         };
         let added = changes(|call| match call {
-            Call::AddMember { member } | Call::AddLearner { member } => Some(*member),
+            ApiCall::AddMember { member } | ApiCall::AddLearner { member } => Some(*member),
             _ => None,
         });
         let removed =
-            changes(|call| if let Call::RemoveMember { member } = call { Some(*member) } else { None });
+            changes(|call| if let ApiCall::RemoveMember { member } = call { Some(*member) } else { None });
         assert!(added.iter().all(|id| *id > scenario.nodes), "{}", scenario.note);
         assert!((1..=scenario.hosts()).any(|id| !removed.contains(&id)), "{}", scenario.note);
         removals += removed.len();
@@ -192,19 +194,20 @@ fn some_new_members_start_as_learners() {
         let scenario = draw(seed, &wishes);
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let plain = draw(seed, &Wishes { learners: Some(false), ..wishes });
-        let is_added = |call: &Call| matches!(call, Call::AddMember { .. } | Call::AddLearner { .. });
-        let count = |scenario: &Scenario, is_it: &dyn Fn(&Call) -> bool| {
+        let is_added =
+            |call: &ApiCall| matches!(call, ApiCall::AddMember { .. } | ApiCall::AddLearner { .. });
+        let count = |scenario: &Scenario, is_it: &dyn Fn(&ApiCall) -> bool| {
             scenario.operations.iter().filter(|operation| is_it(&operation.call)).count()
         };
         assert_eq!(count(&scenario, &is_added), count(&plain, &is_added), "{}", scenario.note);
         for member in scenario.nodes + 1..=scenario.hosts() {
-            let has = |call: Call| count(&scenario, &|other| *other == call) > 0;
-            if !has(Call::AddLearner { member }) {
-                assert!(!has(Call::Promote { member }), "{}", scenario.note);
+            let has = |call: ApiCall| count(&scenario, &|other| *other == call) > 0;
+            if !has(ApiCall::AddLearner { member }) {
+                assert!(!has(ApiCall::Promote { member }), "{}", scenario.note);
                 continue;
             }
-            assert!(!has(Call::AddMember { member }), "{}", scenario.note);
-            match (has(Call::Promote { member }), has(Call::RemoveMember { member })) {
+            assert!(!has(ApiCall::AddMember { member }), "{}", scenario.note);
+            match (has(ApiCall::Promote { member }), has(ApiCall::RemoveMember { member })) {
                 (true, _) => promoted += 1,
                 (false, true) => removed += 1,
                 (false, false) => left += 1,

@@ -58,7 +58,7 @@ pub(super) struct Books {
     pub(super) rows: BTreeMap<(String, String), (u16, Value)>,
 }
 
-struct State {
+struct ServiceState {
     role: Role,
     delay_ms: AtomicU64,
     /// With a database, only the numbers of requests, and whose work is done.
@@ -69,7 +69,7 @@ struct State {
 /// A running service, or one that is down.
 pub(super) struct Service {
     pub(super) address: SocketAddr,
-    state: Arc<State>,
+    state: Arc<ServiceState>,
     server: Option<JoinHandle<()>>,
 }
 
@@ -80,7 +80,8 @@ impl Service {
             Some(config) => Some(Database::open(config, role).await?),
             None => None,
         };
-        let state = Arc::new(State { role, delay_ms: AtomicU64::new(0), books: Mutex::default(), database });
+        let state =
+            Arc::new(ServiceState { role, delay_ms: AtomicU64::new(0), books: Mutex::default(), database });
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let mut service = Service { address, state, server: None };
         service.resume().await?;
@@ -121,7 +122,7 @@ impl Service {
     }
 }
 
-async fn serve(listener: TcpListener, state: Arc<State>) {
+async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
     // When this task is aborted, the connections are closed with it.
     let mut connections = JoinSet::new();
     loop {
@@ -139,7 +140,7 @@ async fn serve(listener: TcpListener, state: Arc<State>) {
     }
 }
 
-async fn answer(state: &State, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
+async fn answer(state: &ServiceState, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (order, operation) = (header("saga-id"), header("saga-operation"));
     let (status, body) = match &state.database {

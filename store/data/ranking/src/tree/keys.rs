@@ -54,7 +54,7 @@ impl Default for Keys {
 }
 
 /// Where a key is in relation to the range of a node's digests.
-enum Place {
+enum Relation {
     Below,
     At(u32),
     Above,
@@ -101,10 +101,10 @@ impl Keys {
     }
 
     #[inline]
-    fn place(&self, key: u64) -> Place {
+    fn place(&self, key: u64) -> Relation {
         match (key >> self.shift).checked_sub(self.base) {
-            None => Place::Below,
-            Some(above) => u32::try_from(above).map_or(Place::Above, Place::At),
+            None => Relation::Below,
+            Some(above) => u32::try_from(above).map_or(Relation::Above, Relation::At),
         }
     }
 
@@ -135,9 +135,9 @@ impl Keys {
     #[inline]
     pub fn count_before(&self, slab: &Slab, item: Item<'_>, or_equal: bool) -> usize {
         let digest = match self.place(item.key) {
-            Place::Below => return 0,
-            Place::Above => return self.len(),
-            Place::At(digest) => digest,
+            Relation::Below => return 0,
+            Relation::Above => return self.len(),
+            Relation::At(digest) => digest,
         };
         let run = self.run(digest);
         if run.is_empty() {
@@ -159,17 +159,17 @@ impl Keys {
     /// Whether `item` comes before the member at a position.
     pub fn is_before(&self, slab: &Slab, item: Item<'_>, at: usize) -> bool {
         match self.place(item.key) {
-            Place::Below => true,
-            Place::Above => false,
-            Place::At(digest) if digest != self.digests[at] => digest < self.digests[at],
-            Place::At(_) => slab.order(self.slot(at), item.key, item.member).is_gt(),
+            Relation::Below => true,
+            Relation::Above => false,
+            Relation::At(digest) if digest != self.digests[at] => digest < self.digests[at],
+            Relation::At(_) => slab.order(self.slot(at), item.key, item.member).is_gt(),
         }
     }
 
     /// The position of a member with this key and slot, without reading any member.
     #[inline]
     pub fn position(&self, key: u64, slot: Slot) -> Option<usize> {
-        let Place::At(digest) = self.place(key) else { return None };
+        let Relation::At(digest) = self.place(key) else { return None };
         let mut run = self.run(digest);
         run.find(|at| self.slots[*at] == slot.0)
     }
@@ -177,9 +177,9 @@ impl Keys {
     /// The approximate position of `key`, exact except for ties. For reading ahead.
     pub fn guess(&self, key: u64) -> usize {
         match self.place(key) {
-            Place::Below => 0,
-            Place::Above => self.len(),
-            Place::At(digest) => self.count_below(digest.saturating_add(1)).min(self.len()),
+            Relation::Below => 0,
+            Relation::Above => self.len(),
+            Relation::At(digest) => self.count_below(digest.saturating_add(1)).min(self.len()),
         }
     }
 
@@ -230,15 +230,15 @@ impl Keys {
 
     /// The digest of `key`. If it has none, all digests are made coarser or shifted.
     fn digest_of(&mut self, key: u64) -> u32 {
-        if let Place::At(digest) = self.place(key) {
+        if let Relation::At(digest) = self.place(key) {
             return digest;
         }
         let bits = key >> self.shift;
         let (low, high) = self.ends().map_or((bits, bits), |(low, high)| (low.min(bits), high.max(bits)));
         self.rescale(Scale::spanning(self.shift, low, high));
         match self.place(key) {
-            Place::At(digest) => digest,
-            Place::Below | Place::Above => unreachable!("the scale spans the key"),
+            Relation::At(digest) => digest,
+            Relation::Below | Relation::Above => unreachable!("the scale spans the key"),
         }
     }
 
@@ -320,7 +320,7 @@ impl Keys {
         for at in 0..self.len() {
             let key = slab.score(self.slot(at)).key();
             assert!(
-                matches!(self.place(key), Place::At(digest) if digest == self.digests[at]),
+                matches!(self.place(key), Relation::At(digest) if digest == self.digests[at]),
                 "digest {at}"
             );
             if at > 0 {

@@ -14,7 +14,7 @@ mod top;
 
 pub(crate) use change::Before;
 pub(crate) use lexical::Cut;
-pub(crate) use top::Asked;
+pub(crate) use top::RankQuery;
 
 use super::digest;
 use crate::incarnation::Incarnation;
@@ -189,7 +189,7 @@ impl SortedSet {
     pub(crate) fn tell(
         &self,
         ranks: Range<usize>,
-        asked: Asked,
+        asked: RankQuery,
         tell: impl FnOnce(Range<usize>) -> Reply,
     ) -> Reply {
         if self.is_packed() || !KEPT.contains(&ranks.len()) {

@@ -1,6 +1,6 @@
 //! Alarms.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
 use quorate_kv::{Alarm, AlarmCommand, AlarmKind, Command, Need, Outcome, RaisedBy, View};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 use quorate_types::NodeId;
 
 /// Lists, raises or clears alarms of the selected keyspace. Without a type, all are listed, and nothing is changed.
-pub(super) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<Reply, Status> {
+pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply, Status> {
     let kind = kind_of(request.alarm)?;
     let action = AlarmAction::try_from(request.action)
         .map_err(|_| Status::invalid_argument("the alarm action must be GET, ACTIVATE or DEACTIVATE"))?;
@@ -31,7 +31,7 @@ pub(super) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<Reply
     reply(&call, &call.served.keyspace.local_view(), alarms.into_iter())
 }
 
-fn reply(call: &Call, view: &View, alarms: impl Iterator<Item = Alarm>) -> Result<Reply, Status> {
+fn reply(call: &Rpc, view: &View, alarms: impl Iterator<Item = Alarm>) -> Result<Reply, Status> {
     let header = Some(call.header(view.revision()));
     Reply::new(&pb::AlarmResponse { header, alarms: alarms.map(member).collect() })
 }

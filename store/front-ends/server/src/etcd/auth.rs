@@ -3,7 +3,7 @@
 //! Users and roles are in the default keyspace. Deviation: enabling access control that is already enabled, or
 //! disabling it twice, also writes to the log. The response is the same as in etcd.
 
-use crate::call::{Call, Done};
+use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Reply, Status};
 use quorate_kv::{AuthCommand, Command, Envelope, View};
@@ -16,16 +16,16 @@ use std::time::SystemTime;
 const SECRET_LEN_BYTES: usize = 32;
 
 /// Changes users or roles.
-pub(super) async fn change(call: &Call, change: AuthCommand) -> Result<Done, Status> {
+pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<Done, Status> {
     call.execute(Command::Auth(change)).await
 }
 
 /// The newest users and roles.
-pub(super) async fn rules(call: &Call) -> Result<Arc<View>, Status> {
+pub(super) async fn rules(call: &Rpc) -> Result<Arc<View>, Status> {
     call.newest_view().await
 }
 
-pub(super) async fn enable(call: Call, _: pb::AuthEnableRequest) -> Result<Reply, Status> {
+pub(super) async fn enable(call: Rpc, _: pb::AuthEnableRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::Enable { secret: draw_secret()? }).await?;
     Reply::new(&pb::AuthEnableResponse { header: Some(call.header(done.revision)) })
 }
@@ -38,7 +38,7 @@ fn draw_secret() -> Result<Bytes, Status> {
 }
 
 /// The rules with a secret for signing. Rules from a backup have none until the first login.
-async fn rules_with_secret(call: &Call) -> Result<Arc<View>, Status> {
+async fn rules_with_secret(call: &Rpc) -> Result<Arc<View>, Status> {
     let view = rules(call).await?;
     if !view.auth().is_enabled() || !view.auth().secret().is_empty() {
         return Ok(view);
@@ -49,12 +49,12 @@ async fn rules_with_secret(call: &Call) -> Result<Arc<View>, Status> {
     rules(call).await
 }
 
-pub(super) async fn disable(call: Call, _: pb::AuthDisableRequest) -> Result<Reply, Status> {
+pub(super) async fn disable(call: Rpc, _: pb::AuthDisableRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::Disable).await?;
     Reply::new(&pb::AuthDisableResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<Reply, Status> {
+pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[quorate_kv::Need::Root])?;
     let header = Some(call.header(view.revision()));
@@ -64,7 +64,7 @@ pub(super) async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<Reply
 
 /// Issues a token for a name and a password. If access control is disabled, clients with a user continue without a
 /// token.
-pub(super) async fn authenticate(call: Call, request: pb::AuthenticateRequest) -> Result<Reply, Status> {
+pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) -> Result<Reply, Status> {
     let view = rules_with_secret(&call).await?;
     let auth = view.auth();
     if !auth.is_enabled() {

@@ -4,7 +4,7 @@
 //! match it. A new member first receives all data without a vote, and gets its vote automatically once it has caught
 //! up. So adding a member never delays writes.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use quorate_consensus::raft::Configuration;
@@ -28,14 +28,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often a call looks for the initial members, just after the cluster was created.
 const BOOTSTRAP_POLL: Duration = Duration::from_millis(20);
 
-pub(super) async fn member_list(call: Call, request: pb::MemberListRequest) -> Result<Reply, Status> {
+pub(super) async fn member_list(call: Rpc, request: pb::MemberListRequest) -> Result<Reply, Status> {
     let view = if request.linearizable { call.view(false).await? } else { call.served.keyspace.local_view() };
     let header = Some(call.header(Revision(0)));
     Reply::new(&pb::MemberListResponse { header, members: members(&call, view.members()) })
 }
 
 /// Adds a member. Rejects it if the new member could not reach the others.
-pub(super) async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<Reply, Status> {
+pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Result<Reply, Status> {
     let peer_urls = checked_urls(request.peer_ur_ls)?;
     let list = call.view(false).await?.members().clone();
     if list.present.values().any(|member| member.peer_urls.is_empty()) {
@@ -55,7 +55,7 @@ pub(super) async fn member_add(call: Call, request: pb::MemberAddRequest) -> Res
 }
 
 /// Removes a member, unless too few of the others could serve a keyspace.
-pub(super) async fn member_remove(call: Call, request: pb::MemberRemoveRequest) -> Result<Reply, Status> {
+pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -> Result<Reply, Status> {
     let id = NodeId(request.id);
     let list = call.view(false).await?.members().clone();
     if let Some((member, group)) = list.lacking_replacement(id).filter(|_| !request.accept_lost_data) {
@@ -94,7 +94,7 @@ pub(super) async fn member_remove(call: Call, request: pb::MemberRemoveRequest) 
 }
 
 /// A keyspace in which the member accepts writes even if it is cut off from all others.
-fn accepts_writes_alone(call: &Call, list: &Members, id: NodeId) -> Option<String> {
+fn accepts_writes_alone(call: &Rpc, list: &Members, id: NodeId) -> Option<String> {
     let has_data = |group: &GroupId| {
         list.replicas.get(group).is_some_and(|placement| placement.replicas.current.contains_key(&id))
     };
@@ -107,7 +107,7 @@ fn accepts_writes_alone(call: &Call, list: &Members, id: NodeId) -> Option<Strin
 }
 
 /// Whether this node receives nothing from the member for a while.
-async fn is_silent(call: &Call, id: NodeId) -> bool {
+async fn is_silent(call: &Rpc, id: NodeId) -> bool {
     let traffic = &call.server.handle.meters().traffic;
     let received =
         || traffic.by_peer().get(&id).map(|traffic| traffic.received_len_bytes.load(Ordering::Relaxed));
@@ -122,7 +122,7 @@ async fn is_silent(call: &Call, id: NodeId) -> bool {
 
 /// Checks that the members without `id` keep a majority in each keyspace. Only those with a vote have all of its data:
 /// a new one gets its vote in each keyspace when it has copied that.
-fn check_majorities(call: &Call, list: &Members, id: NodeId) -> Result<(), Status> {
+fn check_majorities(call: &Rpc, list: &Members, id: NodeId) -> Result<(), Status> {
     let remaining = Configuration::of_voters(list.voters().filter(|voter| *voter != id).collect());
     let handle = &call.server.handle;
     let connected = handle.connected_members();
@@ -147,7 +147,7 @@ fn check_majorities(call: &Call, list: &Members, id: NodeId) -> Result<(), Statu
     groups.find(lacks_majority).map_or(Ok(()), |keyspace| Err(error::still_copying(keyspace.name())))
 }
 
-pub(super) async fn member_update(call: Call, request: pb::MemberUpdateRequest) -> Result<Reply, Status> {
+pub(super) async fn member_update(call: Rpc, request: pb::MemberUpdateRequest) -> Result<Reply, Status> {
     let peer_urls = match checked_urls(request.peer_ur_ls) {
         Ok(urls) => urls,
         Err(refused) => {
@@ -166,7 +166,7 @@ pub(super) async fn member_update(call: Call, request: pb::MemberUpdateRequest) 
 
 /// Gives a learner its vote. The leader rejects it if the learner has not caught up. Other members only know whether it
 /// runs. They accept it then, and the learner gets its vote once it has caught up.
-pub(super) async fn member_promote(call: Call, request: pb::MemberPromoteRequest) -> Result<Reply, Status> {
+pub(super) async fn member_promote(call: Rpc, request: pb::MemberPromoteRequest) -> Result<Reply, Status> {
     let id = NodeId(request.id);
     let status = call.served.status();
     let list = call.view(false).await?.members().clone();
@@ -185,7 +185,7 @@ pub(super) async fn member_promote(call: Call, request: pb::MemberPromoteRequest
     Reply::new(&pb::MemberPromoteResponse { header, members: members(&call, &list) })
 }
 
-async fn change(call: &Call, command: MemberCommand) -> Result<Arc<Members>, Status> {
+async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<Members>, Status> {
     wait_for_bootstrap(call).await;
     match call.execute(Command::Members(command)).await?.outcome {
         Outcome::Members(list) => Ok(list),
@@ -195,7 +195,7 @@ async fn change(call: &Call, command: MemberCommand) -> Result<Arc<Members>, Sta
 
 /// Waits until the first leader has written the initial members to the log, just after the cluster was created. Before
 /// that, members cannot change. After a timeout, the change itself fails.
-async fn wait_for_bootstrap(call: &Call) {
+async fn wait_for_bootstrap(call: &Rpc) {
     let written = async {
         while call.served.keyspace.local_view().members().present.is_empty() {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
@@ -206,7 +206,7 @@ async fn wait_for_bootstrap(call: &Call) {
 
 /// Waits until the group's configuration is as `wanted`, as far as this node knows. It gives up after a while, because
 /// the change itself is done.
-async fn settle(call: &Call, wanted: impl Fn(&Configuration) -> bool) {
+async fn settle(call: &Rpc, wanted: impl Fn(&Configuration) -> bool) {
     let mut status = call.served.keyspace.status();
     let settled = status.wait_for(|status| wanted(&status.members));
     let _ = tokio::time::timeout(patience(call, SETTLE_TIMEOUT), settled).await;
@@ -214,14 +214,14 @@ async fn settle(call: &Call, wanted: impl Fn(&Configuration) -> bool) {
 
 /// How long the call may wait for something that its success does not need: at most this long, and so that the client
 /// still gets the response.
-fn patience(call: &Call, max: Duration) -> Duration {
+fn patience(call: &Rpc, max: Duration) -> Duration {
     let left = call.deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
     left.map_or(max, |left| max.min(left / 2))
 }
 
 /// Waits while the replicas of a causal or eventual keyspace change. It gives up after a while, because a new
 /// member may need long to copy the data.
-async fn settle_replicas(call: &Call, are_unsettled: impl Fn(&Members) -> bool) {
+async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&Members) -> bool) {
     let settled = async {
         while are_unsettled(call.served.keyspace.local_view().members()) {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
@@ -243,14 +243,14 @@ fn checked_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
 }
 
 /// The members for clients. Before there is a list, these are the members that this node was started with.
-fn members(call: &Call, list: &Members) -> Vec<pb::Member> {
+fn members(call: &Rpc, list: &Members) -> Vec<pb::Member> {
     if list.present.is_empty() {
         return call.server.handle.members().iter().map(|member| shown(call, member)).collect();
     }
     list.present.values().map(|member| shown(call, member)).collect()
 }
 
-fn shown(call: &Call, member: &Member) -> pb::Member {
+fn shown(call: &Rpc, member: &Member) -> pb::Member {
     let handle = &call.server.handle;
     let own_urls = &call.server.options.advertise_client_urls;
     let client_urls = if member.id == handle.node_id() && !own_urls.is_empty() {

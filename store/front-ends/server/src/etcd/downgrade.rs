@@ -1,6 +1,6 @@
 //! Downgrades, which are not supported: the cluster format has only one version.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::options::COMPATIBILITY_LEVEL;
@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 /// Validates the target version like etcd, and refuses to downgrade.
-pub(super) async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<Reply, Status> {
+pub(super) async fn downgrade(call: Rpc, request: pb::DowngradeRequest) -> Result<Reply, Status> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             validate(&request.version)?;

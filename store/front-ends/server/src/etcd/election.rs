@@ -5,7 +5,7 @@
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use super::{convert::key_value, convert::lease_id, kv};
-use crate::call::{Call, Done};
+use crate::call::{Done, Rpc};
 use crate::grpc::{Code, Reply, Status};
 use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation, Outcome,
@@ -16,13 +16,13 @@ use quorate_proto::v3electionpb as pb;
 const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 
-pub(super) async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<Reply, Status> {
+pub(super) async fn campaign(call: Rpc, request: pb::CampaignRequest) -> Result<Reply, Status> {
     let contender =
         Candidate { name: request.name, lease: request.lease, value: request.value, lost: NOT_LEADER };
     queue::enter(call, contender, elected).await
 }
 
-fn elected(call: &Call, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
+fn elected(call: &Rpc, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
     let leader = pb::LeaderKey {
         name: place.name.clone(),
         key: place.key.clone(),
@@ -33,7 +33,7 @@ fn elected(call: &Call, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> 
     call.reply(&pb::CampaignResponse { header, leader: Some(leader) }, seen.index)
 }
 
-pub(super) async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<Reply, Status> {
+pub(super) async fn proclaim(call: Rpc, request: pb::ProclaimRequest) -> Result<Reply, Status> {
     let leader = given(request.leader)?;
     let lease = lease_id(leader.lease);
     let put = PutRequest {
@@ -51,14 +51,14 @@ pub(super) async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result
 }
 
 /// If the caller no longer leads, there is nothing to do.
-pub(super) async fn resign(call: Call, request: pb::ResignRequest) -> Result<Reply, Status> {
+pub(super) async fn resign(call: Rpc, request: pb::ResignRequest) -> Result<Reply, Status> {
     let leader = given(request.leader)?;
     let delete = DeleteRequest { range: KeyRange::one(leader.key.clone()), prev_kv: false };
     let (done, _) = as_leader(&call, &leader, Operation::Delete(delete)).await?;
     call.reply(&pb::ResignResponse { header: Some(call.header(done.revision)) }, done.index)
 }
 
-pub(super) async fn leader(call: Call, request: pb::LeaderRequest) -> Result<Reply, Status> {
+pub(super) async fn leader(call: Rpc, request: pb::LeaderRequest) -> Result<Reply, Status> {
     let view = call.view(false).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&request.name))])?;
     let first = queue::first(&view, &request.name)?;
@@ -72,11 +72,7 @@ fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey, Status> {
 }
 
 /// Executes `operation` if the key still belongs to the leader. Returns whether it does.
-async fn as_leader(
-    call: &Call,
-    leader: &pb::LeaderKey,
-    operation: Operation,
-) -> Result<(Done, bool), Status> {
+async fn as_leader(call: &Rpc, leader: &pb::LeaderKey, operation: Operation) -> Result<(Done, bool), Status> {
     kv::allow_conditions(call)?;
     let is_same = Compare {
         range: KeyRange::one(leader.key.clone()),

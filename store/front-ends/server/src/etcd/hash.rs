@@ -4,7 +4,7 @@
 //! for its turn among the large reads.
 
 use super::kv;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::large::SMALL_ROWS;
@@ -15,7 +15,7 @@ use quorate_types::Revision;
 const NEVER_COMPACTED: i64 = -1;
 
 /// Hashes everything that replicas agree on.
-pub(super) async fn whole(call: Call, _: pb::HashRequest) -> Result<Reply, Status> {
+pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
     kv::read(call, view, Some(SMALL_ROWS), |call, view| {
         let hash = view.hash().map_err(|failed| error::read(&failed))?;
@@ -25,7 +25,7 @@ pub(super) async fn whole(call: Call, _: pb::HashRequest) -> Result<Reply, Statu
 }
 
 /// Hashes the keys with their history.
-pub(super) async fn history(call: Call, request: pb::HashKvRequest) -> Result<Reply, Status> {
+pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
     kv::read(call, view, Some(SMALL_ROWS), move |call, view| {
         let found = view.hash_history(request.revision).map_err(|refused| error::read(&refused))?;

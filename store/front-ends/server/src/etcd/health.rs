@@ -1,19 +1,19 @@
 //! gRPC's health service: whether this node serves requests at all. `/readyz` also checks the quorum.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode};
 use crate::server::Server;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::{HealthCheckRequest, HealthCheckResponse};
 
-pub(super) async fn check(call: Call, request: HealthCheckRequest) -> Result<Reply, Status> {
+pub(super) async fn check(call: Rpc, request: HealthCheckRequest) -> Result<Reply, Status> {
     if !is_known(&request) {
         return Err(Status::not_found("unknown service"));
     }
     Reply::new(&response(serving(&call.server)))
 }
 
-pub(super) async fn watch(call: Call, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn watch(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let request: HealthCheckRequest = decode(messages.only().await?)?;
     let (responses, streamed) = Streamed::channel(call.server.outbox());
     tokio::spawn(async move {

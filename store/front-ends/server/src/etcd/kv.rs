@@ -2,7 +2,7 @@
 
 use super::convert;
 use crate::budget::{Permit, UNKNOWN_LEN_BYTES};
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::large::{answer_len_bytes, large_rows, large_rows_deleted};
@@ -12,13 +12,13 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_types::Revision;
 use std::sync::Arc;
 
-pub(super) async fn put(call: Call, request: pb::PutRequest) -> Result<Reply, Status> {
+pub(super) async fn put(call: Rpc, request: pb::PutRequest) -> Result<Reply, Status> {
     let done = call.execute(Command::Put(convert::put_request(request))).await?;
     let Outcome::Put { prev_kv } = done.outcome else { unreachable!("a put has a put's outcome") };
     call.reply(&convert::put_response(call.header(done.revision), prev_kv), done.index)
 }
 
-pub(super) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result<Reply, Status> {
+pub(super) async fn delete_range(call: Rpc, request: pb::DeleteRangeRequest) -> Result<Reply, Status> {
     let request = convert::delete_request(request);
     let permit =
         room_for_read(&call, large_rows_deleted(&call.served.keyspace.local_view(), &request)).await?;
@@ -31,20 +31,20 @@ pub(super) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) ->
 }
 
 /// Waits for memory, if the response of a write also contains much data.
-async fn room_for_read(call: &Call, large: Option<u64>) -> Result<Option<Permit>, Status> {
+async fn room_for_read(call: &Rpc, large: Option<u64>) -> Result<Option<Permit>, Status> {
     let Some(rows) = large else { return Ok(None) };
     let len_bytes = answer_len_bytes(&call.served.keyspace.local_view(), rows);
     call.room(&call.server.reads, len_bytes).await.map(Some)
 }
 
 /// Deviation: `physical` does not wait until the space is free. Compacted revisions cannot be read in any case.
-pub(super) async fn compact(call: Call, request: pb::CompactionRequest) -> Result<Reply, Status> {
+pub(super) async fn compact(call: Rpc, request: pb::CompactionRequest) -> Result<Reply, Status> {
     let done = call.execute(Command::Compact { revision: Revision(request.revision) }).await?;
     let response = pb::CompactionResponse { header: Some(call.header(done.revision)) };
     call.reply(&response, done.index)
 }
 
-pub(super) async fn range(call: Call, request: pb::RangeRequest) -> Result<Reply, Status> {
+pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply, Status> {
     let serializable = request.serializable;
     let request = convert::range_request(request)?;
     quorate_kv::validate_range(&request).map_err(error::refusal)?;
@@ -54,13 +54,13 @@ pub(super) async fn range(call: Call, request: pb::RangeRequest) -> Result<Reply
     read(call, view, large, move |call, view| answer_range(call, view, &request)).await
 }
 
-fn answer_range(call: &Call, view: &View, request: &RangeRequest) -> Result<Reply, Status> {
+fn answer_range(call: &Rpc, view: &View, request: &RangeRequest) -> Result<Reply, Status> {
     let response = view.range(request).map_err(|refused| error::read(&refused))?;
     let response = convert::range_response(call.header(view.revision()), response);
     call.reply(&response, view.applied().0)
 }
 
-pub(super) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Reply, Status> {
+pub(super) async fn txn(call: Rpc, request: pb::TxnRequest) -> Result<Reply, Status> {
     let serializable = is_serializable(&request);
     let request = convert::txn_request(request)?;
     if !quorate_kv::has_at_most(&request, call.server.options.txn_operations_max) {
@@ -80,7 +80,7 @@ pub(super) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Reply, St
     call.reply(&response, done.index).map(|reply| Reply { permit, ..reply })
 }
 
-async fn read_txn(call: Call, request: TxnRequest, serializable: bool) -> Result<Reply, Status> {
+async fn read_txn(call: Rpc, request: TxnRequest, serializable: bool) -> Result<Reply, Status> {
     quorate_kv::validate_txn(&request).map_err(error::refusal)?;
     let view = call.view(serializable).await?;
     call.permit(&view, &quorate_kv::txn_needs(&request))?;
@@ -95,10 +95,10 @@ async fn read_txn(call: Call, request: TxnRequest, serializable: bool) -> Result
 
 /// Reads as soon as there is memory for the response. Large reads run on a separate thread.
 pub(super) async fn read(
-    call: Call,
+    call: Rpc,
     view: Arc<View>,
     large: Option<u64>,
-    answer: impl FnOnce(&Call, &View) -> Result<Reply, Status> + Send + 'static,
+    answer: impl FnOnce(&Rpc, &View) -> Result<Reply, Status> + Send + 'static,
 ) -> Result<Reply, Status> {
     let Some(rows) = large else {
         // The size is known after the read.
@@ -112,12 +112,12 @@ pub(super) async fn read(
     reply.map(|reply| Reply { permit: Some(permit), ..reply })
 }
 
-fn refuse_conditions(call: &Call, request: &TxnRequest) -> Result<(), Status> {
+fn refuse_conditions(call: &Rpc, request: &TxnRequest) -> Result<(), Status> {
     if has_compare(request) { allow_conditions(call) } else { Ok(()) }
 }
 
 /// Conditional writes need a linearizable keyspace.
-pub(super) fn allow_conditions(call: &Call) -> Result<(), Status> {
+pub(super) fn allow_conditions(call: &Rpc) -> Result<(), Status> {
     let keyspace = &call.served.keyspace;
     let level = keyspace.level();
     if level.allows_conditional_writes() {

@@ -1,7 +1,7 @@
 //! The Lease service.
 
 use super::convert::lease_id;
-use crate::call::{Call, Done};
+use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
 use bytes::BytesMut;
@@ -18,7 +18,7 @@ const JOINED_RENEWALS: usize = 256;
 /// The TTL of a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
 
-pub(super) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<Reply, Status> {
+pub(super) async fn grant(call: Rpc, request: pb::LeaseGrantRequest) -> Result<Reply, Status> {
     let done = granted(&call, lease_id(request.id), request.ttl).await?;
     let Outcome::LeaseGranted { id, ttl_s } = done.outcome else {
         unreachable!("a grant has a grant's outcome")
@@ -28,7 +28,7 @@ pub(super) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<
 }
 
 /// Grants a lease with this id, or with a random one.
-pub(super) async fn granted(call: &Call, requested: Option<LeaseId>, ttl_s: i64) -> Result<Done, Status> {
+pub(super) async fn granted(call: &Rpc, requested: Option<LeaseId>, ttl_s: i64) -> Result<Done, Status> {
     let mut draws = 0;
     loop {
         let id = requested.map_or_else(draw, Ok)?;
@@ -51,13 +51,13 @@ fn draw() -> Result<LeaseId, Status> {
     Ok(LeaseId((random >> 1).max(1) as i64))
 }
 
-pub(super) async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<Reply, Status> {
+pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result<Reply, Status> {
     let done = call.execute(Command::LeaseRevoke { id: LeaseId(request.id) }).await?;
     let header = Some(call.header(done.revision));
     call.reply(&pb::LeaseRevokeResponse { header }, done.index)
 }
 
-pub(super) async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Result<Reply, Status> {
+pub(super) async fn time_to_live(call: Rpc, request: pb::LeaseTimeToLiveRequest) -> Result<Reply, Status> {
     let view = call.view(false).await?;
     let needs = [Need::Anybody, Need::ReadLease(LeaseId(request.id))];
     call.permit(&view, if request.keys { &needs } else { &needs[..1] })?;
@@ -79,7 +79,7 @@ pub(super) async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest
 
 /// As in etcd, this node answers from its current state. In a session, the response is never older than what the
 /// session has seen.
-pub(super) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
+pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
     let view = call.view(true).await?;
     call.permit(&view, &[Need::Anybody])?;
     let header = Some(call.header(view.revision()));
@@ -87,7 +87,7 @@ pub(super) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Repl
     call.reply(&pb::LeaseLeasesResponse { header, leases }, view.applied().0)
 }
 
-pub(super) async fn keep_alive(call: Call, requests: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn keep_alive(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {
     let (responses, streamed) = Streamed::channel(call.server.outbox());
     tokio::spawn(async move {
         let task = KeepAlive { call, requests };
@@ -100,7 +100,7 @@ pub(super) async fn keep_alive(call: Call, requests: Messages<Incoming>) -> Resu
 }
 
 struct KeepAlive {
-    call: Call,
+    call: Rpc,
     requests: Messages<Incoming>,
 }
 

@@ -4,7 +4,7 @@
 //! from holder to holder. So a resource that the lock protects can reject late requests.
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
 use quorate_kv::{Command, DeleteRequest, KeyRange};
 use quorate_proto::v3lockpb as pb;
@@ -13,18 +13,18 @@ use quorate_types::Bytes;
 /// etcd's text if the key was deleted before the client held the lock.
 const EXPIRED: &str = "mutex: session is expired";
 
-pub(super) async fn lock(call: Call, request: pb::LockRequest) -> Result<Reply, Status> {
+pub(super) async fn lock(call: Rpc, request: pb::LockRequest) -> Result<Reply, Status> {
     let contender =
         Candidate { name: request.name, lease: request.lease, value: Bytes::new(), lost: EXPIRED };
     queue::enter(call, contender, locked).await
 }
 
-fn locked(call: &Call, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
+fn locked(call: &Rpc, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
     let response = pb::LockResponse { header: Some(call.header(seen.revision)), key: place.key.clone() };
     call.reply(&response, seen.index)
 }
 
-pub(super) async fn unlock(call: Call, request: pb::UnlockRequest) -> Result<Reply, Status> {
+pub(super) async fn unlock(call: Rpc, request: pb::UnlockRequest) -> Result<Reply, Status> {
     let delete = DeleteRequest { range: KeyRange::one(request.key), prev_kv: false };
     let done = call.execute(Command::Delete(delete)).await.map_err(queue::uncoded)?;
     call.reply(&pb::UnlockResponse { header: Some(call.header(done.revision)) }, done.index)

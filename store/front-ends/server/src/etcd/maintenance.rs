@@ -1,7 +1,7 @@
 //! The Maintenance service.
 
 use super::alarm;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{self as pb};
 use quorate_types::{NodeId, SessionId};
 
 /// The status of this node and the selected keyspace.
-pub(super) async fn status(call: Call, _: pb::StatusRequest) -> Result<Reply, Status> {
+pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Status> {
     let session = call.open_write_session().await?;
     let view = call.served.keyspace.local_view();
     let status = call.served.status();
@@ -47,12 +47,12 @@ pub(super) async fn status(call: Call, _: pb::StatusRequest) -> Result<Reply, St
 }
 
 /// Space is reclaimed continuously, so there is nothing to do.
-pub(super) async fn defragment(_: Call, _: pb::DefragmentRequest) -> Result<Reply, Status> {
+pub(super) async fn defragment(_: Rpc, _: pb::DefragmentRequest) -> Result<Reply, Status> {
     Reply::new(&pb::DefragmentResponse::default())
 }
 
 /// Transfers the leadership of the selected keyspace. Returns when this node has seen the new leader.
-pub(super) async fn move_leader(call: Call, request: pb::MoveLeaderRequest) -> Result<Reply, Status> {
+pub(super) async fn move_leader(call: Rpc, request: pb::MoveLeaderRequest) -> Result<Reply, Status> {
     let me = call.server.handle.node_id();
     if call.served.status().leader != Some(me) {
         return Err(error::not_leader());

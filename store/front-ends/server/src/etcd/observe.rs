@@ -5,7 +5,7 @@
 
 use super::convert::key_value;
 use super::queue;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use quorate_driver::WatchStream;
@@ -14,7 +14,7 @@ use quorate_kv::{EventKind, KeyRange, KeyValue, Need};
 use quorate_proto::v3electionpb as pb;
 use quorate_types::{Bytes, Revision};
 
-pub(super) async fn observe(call: Call, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn observe(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let request: pb::LeaderRequest = decode(messages.only().await?)?;
     let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     let (responses, streamed) = Streamed::channel(call.server.outbox());
@@ -30,7 +30,7 @@ pub(super) async fn observe(call: Call, mut messages: Messages<Incoming>) -> Res
 }
 
 struct Observer {
-    call: Call,
+    call: Rpc,
     name: Bytes,
     responses: Responses,
 }

@@ -12,7 +12,7 @@
 //! for a call is renewed while the call waits, because no client can do it.
 
 use super::{kv, lease};
-use crate::call::{Call, Done};
+use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
 use quorate_driver::{RequestOptions, WatchStream};
@@ -83,7 +83,7 @@ impl From<Status> for End {
 }
 
 /// Creates the response when it is the client's turn.
-type Answer = fn(&Call, &QueuedKey, Seen) -> Result<Reply, Status>;
+type Answer = fn(&Rpc, &QueuedKey, Seen) -> Result<Reply, Status>;
 
 /// All keys of the queue `name`.
 pub(super) fn range(name: &[u8]) -> KeyRange {
@@ -151,7 +151,7 @@ pub(super) fn uncoded(status: Status) -> Status {
 
 /// Waits in the queue until it is the client's turn. This runs in a separate task, which notices when the client
 /// disconnects.
-pub(super) async fn enter(call: Call, contender: Candidate, answer: Answer) -> Result<Reply, Status> {
+pub(super) async fn enter(call: Rpc, contender: Candidate, answer: Answer) -> Result<Reply, Status> {
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
     let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
@@ -164,7 +164,7 @@ pub(super) async fn enter(call: Call, contender: Candidate, answer: Answer) -> R
 }
 
 async fn stand(
-    mut call: Call,
+    mut call: Rpc,
     contender: Candidate,
     answer: Answer,
     mut client: oneshot::Sender<Result<Reply, Status>>,
@@ -204,7 +204,7 @@ async fn stand(
 
 impl QueuedKey {
     /// Writes the key. Also returns the state if the key is already the oldest one.
-    async fn take(call: &Call, contender: Candidate) -> Result<(QueuedKey, Option<Seen>), Status> {
+    async fn take(call: &Rpc, contender: Candidate) -> Result<(QueuedKey, Option<Seen>), Status> {
         let has_own_lease = contender.lease == 0;
         let lease = if has_own_lease {
             let Outcome::LeaseGranted { id, .. } = lease::granted(call, None, GRANTED_TTL_S).await?.outcome
@@ -250,7 +250,7 @@ impl QueuedKey {
 
     /// Leaves the queue, if the key is still as this call wrote it. It retries as long as any request may take. Then
     /// the key remains until its lease expires.
-    async fn give_back(&self, call: &mut Call) {
+    async fn give_back(&self, call: &mut Rpc) {
         call.options = RequestOptions::default();
         let command = if self.has_own_lease {
             Command::LeaseRevoke { id: self.lease }
@@ -295,7 +295,7 @@ impl QueuedKey {
 
 /// A client that waits for its turn.
 struct Turn<'a> {
-    call: &'a Call,
+    call: &'a Rpc,
     place: &'a QueuedKey,
     stream: WatchStream,
     /// The previous key that is watched besides the own one, and its watcher.
@@ -304,7 +304,7 @@ struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    fn new(call: &'a Call, place: &'a QueuedKey) -> Self {
+    fn new(call: &'a Rpc, place: &'a QueuedKey) -> Self {
         Turn { call, place, stream: call.served.keyspace.watch(), watched: None, next_watcher: 1 }
     }
 

@@ -2,7 +2,7 @@
 
 use super::convert;
 use crate::budget::UNKNOWN_LEN_BYTES;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use crate::large::SMALL_ROWS;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// maximum request size.
 const FIRST_ROWS: u64 = 10;
 
-pub(super) async fn range_stream(call: Call, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn range_stream(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let request: pb::RangeRequest = decode(messages.only().await?)?;
     let serializable = request.serializable;
     let request = convert::range_request(request)?;
@@ -52,7 +52,7 @@ fn is_in_key_order(request: &RangeRequest) -> bool {
 }
 
 struct Paging {
-    call: Call,
+    call: Rpc,
     view: Arc<View>,
     /// The remaining range.
     request: RangeRequest,
@@ -65,7 +65,7 @@ struct Paging {
 }
 
 impl Paging {
-    fn new(call: Call, view: Arc<View>, request: RangeRequest) -> Self {
+    fn new(call: Rpc, view: Arc<View>, request: RangeRequest) -> Self {
         let left = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         Paging { call, view, request, left, rows: FIRST_ROWS, count: None }
     }

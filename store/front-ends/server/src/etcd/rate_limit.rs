@@ -1,11 +1,11 @@
 //! Envoy's service for rate limits. The rules are those of `/v1/limits`.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
 use quorate_limits::driver::envoy;
 use quorate_proto::ratelimit as pb;
 
-pub(super) async fn should_rate_limit(call: Call, request: pb::RateLimitRequest) -> Result<Reply, Status> {
+pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) -> Result<Reply, Status> {
     let domain = request.domain.clone();
     let descriptors = envoy::descriptors(request).map_err(Status::invalid_argument)?;
     let server = &call.server;

@@ -1,7 +1,7 @@
 //! The Auth service's roles.
 
 use super::auth::{change, rules};
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use quorate_kv::{Access, AuthCommand, KeyRange, Need, Permission, ROOT, Refusal};
@@ -9,13 +9,13 @@ use quorate_proto::authpb;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 
-pub(super) async fn add(call: Call, request: pb::AuthRoleAddRequest) -> Result<Reply, Status> {
+pub(super) async fn add(call: Rpc, request: pb::AuthRoleAddRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::RoleAdd { name: request.name }).await?;
     Reply::new(&pb::AuthRoleAddResponse { header: Some(call.header(done.revision)) })
 }
 
 /// All users may see their own roles.
-pub(super) async fn get(call: Call, request: pb::AuthRoleGetRequest) -> Result<Reply, Status> {
+pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Role(&request.role)])?;
     let role = view.auth().role(&request.role).ok_or_else(|| error::refusal(Refusal::RoleNotFound))?;
@@ -26,20 +26,20 @@ pub(super) async fn get(call: Call, request: pb::AuthRoleGetRequest) -> Result<R
     Reply::new(&pb::AuthRoleGetResponse { header: Some(call.header(view.revision())), perm })
 }
 
-pub(super) async fn list(call: Call, _: pb::AuthRoleListRequest) -> Result<Reply, Status> {
+pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
     let roles = view.auth().roles().map(|(name, _)| name.to_owned()).collect();
     Reply::new(&pb::AuthRoleListResponse { header: Some(call.header(view.revision())), roles })
 }
 
-pub(super) async fn delete(call: Call, request: pb::AuthRoleDeleteRequest) -> Result<Reply, Status> {
+pub(super) async fn delete(call: Rpc, request: pb::AuthRoleDeleteRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::RoleDelete { name: request.role }).await?;
     Reply::new(&pb::AuthRoleDeleteResponse { header: Some(call.header(done.revision)) })
 }
 
 pub(super) async fn grant_permission(
-    call: Call,
+    call: Rpc,
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<Reply, Status> {
     let given = request.perm.ok_or_else(error::permission_not_given)?;
@@ -56,7 +56,7 @@ pub(super) async fn grant_permission(
 }
 
 pub(super) async fn revoke_permission(
-    call: Call,
+    call: Rpc,
     request: pb::AuthRoleRevokePermissionRequest,
 ) -> Result<Reply, Status> {
     let range = KeyRange { key: request.key, end: request.range_end };

@@ -6,7 +6,7 @@
 //! as the client reads them. **Invariant.** All chunks are from one view. Only a few chunks are in memory. The number
 //! of concurrent backups is limited.
 
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::error;
 use crate::flag::Flag;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
@@ -31,7 +31,7 @@ const READ_LEN_BYTES: usize = 32 * CHUNK_LEN_BYTES;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Streams this member's current state, which may lag behind the leader's.
-pub(super) async fn snapshot(call: Call, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn snapshot(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
     let permit = call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     let (responses, streamed) = Streamed::channel(call.server.outbox());
@@ -46,7 +46,7 @@ pub(super) async fn snapshot(call: Call, mut messages: Messages<Incoming>) -> Re
 }
 
 async fn send(
-    call: &Call,
+    call: &Rpc,
     responses: &Responses,
     mut stopping: Flag,
     _permit: OwnedSemaphorePermit,
@@ -72,7 +72,7 @@ async fn send(
 }
 
 /// Writes the file from the newest view.
-async fn made(call: &Call, responses: &Responses) -> Result<Exported, Status> {
+async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     let scratch = call.server.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
     let (client, stopping) = (responses.clone(), call.server.stopping());
     let is_wanted = move || !client.is_closed() && !stopping.is_raised();

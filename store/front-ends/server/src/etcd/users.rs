@@ -1,7 +1,7 @@
 //! The Auth service's users. Passwords are hashed here, so they are never in the log.
 
 use super::auth::{change, rules};
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
 use crate::passwords::is_hash;
 use base64::Engine;
@@ -10,7 +10,7 @@ use quorate_kv::{AuthCommand, Need, Refusal};
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 
-pub(super) async fn add(call: Call, request: pb::AuthUserAddRequest) -> Result<Reply, Status> {
+pub(super) async fn add(call: Rpc, request: pb::AuthUserAddRequest) -> Result<Reply, Status> {
     if request.name.is_empty() {
         return Err(crate::error::refusal(Refusal::UserNameEmpty));
     }
@@ -24,7 +24,7 @@ pub(super) async fn add(call: Call, request: pb::AuthUserAddRequest) -> Result<R
 }
 
 /// Users may see themselves.
-pub(super) async fn get(call: Call, request: pb::AuthUserGetRequest) -> Result<Reply, Status> {
+pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::User(&request.name)])?;
     let user = view.auth().user(&request.name);
@@ -33,20 +33,20 @@ pub(super) async fn get(call: Call, request: pb::AuthUserGetRequest) -> Result<R
     Reply::new(&pb::AuthUserGetResponse { header: Some(call.header(view.revision())), roles })
 }
 
-pub(super) async fn list(call: Call, _: pb::AuthUserListRequest) -> Result<Reply, Status> {
+pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
     let users = view.auth().users().map(|(name, _)| name.to_owned()).collect();
     Reply::new(&pb::AuthUserListResponse { header: Some(call.header(view.revision())), users })
 }
 
-pub(super) async fn delete(call: Call, request: pb::AuthUserDeleteRequest) -> Result<Reply, Status> {
+pub(super) async fn delete(call: Rpc, request: pb::AuthUserDeleteRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::UserDelete { name: request.name }).await?;
     Reply::new(&pb::AuthUserDeleteResponse { header: Some(call.header(done.revision)) })
 }
 
 pub(super) async fn change_password(
-    call: Call,
+    call: Rpc,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<Reply, Status> {
     let password_hash = hash(&call, request.password, &request.hashed_password).await?;
@@ -54,18 +54,18 @@ pub(super) async fn change_password(
     Reply::new(&pb::AuthUserChangePasswordResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn grant_role(call: Call, request: pb::AuthUserGrantRoleRequest) -> Result<Reply, Status> {
+pub(super) async fn grant_role(call: Rpc, request: pb::AuthUserGrantRoleRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::UserGrantRole { user: request.user, role: request.role }).await?;
     Reply::new(&pb::AuthUserGrantRoleResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn revoke_role(call: Call, request: pb::AuthUserRevokeRoleRequest) -> Result<Reply, Status> {
+pub(super) async fn revoke_role(call: Rpc, request: pb::AuthUserRevokeRoleRequest) -> Result<Reply, Status> {
     let done = change(&call, AuthCommand::UserRevokeRole { user: request.name, role: request.role }).await?;
     Reply::new(&pb::AuthUserRevokeRoleResponse { header: Some(call.header(done.revision)) })
 }
 
 /// Hashes `password`. If the client sent only a hash in base64, returns that.
-async fn hash(call: &Call, password: String, hashed: &str) -> Result<Bytes, Status> {
+async fn hash(call: &Rpc, password: String, hashed: &str) -> Result<Bytes, Status> {
     if !password.is_empty() || hashed.is_empty() {
         return call.server.passwords.hash(password, call.timeout()).await;
     }

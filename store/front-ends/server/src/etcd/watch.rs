@@ -6,7 +6,7 @@
 //! from the last revision that they have seen.
 
 use super::convert;
-use crate::call::Call;
+use crate::call::Rpc;
 use crate::client::Client;
 use crate::counters::Counters;
 use crate::error;
@@ -31,7 +31,7 @@ const JOINED_LEN_BYTES: usize = 64 << 10;
 /// The id in messages that concern no watcher, or all watchers of a stream.
 const NO_WATCHER: i64 = -1;
 
-pub(super) async fn watch(call: Call, requests: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {
     // Nothing is read yet, but a session's client must not get events that it has already seen.
     call.view(true).await?;
     let stream = call.served.keyspace.watch();
@@ -48,7 +48,7 @@ pub(super) async fn watch(call: Call, requests: Messages<Incoming>) -> Result<St
 }
 
 struct Task {
-    call: Call,
+    call: Rpc,
     requests: Messages<Incoming>,
     stream: WatchStream,
     watching: Watching,

@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 
 /// A response that has started.
-pub(super) struct Answered {
+pub(super) struct StartedResponse {
     pub(super) body: Body,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Answered {
 ///
 /// # Errors
 /// The status of the call.
-pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Result<Answered, Status> {
+pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Result<StartedResponse, Status> {
     if let Some(status) = Status::from_header_map(&parts.headers) {
         return Err(status);
     }
@@ -28,7 +28,7 @@ pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Res
             let mut text = Vec::new();
             json::write(&route.output, frame.slice(PREFIX_LEN_BYTES..), &mut text)?;
             let body = Body::Unary { frame: Some(Bytes::from(text)), trailers: None, _source: Some(frame) };
-            Ok(Answered { body })
+            Ok(StartedResponse { body })
         }
         mut body => {
             let first = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
@@ -40,7 +40,7 @@ pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Res
                 return Err(status);
             }
             let lines = Lines::new(body, route.output.clone(), first);
-            Ok(Answered { body: Body::Made(Box::pin(lines)) })
+            Ok(StartedResponse { body: Body::Made(Box::pin(lines)) })
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::answer::Answering;
 use crate::grpc::{Body, Incoming, Status};
 use crate::request_body::RequestBody;
 use crate::server::Server;
-use answer::{Answered, answered};
+use answer::{StartedResponse, answered};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use input::{Chunks, Input};
 use refusal::refuse;
@@ -82,7 +82,7 @@ async fn call(
     let response = crate::etcd::dispatch(server, route.method, request).await;
     let kept: Vec<_> = own_headers(response.headers()).collect();
     let mut response = match answered(route, response.into_parts()).await {
-        Ok(Answered { body }) => {
+        Ok(StartedResponse { body }) => {
             let mut response = Response::new(body);
             response.headers_mut().insert(header::CONTENT_TYPE, json::CONTENT_TYPE);
             response.headers_mut().insert(TRANSLATED_TYPE, GRPC);

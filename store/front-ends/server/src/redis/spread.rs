@@ -41,7 +41,7 @@ impl From<CommandFailure> for Stop {
     }
 }
 
-type Asked<T> = Result<T, Stop>;
+type Gathered<T> = Result<T, Stop>;
 
 /// Access to the databases.
 pub(super) trait Databases: Send {
@@ -150,12 +150,12 @@ impl<D: Databases> ScatterGather<'_, D> {
     }
 
     /// Sends all pieces the same command. Returns their replies in order.
-    async fn ask_all(&mut self, name: &'static str, rest: &[Bytes]) -> Asked<Vec<Reply>> {
+    async fn ask_all(&mut self, name: &'static str, rest: &[Bytes]) -> Gathered<Vec<Reply>> {
         let questions = self.spread.pieces.iter().map(|piece| question(piece, name, rest)).collect();
         self.ask(questions).await
     }
 
-    async fn ask(&mut self, questions: Vec<Command>) -> Asked<Vec<Reply>> {
+    async fn ask(&mut self, questions: Vec<Command>) -> Gathered<Vec<Reply>> {
         let replies = self.databases.ask_at_once(questions).await?;
         match replies.iter().find(|reply| reply.is_error()) {
             Some(error) => Err(Stop::Refused(error.clone())),
@@ -168,7 +168,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         crc32c::crc32c(player) as usize % self.spread.pieces.len()
     }
 
-    async fn create(&mut self) -> Asked<Reply> {
+    async fn create(&mut self) -> Gathered<Reply> {
         if self.is_new && self.ask_all("exists", &[]).await?.iter().any(|found| count(found) > 0) {
             let text = "ERR there are scores of an earlier leaderboard with this name: delete them with LB.DROP, and create it again";
             return Err(Stop::Refused(Reply::error(text)));
@@ -181,7 +181,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         Ok(Reply::OK)
     }
 
-    async fn remove(&mut self) -> Asked<Reply> {
+    async fn remove(&mut self) -> Gathered<Reply> {
         self.ask_all("lb.drop", &[]).await?;
         self.databases.histograms().forget(self.command.database(), &self.name());
         let rules = question(&(self.command.database(), self.name()), "del", &[]);
@@ -195,7 +195,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         (name, options): (&'static str, &[Bytes]),
         groups: &[&[Bytes]],
         player_of: fn(&[Bytes]) -> &Bytes,
-    ) -> Asked<Vec<(Vec<usize>, Reply)>> {
+    ) -> Gathered<Vec<(Vec<usize>, Reply)>> {
         let mut places = vec![Vec::new(); self.spread.pieces.len()];
         for (place, group) in groups.iter().enumerate() {
             places[self.piece_of(player_of(group))].push(place);
@@ -211,7 +211,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         Ok(places.into_iter().filter(|places| !places.is_empty()).zip(replies).collect())
     }
 
-    async fn add(&mut self) -> Asked<Reply> {
+    async fn add(&mut self) -> Gathered<Reply> {
         let rest = self.rest(2);
         let (once, pairs) = rest.split_at(if rest[0].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
         let pairs: Vec<&[Bytes]> = pairs.chunks(2).collect();
@@ -223,7 +223,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         Ok(Reply::Array(scores))
     }
 
-    async fn take_out(&mut self) -> Asked<Reply> {
+    async fn take_out(&mut self) -> Gathered<Reply> {
         let rest = self.rest(2);
         let players: Vec<&[Bytes]> = rest.chunks(1).collect();
         let answers = self.ask_owners(("lb.rem", &[]), &players, |player| &player[0]).await?;
@@ -231,7 +231,7 @@ impl<D: Databases> ScatterGather<'_, D> {
     }
 
     /// The player's score.
-    async fn score(&mut self, player: &Bytes, options: &[Bytes]) -> Asked<Option<Double>> {
+    async fn score(&mut self, player: &Bytes, options: &[Bytes]) -> Gathered<Option<Double>> {
         let rest = [std::slice::from_ref(player), options].concat();
         let question = question(&self.spread.pieces[self.piece_of(player)], "lb.rank", &rest);
         Ok(match items(self.ask(vec![question]).await?.remove(0)).get(1) {
@@ -246,13 +246,13 @@ impl<D: Databases> ScatterGather<'_, D> {
         score: Bytes,
         player: &Bytes,
         options: &[Bytes],
-    ) -> Asked<Vec<(usize, usize)>> {
+    ) -> Gathered<Vec<(usize, usize)>> {
         let rest = [&[score, player.clone()], options].concat();
         let replies = self.ask_all("lb.ahead", &rest).await?;
         Ok(replies.into_iter().map(|reply| pair(&items(reply))).collect())
     }
 
-    async fn rank(&mut self) -> Asked<Reply> {
+    async fn rank(&mut self) -> Gathered<Reply> {
         let (player, options) = (self.command.arguments()[2].clone(), self.rest(3));
         let Some(score) = self.score(&player, &options).await? else { return Ok(Reply::NullArray) };
         let places = self.places(double_text(score).into(), &player, &options).await?;
@@ -266,14 +266,14 @@ impl<D: Databases> ScatterGather<'_, D> {
         ]))
     }
 
-    async fn ahead(&mut self) -> Asked<Reply> {
+    async fn ahead(&mut self) -> Gathered<Reply> {
         let arguments = self.command.arguments();
         let (score, player, options) = (arguments[2].clone(), arguments[3].clone(), self.rest(4));
         let (ahead, players) = sum(&self.places(score, &player, &options).await?);
         Ok(Reply::Array(vec![Reply::count(ahead), Reply::count(players)]))
     }
 
-    async fn top(&mut self) -> Asked<Reply> {
+    async fn top(&mut self) -> Gathered<Reply> {
         let (wanted, mut options) = (rows_wanted(&self.command.arguments()[2])?, self.rest(3));
         let from = match take_option(&mut options, b"from") {
             None => 1,
@@ -304,7 +304,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         }
     }
 
-    async fn around(&mut self) -> Asked<Reply> {
+    async fn around(&mut self) -> Gathered<Reply> {
         for _ in 0..AROUND_TRIES {
             if let Some(reply) = self.try_around().await? {
                 return Ok(reply);
@@ -314,7 +314,7 @@ impl<D: Databases> ScatterGather<'_, D> {
     }
 
     /// `None` if the player moved away between the requests for its rank and for its neighbors.
-    async fn try_around(&mut self) -> Asked<Option<Reply>> {
+    async fn try_around(&mut self) -> Gathered<Option<Reply>> {
         let arguments = self.command.arguments();
         let (player, options) = (arguments[2].clone(), self.rest(4));
         let count = rows_wanted(&arguments[3])?;
@@ -338,7 +338,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         Ok(Some(rows::listed(rows, start..place + count + 1, first_rank)))
     }
 
-    async fn info(&mut self) -> Asked<Reply> {
+    async fn info(&mut self) -> Gathered<Reply> {
         let replies = self.ask_all("lb.info", &[]).await?;
         let mut all = 0;
         let mut info = Vec::new();
@@ -366,7 +366,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         Ok(Reply::Map(info))
     }
 
-    async fn estimate(&mut self) -> Asked<Reply> {
+    async fn estimate(&mut self) -> Gathered<Reply> {
         let (score, options) = (self.command.arguments()[2].clone(), self.rest(3));
         let Some(score) = quorate_resp::parse_double(&score) else {
             return Err(Stop::Refused(Reply::error("ERR value is not a valid float")));
@@ -401,7 +401,7 @@ fn number(text: &[u8]) -> Option<usize> {
     parse_integer(text).and_then(|number| usize::try_from(number).ok())
 }
 
-fn rows_wanted(text: &[u8]) -> Asked<usize> {
+fn rows_wanted(text: &[u8]) -> Gathered<usize> {
     let count = number(text).filter(|count| (1..=ROWS_MAX).contains(count));
     count.ok_or_else(|| Stop::Refused(Reply::error("ERR the count must be from 1 to 100000")))
 }

@@ -31,13 +31,13 @@ pub(crate) struct NonMembers {
     is_one: bool,
     /// When this leader announces itself next.
     announce_at: Option<Time>,
-    told: Option<Told>,
+    hint: Option<LeaderHint>,
     /// The term in which this leader has tried to hand over because it should have no copy.
     handed_over: Option<Term>,
 }
 
 /// What a leader has said here.
-struct Told {
+struct LeaderHint {
     term: Term,
     leader: NodeId,
     members: Configuration,
@@ -46,7 +46,7 @@ struct Told {
 
 impl NonMembers {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        let forgets_at = self.told.as_ref().map(|told| told.at + PATIENCE);
+        let forgets_at = self.hint.as_ref().map(|hint| hint.at + PATIENCE);
         self.announce_at.into_iter().chain(forgets_at).min()
     }
 
@@ -86,9 +86,9 @@ impl Group {
     #[must_use]
     pub fn leader(&self) -> (Term, Option<NodeId>) {
         let (term, leader) = (self.raft.term(), self.raft.leader());
-        let is_newer = |told: &Told| leader.is_none() || told.term > term;
-        match self.non_members.told.as_ref().filter(|told| !self.is_voter(self.me) && is_newer(told)) {
-            Some(told) => (told.term, Some(told.leader)),
+        let is_newer = |hint: &LeaderHint| leader.is_none() || hint.term > term;
+        match self.non_members.hint.as_ref().filter(|hint| !self.is_voter(self.me) && is_newer(hint)) {
+            Some(hint) => (hint.term, Some(hint.leader)),
             None => (term, leader),
         }
     }
@@ -96,9 +96,9 @@ impl Group {
     /// The newest members that this node knows; none if it has no copy, and no leader has told it.
     pub(super) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
-        match &self.non_members.told {
+        match &self.non_members.hint {
             _ if self.non_members.nodes.is_empty() || own.contains(self.me) => own.clone(),
-            Some(told) => told.members.clone(),
+            Some(hint) => hint.members.clone(),
             None => Configuration::default(),
         }
     }
@@ -140,7 +140,7 @@ impl Group {
 
     /// This node leads now, or time has passed.
     pub(super) fn announce_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
-        self.non_members.told.take_if(|told| now >= told.at + PATIENCE);
+        self.non_members.hint.take_if(|hint| now >= hint.at + PATIENCE);
         if self.non_members.announce_at.is_none_or(|at| now < at) {
             return;
         }
@@ -169,17 +169,17 @@ impl Group {
         (term, members): (Term, Configuration),
         out: &mut Vec<Effect>,
     ) {
-        let told = self.non_members.told.as_ref().map_or(Term(0), |told| told.term);
-        if term.0.saturating_sub(told.max(self.raft.term()).0) > TERM_STEP_MAX {
+        let hint = self.non_members.hint.as_ref().map_or(Term(0), |hint| hint.term);
+        if term.0.saturating_sub(hint.max(self.raft.term()).0) > TERM_STEP_MAX {
             return;
         }
         let before = self.leader();
         let is_uninformed = self.raft.possible_members().contains(&self.me);
         send(self.id, from, RedisMessage::Present { is_uninformed }, out);
-        if term < told {
+        if term < hint {
             return;
         }
-        self.non_members.told = Some(Told { term, leader: from, members, at: now });
+        self.non_members.hint = Some(LeaderHint { term, leader: from, members, at: now });
         if self.leader() != before {
             self.check_relay(now, out);
         }

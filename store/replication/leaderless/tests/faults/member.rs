@@ -1,6 +1,6 @@
 //! One replica: its core, its state, its disk and the work that is under way.
 
-use super::state::State;
+use super::state::Registers;
 use quorate_leaderless::{
     Config, Fetch, Leaderless, Message, ReadId, Record, Recovered, Replicas, RequestId, Rows,
 };
@@ -13,7 +13,7 @@ const PIECES: u64 = 2;
 /// Rows on disk.
 #[derive(Clone, Default)]
 struct Stored {
-    state: State,
+    state: Registers,
     version: VersionVector,
     stable: VersionVector,
     position: LogIndex,
@@ -46,14 +46,14 @@ impl Log {
 
 pub struct Member {
     pub core: Leaderless,
-    pub state: State,
+    pub state: Registers,
     pub clock: HybridClock,
     stored: Stored,
     log: Log,
     copied: Option<Copied>,
     /// Rows that other replicas asked for, and the states that are being sent to them.
     pub to_read: VecDeque<(NodeId, Fetch)>,
-    sending: BTreeMap<NodeId, (RequestId, u64, State, VersionVector)>,
+    sending: BTreeMap<NodeId, (RequestId, u64, Registers, VersionVector)>,
     next_state: u64,
     /// A piece of another replica's rows, and those that were put aside before.
     pub to_store: Option<Rows>,
@@ -66,7 +66,7 @@ impl Member {
     pub fn new(core: Leaderless) -> Member {
         Member {
             core,
-            state: State::default(),
+            state: Registers::default(),
             clock: HybridClock::default(),
             stored: Stored::default(),
             log: Log::default(),

@@ -17,7 +17,7 @@ struct Entry {
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct State {
+pub struct Registers {
     entries: BTreeMap<u64, Entry>,
 }
 
@@ -29,7 +29,7 @@ pub fn body(key: u64, value: Option<u64>) -> Bytes {
     Bytes::from(out)
 }
 
-impl State {
+impl Registers {
     pub fn apply(&mut self, update: &Update) {
         let mut reader = Reader::new(update.body.clone());
         let mut number = || reader.varint().expect("these tests write bodies of two numbers");

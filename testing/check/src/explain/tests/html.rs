@@ -2,7 +2,7 @@
 
 use super::{edges, history, order, stuck, violated};
 use crate::explain::{MAX_DRAWN, html};
-use crate::history::{Builder, Call, History, Order, Stamp, Value};
+use crate::history::{Builder, History, Invoke, Order, Stamp, Value};
 use crate::level::Level;
 use crate::verdict::{Cause, Finding, Refutation, Relation, Report, Unknown, Verdict, Witness};
 
@@ -39,7 +39,7 @@ fn the_page_loads_nothing() {
 fn input_never_becomes_markup() {
     const EVIL: &str = "</script><!--<script><b a=\"x\" c='y'>&\u{2028}";
     let mut builder = Builder::new(Order::RealTime);
-    let call = Call {
+    let call = Invoke {
         process: EVIL,
         session: Some(EVIL),
         node: Some(EVIL.into()),
@@ -122,7 +122,7 @@ fn a_long_history_is_reduced_to_the_neighborhood_of_the_violation() {
     for at in 0..count {
         let process = at.to_string();
         let (key, input) = (Value::Nil, Value::Nil);
-        let call = Call {
+        let call = Invoke {
             process: &process,
             session: None,
             node: None,

@@ -6,7 +6,7 @@ mod shrink;
 mod verify;
 mod words;
 
-use crate::history::{Builder, Call, History, OpId, Order, Outcome, Return, Stamp, Value};
+use crate::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
 use crate::limits::Budget;
 use crate::model::Kind;
 use crate::verdict::{Edge, Refutation, Relation, Sequence, Stuck, Verdict, Violation, Witness};
@@ -40,7 +40,7 @@ pub fn history(text: &str) -> History {
             builder.ret(words[0], Return { outcome, output, at, line, time }).unwrap();
         } else {
             let (f, key, input) = (op.f.into(), op.key, op.input);
-            let call = Call { process: words[0], session: None, node: None, f, key, input, at, line, time };
+            let call = Invoke { process: words[0], session: None, node: None, f, key, input, at, line, time };
             builder.call(call).unwrap();
         }
     }

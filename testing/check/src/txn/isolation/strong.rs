@@ -38,7 +38,7 @@ pub enum Respects {
 const PATIENCE: u64 = 1000;
 
 /// One of the six levels, for one history.
-struct Question<'q> {
+struct Problem<'q> {
     shape: Shape,
     respects: Respects,
     included: &'q Included<'q>,
@@ -73,26 +73,26 @@ pub fn decide(
             return Ok(Verdict::Violated(Box::new(violation)));
         }
     };
-    let question = Question { shape, respects, included, segments: &segments, history };
+    let problem = Problem { shape, respects, included, segments: &segments, history };
     let sessions = respects != Respects::Nothing;
     let patience = PATIENCE * included.len() as u64;
     let mut attempt = Attempt { sessions, moments: None, effort: patience / 10 };
     if respects == Respects::RealTime {
-        let moments = Moments::new(included, &|txn| question.span(txn, 0), &mut held, budget)?;
+        let moments = Moments::new(included, &|txn| problem.span(txn, 0), &mut held, budget)?;
         attempt = Attempt { moments: Some(&moments), effort: u64::MAX, ..attempt };
-        return Ok(question.ask(attempt, budget)?.expect("a search without an end decides"));
+        return Ok(problem.ask(attempt, budget)?.expect("a search without an end decides"));
     }
-    if let Some(verdict) = question.ask(attempt, budget)? {
+    if let Some(verdict) = problem.ask(attempt, budget)? {
         return Ok(verdict);
     }
-    if let Some(verdict) = question.with_hints(budget)? {
+    if let Some(verdict) = problem.with_hints(budget)? {
         return Ok(verdict);
     }
     attempt.effort = u64::MAX;
-    Ok(question.ask(attempt, budget)?.expect("a search without an end decides"))
+    Ok(problem.ask(attempt, budget)?.expect("a search without an end decides"))
 }
 
-impl Question<'_> {
+impl Problem<'_> {
     /// Assumes more order than the level requires: session order, and real time, exactly or with a tolerance. An
     /// execution found this way satisfies the level. If there is none, nothing follows.
     fn with_hints(&self, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {

@@ -9,7 +9,7 @@ mod reference;
 mod tables;
 
 use super::{Analysis, Kind, Txns, analyse, parse};
-use crate::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use crate::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use crate::limits::{Budget, InTurn};
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ pub fn history(lines: &[Line], order: Order) -> History {
             builder.ret(&line.process, ret).unwrap();
         } else {
             builder
-                .call(Call {
+                .call(Invoke {
                     process: &line.process,
                     session: None,
                     node: None,

@@ -5,7 +5,7 @@ use super::numbers::{Counters, FencedLocks, Mutexes, RateLimiters};
 use super::object::{Draw, Object, Request};
 use super::registers::{Kvs, MultiRegisters, Registers};
 use super::rng::Rng;
-use quorate_check::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::model::Kind;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl<'a> Simulation<'a> {
         };
         let f = self.functions.entry(request.f).or_insert_with(|| request.f.into());
         let names_keys = self.options.keys > 1 && self.options.kind != Kind::MultiRegister;
-        let call = Call {
+        let call = Invoke {
             process: &self.names[process as usize],
             session: None,
             node: None,

@@ -1,7 +1,7 @@
 //! Simulates concurrent clients of a transactional database.
 
 use super::rng::Rng;
-use quorate_check::history::{Builder, Call, History, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, Stamp, Value};
 use quorate_check::txn::Kind;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
@@ -265,7 +265,7 @@ impl<'a> Simulation<'a> {
             None => self.read(*key, Value::Nil),
             Some(value) => self.write(*key, *value),
         });
-        let call = Call {
+        let call = Invoke {
             process,
             session: None,
             node: None,

@@ -1,6 +1,6 @@
 use super::{BadScenario, Scenario};
 use crate::scenario::{
-    Call, ClockSettings, Direction, FORMAT, Fault, FaultKind, Mistake, Operation, RedisSettings, Settings,
+    ApiCall, ClockSettings, Direction, FORMAT, Fault, FaultKind, Mistake, Operation, RedisSettings, Settings,
     Shape, Target, Wiped,
 };
 use quorate_node::declaration::{Durability, Level};
@@ -31,22 +31,22 @@ fn full() -> Scenario {
         FaultKind::OldCopy { target: lost },
     ];
     let calls = [
-        Call::Get { key: 0 },
-        Call::GetLocal { key: 1 },
-        Call::Put { key: 1, value: 1 },
-        Call::CompareAndSet { key: 1, from: 0, to: 2 },
-        Call::Transact { reads: vec![], appends: vec![(1, 2), (3, 4)] },
-        Call::Increment { counter: 1 },
-        Call::Delete { key: 0, end: 3 },
-        Call::Grant { lease: 5, ttl_s: 2 },
-        Call::Renew { lease: 5 },
-        Call::Revoke { lease: 5 },
-        Call::Lock { lock: 1, lease: 6, ttl_s: 1 },
-        Call::Unlock { lock: 1 },
-        Call::Watch { back: 3 },
-        Call::WatchProgress,
-        Call::Compact { keep: 0 },
-        Call::GetRecent { key: 1, max_staleness_ms: 20 },
+        ApiCall::Get { key: 0 },
+        ApiCall::GetLocal { key: 1 },
+        ApiCall::Put { key: 1, value: 1 },
+        ApiCall::CompareAndSet { key: 1, from: 0, to: 2 },
+        ApiCall::Transact { reads: vec![], appends: vec![(1, 2), (3, 4)] },
+        ApiCall::Increment { counter: 1 },
+        ApiCall::Delete { key: 0, end: 3 },
+        ApiCall::Grant { lease: 5, ttl_s: 2 },
+        ApiCall::Renew { lease: 5 },
+        ApiCall::Revoke { lease: 5 },
+        ApiCall::Lock { lock: 1, lease: 6, ttl_s: 1 },
+        ApiCall::Unlock { lock: 1 },
+        ApiCall::Watch { back: 3 },
+        ApiCall::WatchProgress,
+        ApiCall::Compact { keep: 0 },
+        ApiCall::GetRecent { key: 1, max_staleness_ms: 20 },
     ];
     let mut settings = Settings::plain(3);
     settings.clocks[1] = ClockSettings { offset_ms: 7_000, drift_ppm: -4 };
@@ -79,7 +79,7 @@ fn full() -> Scenario {
 
 /// A minimal scenario.
 fn small() -> Scenario {
-    let put = Call::Put { key: 1, value: 1 };
+    let put = ApiCall::Put { key: 1, value: 1 };
     let mut scenario = Scenario { note: String::new(), bug: None, noise: 0, ..full() };
     scenario.settings = Settings::plain(3);
     scenario.faults.truncate(2);
@@ -90,7 +90,7 @@ fn small() -> Scenario {
 /// A scenario with membership changes.
 fn changing() -> Scenario {
     let operation = |call| Operation { at_us: 10, client: 1, node: 4, call };
-    let calls = [Call::AddMember { member: 4 }, Call::RemoveMember { member: 1 }];
+    let calls = [ApiCall::AddMember { member: 4 }, ApiCall::RemoveMember { member: 1 }];
     Scenario {
         new_members: 1,
         numbered: Vec::new(),
@@ -116,7 +116,7 @@ fn serving() -> Scenario {
         replicas: None,
         skews_ms: vec![0, -3, 5],
     };
-    let call = Call::Push { queue: 1, element: 1 };
+    let call = ApiCall::Push { queue: 1, element: 1 };
     let operations = vec![Operation { at_us: 10, client: 1, node: 2, call }];
     Scenario { redis: Some(redis), operations, ..small() }
 }

@@ -9,7 +9,7 @@ use super::spread;
 use crate::context::View;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
-use crate::value::{Asked, Hash, SortedSet, Value};
+use crate::value::{Hash, RankQuery, SortedSet, Value};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
@@ -161,7 +161,7 @@ impl<'a> Standing<'a> {
         let from_end = self.rules.best == Best::Highest;
         let form = FORMS[usize::from(self.rules.ties == Ties::Time)];
         let ranks = if from_end { scores.len() - end..scores.len() - start } else { start..end };
-        scores.tell(ranks, Asked { skipped, count, from_end, form }, |_| {
+        scores.tell(ranks, RankQuery { skipped, count, from_end, form }, |_| {
             Reply::Array(self.rows(skipped, count))
         })
     }

@@ -8,7 +8,7 @@ use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_bound;
 use crate::spec::Answer;
-use crate::value::{Asked, Cut, SortedSet};
+use crate::value::{Cut, RankQuery, SortedSet};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
@@ -149,11 +149,11 @@ impl<'a> Wanted<'a> {
     }
 
     /// The same as ranks from the end that is read first; `None` if they depend on the other end or on scores.
-    fn asked(&self) -> Option<Asked> {
+    fn asked(&self) -> Option<RankQuery> {
         let Ends::Ranks(start, end) = self.ends else { return None };
         let (skipped, last) = (usize::try_from(start).ok()?, usize::try_from(end).ok()?);
         let (count, form) = (last.checked_sub(skipped)?.checked_add(1)?, u8::from(self.with_scores));
-        Some(Asked { skipped, count, from_end: self.from_end, form })
+        Some(RankQuery { skipped, count, from_end: self.from_end, form })
     }
 
     fn ranks(&self, set: &SortedSet) -> Range<usize> {

@@ -11,7 +11,7 @@ use std::fmt;
 
 /// A request for members by rank, counted from one end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RankQuery {
     /// The number of skipped members at this end.
     pub(crate) skipped: usize,
     /// How many are wanted.
@@ -23,7 +23,7 @@ pub(crate) struct Asked {
 }
 
 struct Answer {
-    asked: Asked,
+    asked: RankQuery,
     /// The score of the last member; `None` if there were fewer than requested, so that any change may add one.
     last: Option<Score>,
     reply: Reply,
@@ -34,14 +34,14 @@ pub(super) struct Top(Cell<Option<Box<Answer>>>);
 
 impl Top {
     /// The cached reply, if the request is the same and nothing has changed.
-    pub(super) fn find(&self, asked: Asked) -> Option<Reply> {
+    pub(super) fn find(&self, asked: RankQuery) -> Option<Reply> {
         let answer = self.0.take();
         let reply = answer.as_ref().filter(|answer| answer.asked == asked).map(|answer| answer.reply.clone());
         self.0.set(answer);
         reply
     }
 
-    pub(super) fn keep(&self, asked: Asked, last: Option<Score>, reply: Reply) {
+    pub(super) fn keep(&self, asked: RankQuery, last: Option<Score>, reply: Reply) {
         self.0.set(Some(Box::new(Answer { asked, last, reply })));
     }
 
@@ -76,13 +76,13 @@ impl Clone for Top {
 #[cfg(test)]
 mod tests {
     use super::super::SortedSet;
-    use super::Asked;
+    use super::RankQuery;
     use crate::incarnation::Incarnation;
     use quorate_ranking::Score;
     use quorate_resp::Reply;
     use quorate_types::Rng;
 
-    fn tell(set: &SortedSet, asked: Asked) -> Reply {
+    fn tell(set: &SortedSet, asked: RankQuery) -> Reply {
         let end = (asked.skipped + asked.count).min(set.len());
         let start = asked.skipped.min(end);
         let ranks = if asked.from_end { set.len() - end..set.len() - start } else { start..end };
@@ -103,8 +103,12 @@ mod tests {
             let members = 400;
             let first: Vec<_> = (100..members).map(|member| (member.to_string().into(), none)).collect();
             let mut set = SortedSet::from_sorted(&first, || Incarnation(1));
-            let asked =
-                Asked { skipped: rng.below(3) as usize * 10, count: 20, from_end: rng.chance(1, 2), form: 0 };
+            let asked = RankQuery {
+                skipped: rng.below(3) as usize * 10,
+                count: 20,
+                from_end: rng.chance(1, 2),
+                form: 0,
+            };
             for _ in 0..2_000 {
                 let member = rng.below(members).to_string();
                 let score = Score::new(rng.below(30) as f64).expect("a number");

@@ -1,6 +1,6 @@
 //! What must hold after each step.
 
-use super::super::state::State;
+use super::super::state::Registers;
 use super::World;
 use quorate_types::{NodeId, ReplicaId};
 
@@ -38,7 +38,7 @@ impl World {
             return;
         }
         let version = member.core.version();
-        let mut merged = State::default();
+        let mut merged = Registers::default();
         for (dot, (update, causes)) in self.history.iter().filter(|(dot, _)| version.contains(**dot)) {
             assert!(version.includes(causes), "{node} has {dot} without its causes {causes}: {version}");
             merged.apply(update);

@@ -1,6 +1,6 @@
 //! Random histories, and their conversion to the input of `decide`.
 
-use crate::history::{Builder, Call, History, OpId, Order, Outcome, Return, Stamp, Value};
+use crate::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
 use crate::model::Interner;
 use crate::txn::{Kind, Mop, Seen, Txn, TxnId, Txns, Versions};
 use quorate_types::Rng;
@@ -50,7 +50,7 @@ impl Small {
                 builder.ret(&process, Return { outcome, output, at: Stamp::Next, line, time: None }).unwrap();
             } else {
                 called.push(at);
-                let call = Call {
+                let call = Invoke {
                     process: &process,
                     session: None,
                     node: None,
