@@ -29,7 +29,7 @@ pub(crate) async fn announce(mut status: watch::Receiver<ShardStatus>, line: Str
     tracing::info!("ready to serve client requests");
     // The process that started this node may have closed the pipe.
     let _ = writeln!(io::stdout(), "{line}");
-    tell_systemd("READY=1");
+    notify_systemd("READY=1");
 }
 
 /// Waits for a leader. Returns false if the node stops before.
@@ -38,7 +38,7 @@ async fn has_leader(status: &mut watch::Receiver<ShardStatus>) -> bool {
 }
 
 /// Reports the state to the service manager, if there is one.
-pub(crate) fn tell_systemd(state: &str) {
+pub(crate) fn notify_systemd(state: &str) {
     if let Some(socket) = std::env::var_os(NOTIFY_SOCKET)
         && let Err(error) = send(&socket, state)
     {

@@ -7,7 +7,7 @@ use crate::limits::LimitArgs;
 use crate::listening::{Endpoints, ListenArgs, reachable};
 use crate::logging::LogArgs;
 use crate::open_files::OpenFiles;
-use crate::ready::{announce, tell_systemd};
+use crate::ready::{announce, notify_systemd};
 use crate::redis_port::RedisArgs;
 use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
@@ -240,7 +240,7 @@ impl Args {
             () = stdin_closed(), if until_stdin_closes => Ok(()),
         };
         tracing::info!("stopping");
-        tell_systemd("STOPPING=1");
+        notify_systemd("STOPPING=1");
         served.stop().await;
         running.shut_down().await;
         drop(nodes);

@@ -28,7 +28,7 @@ const GATHER: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum time between two log lines about dropped spans.
-const TELL_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExportOptions {
@@ -67,7 +67,7 @@ pub fn export(
     let exporter = Exporter {
         client: TraceServiceClient::new(channel),
         service_name: options.service_name.clone(),
-        losses: Losses { lost: 0, told_at: None },
+        losses: Losses { lost: 0, logged_at: None },
         dropped: sender.dropped_count(),
     };
     Ok(tokio::spawn(exporter.run(spans)))
@@ -126,17 +126,17 @@ impl Exporter {
 /// Dropped spans that were not logged yet.
 struct Losses {
     lost: u64,
-    told_at: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl Losses {
     /// The number of dropped spans to log now.
     fn due(&mut self, now: Instant) -> Option<u64> {
-        let is_due = self.told_at.is_none_or(|at| now.saturating_duration_since(at) >= TELL_INTERVAL);
+        let is_due = self.logged_at.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL);
         if self.lost == 0 || !is_due {
             return None;
         }
-        self.told_at = Some(now);
+        self.logged_at = Some(now);
         Some(std::mem::take(&mut self.lost))
     }
 }

@@ -101,7 +101,7 @@ impl Args {
         game.is_stopped.store(true, Ordering::Relaxed);
         let busy = lateness.warning();
         children.stop().await;
-        self.tell(&outcome?, busy.as_deref())
+        self.report(&outcome?, busy.as_deref())
     }
 
     async fn play(
@@ -191,7 +191,7 @@ impl Args {
         Ok(killed)
     }
 
-    fn tell(&self, played: &Played, busy: Option<&str>) -> Result<(), Failure> {
+    fn report(&self, played: &Played, busy: Option<&str>) -> Result<(), Failure> {
         let title = format!(
             "{} players, {} updates per second",
             grouped(self.players.into()),

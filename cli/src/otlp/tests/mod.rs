@@ -4,7 +4,7 @@ mod cluster;
 mod collector;
 mod secure;
 
-use super::{Losses, TELL_INTERVAL, endpoint};
+use super::{LOG_INTERVAL, Losses, endpoint};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -23,12 +23,12 @@ fn endpoints_are_addresses() {
 #[test]
 fn losses_are_told_once_in_a_while() {
     let start = Instant::now();
-    let mut losses = Losses { lost: 0, told_at: None };
+    let mut losses = Losses { lost: 0, logged_at: None };
     assert_eq!(losses.due(start), None);
     losses.lost = 3;
     assert_eq!(losses.due(start), Some(3));
     losses.lost = 2;
-    assert_eq!(losses.due(start + TELL_INTERVAL - Duration::from_secs(1)), None);
+    assert_eq!(losses.due(start + LOG_INTERVAL - Duration::from_secs(1)), None);
     losses.lost += 2;
-    assert_eq!(losses.due(start + TELL_INTERVAL), Some(4));
+    assert_eq!(losses.due(start + LOG_INTERVAL), Some(4));
 }

@@ -23,7 +23,7 @@ impl Connection {
 
     /// Sends a request. After an error, the server may have executed it.
     pub async fn ask(&mut self, request: &[&[u8]]) -> Result<Reply, Failure> {
-        let asked = timeout(TIMEOUT, async {
+        let exchange = timeout(TIMEOUT, async {
             let mut link = match self.link.take() {
                 Some(link) => link,
                 None => self.server.connect().await?,
@@ -31,8 +31,9 @@ impl Connection {
             let reply = link.ask(request).await?;
             Ok::<_, io::Error>((link, reply))
         });
-        let asked = asked.await.map_err(|_| Failure::Passing(format!("no response within {TIMEOUT:?}")))?;
-        let (link, reply) = asked?;
+        let exchange =
+            exchange.await.map_err(|_| Failure::Passing(format!("no response within {TIMEOUT:?}")))?;
+        let (link, reply) = exchange?;
         match reply {
             Reply::Error(text) => {
                 let reason = String::from_utf8_lossy(&text).into_owned();

@@ -187,7 +187,7 @@ pub enum AuthFailure {
     /// Unknown user or wrong password.
     Wrong,
     /// Access control is disabled, and the default user has no password.
-    NotAsked,
+    NotRequired,
     /// It could not be checked.
     CommandFailure(CommandFailure),
 }

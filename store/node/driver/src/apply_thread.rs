@@ -280,7 +280,7 @@ impl Applier {
                 }
                 MachineEffect::Stored(state) => group.set_stored(state),
                 MachineEffect::ToNode(input) => self.pass(group, input),
-                MachineEffect::Members { list } => self.members_changed.tell(&list),
+                MachineEffect::Members { list } => self.members_changed.notify(&list),
                 MachineEffect::Watch { stream, message } => messages.push((stream, message)),
                 MachineEffect::Respond { sequence, response } => {
                     completions.push((sequence, Completion::of_redis(response)));

@@ -184,8 +184,8 @@ impl Quorate {
     pub fn watch(&self, range: KeyRange, from: Revision) -> Watcher {
         let stream = self.keyspace.watch();
         let spec = WatchSpec { range, start_revision: from.0, prev_kv: true, ..WatchSpec::default() };
-        let is_asked = stream.sender.try_request(WatchRequest::Create(spec));
-        assert!(is_asked, "the queue of a new stream is empty");
+        let is_queued = stream.sender.try_request(WatchRequest::Create(spec));
+        assert!(is_queued, "the queue of a new stream is empty");
         Watcher { stream }
     }
 

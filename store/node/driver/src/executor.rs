@@ -200,10 +200,10 @@ impl Executor {
                 }
                 self.core.step(now, input, &mut round.effects);
             }
-            Event::Write(group, write, asked_at) => {
-                round.longest_wait = round.longest_wait.max(now.since(asked_at));
+            Event::Write(group, write, requested_at) => {
+                round.longest_wait = round.longest_wait.max(now.since(requested_at));
                 if let (Some(traced), Some(parent)) = (&mut self.traced, write.envelope.trace) {
-                    traced.on_taken(now, asked_at, parent);
+                    traced.on_taken(now, requested_at, parent);
                 }
                 round.requests.entry(group).or_default().0.push(write);
             }

@@ -240,10 +240,10 @@ impl Keyspace {
         let (waiting, end) = self.node.shared.waiters.register();
         let (sequence, require_leader) = (waiting.sequence, options.require_leader);
         let read = ReadRequest { sequence, deadline, require_leader, max_staleness };
-        let asked_at = self.node.clock.now();
+        let requested_at = self.node.clock.now();
         self.send(Event::Read(self.shard().group.id, read))?;
         let end = self.wait(end, deadline).await;
-        self.node.shared.meters.read_confirmed(self.node.clock.now().since(asked_at));
+        self.node.shared.meters.read_confirmed(self.node.clock.now().since(requested_at));
         self.end_step(options, "read index", traced, end.as_ref().err().copied());
         match end? {
             Completion::ReadReady => self.check_serving().map(|()| self.local_view()),

@@ -18,7 +18,7 @@ pub struct MembersChanged {
 
 impl MembersChanged {
     /// The log now contains `list`.
-    pub fn tell(&self, list: &Arc<Members>) {
+    pub fn notify(&self, list: &Arc<Members>) {
         if let Err(too_old) = list.check_version() {
             self.shared.fail(NodeFailure::TooOld(too_old));
         }

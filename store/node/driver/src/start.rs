@@ -171,7 +171,7 @@ impl Running {
         let default = running.handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
         let list = default.local_view().members().clone();
         if !list.present.is_empty() {
-            members_changed.tell(&list);
+            members_changed.notify(&list);
         }
         if node.roster.bootstrapping.is_pending() {
             let bootstrap = bootstrap(introduction(&node), security.clone(), members_changed.clone());

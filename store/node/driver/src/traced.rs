@@ -46,8 +46,8 @@ impl TracedRequests {
     }
 
     /// A client's write was taken from the inbox.
-    pub fn on_taken(&mut self, now: Time, asked_at: Time, parent: TraceContext) {
-        self.end_step(parent, "queue", (asked_at, now));
+    pub fn on_taken(&mut self, now: Time, requested_at: Time, parent: TraceContext) {
+        self.end_step(parent, "queue", (requested_at, now));
         // Some of these requests never reach a log, so it does not matter which one is removed.
         while self.waiting.len() >= FOLLOWED_MAX {
             self.waiting.pop_first();

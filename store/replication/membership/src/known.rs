@@ -59,7 +59,7 @@ pub struct KnownMembers {
     /// By the number of their executor.
     needs: BTreeMap<usize, GroupNeeds>,
     removal: RemovalTimer,
-    is_told: bool,
+    is_notified: bool,
     /// Since when a group here knows no leader.
     leaderless_since: Option<Time>,
     /// Whether that is so long ago that nobody may lead it who knows the present members.
@@ -77,7 +77,7 @@ impl KnownMembers {
             is_new,
             needs: BTreeMap::new(),
             removal: RemovalTimer::default(),
-            is_told: false,
+            is_notified: false,
             leaderless_since: None,
             is_abandoned: false,
         }
@@ -140,8 +140,8 @@ impl KnownMembers {
     }
 
     /// Another member says that this node was removed.
-    pub fn on_told_removed(&mut self) {
-        self.is_told = true;
+    pub fn on_removal_notice(&mut self) {
+        self.is_notified = true;
     }
 
     /// Whether this node was removed and stops now. To be asked about ten times a second.
@@ -151,7 +151,7 @@ impl KnownMembers {
         self.is_abandoned =
             self.leaderless_since.is_some_and(|since| since + ELECTIONS * election_max <= now);
         let evidence = RemovalEvidence {
-            is_told: std::mem::take(&mut self.is_told),
+            is_notified: std::mem::take(&mut self.is_notified),
             is_listed: self.list.removed.contains_key(&self.me),
             is_led: self.needs.values().any(|needs| needs.is_led),
         };

@@ -20,7 +20,7 @@ const ELECTIONS_ALONE: u32 = 40_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemovalEvidence {
     /// Another member has just said that this node was removed.
-    pub is_told: bool,
+    pub is_notified: bool,
     /// This node's own copy of the list says so.
     pub is_listed: bool,
     /// A leader contacts one of its groups.
@@ -42,16 +42,16 @@ impl RemovalTimer {
 
     /// Takes in what the node knows now. Returns whether it stops.
     pub fn step(&mut self, now: Time, evidence: RemovalEvidence, election_max: Duration) -> bool {
-        let RemovalEvidence { is_told, is_listed, is_led } = evidence;
+        let RemovalEvidence { is_notified, is_listed, is_led } = evidence;
         if is_led {
             self.since = None;
             return false;
         }
-        if is_told || is_listed {
+        if is_notified || is_listed {
             self.since.get_or_insert(now);
         }
         let has_waited = |elections| self.since.is_some_and(|since| since + elections * election_max <= now);
-        is_told && has_waited(ELECTIONS) || is_listed && has_waited(ELECTIONS_ALONE)
+        is_notified && has_waited(ELECTIONS) || is_listed && has_waited(ELECTIONS_ALONE)
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
         let mut timer = RemovalTimer::default();
         let mut step = |now, evidence: &str| {
             let evidence = RemovalEvidence {
-                is_told: evidence.contains("told"),
+                is_notified: evidence.contains("told"),
                 is_listed: false,
                 is_led: evidence.contains("led"),
             };
@@ -82,7 +82,7 @@ mod tests {
         assert!(step(2100, "told"));
         let mut timer = RemovalTimer::default();
         let mut alone = |now| {
-            let evidence = RemovalEvidence { is_told: false, is_listed: true, is_led: false };
+            let evidence = RemovalEvidence { is_notified: false, is_listed: true, is_led: false };
             timer.step(Time(now), evidence, Duration::from_nanos(10))
         };
         assert!(!alone(1000) && !alone(400_999) && alone(401_000));

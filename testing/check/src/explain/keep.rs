@@ -221,26 +221,27 @@ enum Hub {
 impl OpEffect {
     fn of(model: &dyn ErasedModel, item: &Item, is_whole: bool, all_results_count: bool) -> OpEffect {
         let (mut accesses, mut masked) = (Vec::new(), Vec::new());
-        let is_told_masked = model.accesses(item.call, false, &mut masked);
-        let mut is_told = model.accesses(item.call, item.certain, &mut accesses);
-        if !is_told && !item.certain {
+        let is_known_masked = model.accesses(item.call, false, &mut masked);
+        let mut is_known = model.accesses(item.call, item.certain, &mut accesses);
+        if !is_known && !item.certain {
             // A compare-and-set of unknown outcome either found its old value, or it can be omitted.
             accesses.clear();
-            is_told = model.accesses(item.call, true, &mut accesses)
+            is_known = model.accesses(item.call, true, &mut accesses)
                 && accesses.iter().any(|access| matches!(access, Access::Write { .. }));
         }
         let mut is_read = model.reads_only(item.call, item.certain)
-            || is_told_masked && masked.is_empty() && !accesses.iter().any(changes);
+            || is_known_masked && masked.is_empty() && !accesses.iter().any(changes);
         if !all_results_count {
             // A successful compare-and-set writes its value or nothing, from every point of view.
-            is_told &= is_told_masked || accesses.iter().any(|access| matches!(access, Access::Write { .. }));
+            is_known &=
+                is_known_masked || accesses.iter().any(|access| matches!(access, Access::Write { .. }));
             is_read &= model.reads_only(item.call, false);
         }
-        if !is_told {
+        if !is_known {
             accesses.clear();
         }
         let object = model.object(item.call).filter(|_| !is_whole).unwrap_or(0);
-        OpEffect { op: item.id.0, object, accesses, is_opaque: !is_told, is_read }
+        OpEffect { op: item.id.0, object, accesses, is_opaque: !is_known, is_read }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::model::{ErasedModel, Item, Look, States};
 const CLASSES_MAX: usize = 256;
 /// The maximum size of the table.
 const TABLE_MAX: usize = 1 << 18;
-const NOT_ASKED: u32 = u32::MAX;
+const NOT_COMPUTED: u32 = u32::MAX;
 const ILLEGAL: u32 = u32::MAX - 1;
 
 pub struct Machine<'a> {
@@ -19,7 +19,7 @@ pub struct Machine<'a> {
     timeline: &'a Timeline<'a>,
     states: Box<dyn States + 'a>,
     state_count: u32,
-    /// The number of the next state, [`ILLEGAL`] or [`NOT_ASKED`]. One row for each of the first states.
+    /// The number of the next state, [`ILLEGAL`] or [`NOT_COMPUTED`]. One row for each of the first states.
     table: Vec<u32>,
     /// The length of a row; 0 if there is no table.
     row: usize,
@@ -46,8 +46,8 @@ impl<'a> Machine<'a> {
     /// The state after an operation. `None` if the operation cannot have its result in this state.
     pub fn step(&mut self, state: u32, op: u32) -> Result<Option<u32>, Exhausted> {
         let at = self.entry(state, op);
-        match at.map_or(NOT_ASKED, |at| self.table[at]) {
-            NOT_ASKED => {}
+        match at.map_or(NOT_COMPUTED, |at| self.table[at]) {
+            NOT_COMPUTED => {}
             ILLEGAL => return Ok(None),
             next => return Ok(Some(next)),
         }
@@ -101,7 +101,7 @@ impl<'a> Machine<'a> {
         self.state_count += 1;
         if self.table.len() + self.row <= TABLE_MAX {
             self.held.grow(4 * self.row as u64)?;
-            self.table.resize(self.table.len() + self.row, NOT_ASKED);
+            self.table.resize(self.table.len() + self.row, NOT_COMPUTED);
         }
         Ok(())
     }

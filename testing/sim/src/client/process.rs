@@ -99,7 +99,7 @@ struct Running {
     /// The pending write, if the client numbers its writes.
     attempted: Option<Attempted>,
     /// Whether the last request is still pending.
-    is_asked: bool,
+    is_pending: bool,
     /// When the client repeats the write.
     again_at: Option<Time>,
     /// When the client disconnects without waiting for the response.
@@ -114,7 +114,7 @@ impl Running {
             requests: 0,
             node,
             attempted: None,
-            is_asked: false,
+            is_pending: false,
             again_at: None,
             leave_at: None,
         }
@@ -292,7 +292,7 @@ impl Process {
         let running = self.running.as_mut().expect("a call is pending");
         running.requests += 1;
         assert!(running.requests < REQUESTS_MAX, "a call has few requests");
-        running.is_asked = true;
+        running.is_pending = true;
         let timeout = turn.timeout(running.operation, running.requests);
         let name = running.request();
         let mut lot = turn.attempt_lot(running.operation, running.requests);
@@ -325,7 +325,7 @@ impl Process {
         let (attempted, numbers) =
             running.attempted.as_mut().zip(self.numbers.as_mut()).expect("only numbered writes are repeated");
         running.again_at = None;
-        if running.is_asked {
+        if running.is_pending {
             attempted.doubt();
             self.abandoned.insert(name);
         }
@@ -382,7 +382,7 @@ impl Process {
             running.request(),
             "each request has one response, before the next request of its call"
         );
-        (running.is_asked, running.again_at, running.leave_at) = (false, None, None);
+        (running.is_pending, running.again_at, running.leave_at) = (false, None, None);
         if running.attempted.is_some() {
             return self.on_attempted(response, turn);
         }

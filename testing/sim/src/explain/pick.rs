@@ -100,14 +100,14 @@ fn recent(events: &[Event], sent: &BTreeMap<u64, usize>) -> Vec<usize> {
     }
     };
     let bulk = || events.iter().enumerate().rev().filter(|(_, event)| weight(&event.what) == Weight::Bulk);
-    let telling: Vec<usize> = bulk()
+    let relevant: Vec<usize> = bulk()
         .take(RECENT_WINDOW)
         .filter(|(_, event)| !is_heartbeat(event) && !is_cut(event))
         .map(|(at, _)| at)
         .take(MAX_RECENT)
         .collect();
-    if telling.len() == MAX_RECENT {
-        return telling;
+    if relevant.len() == MAX_RECENT {
+        return relevant;
     }
     bulk().map(|(at, _)| at).take(MAX_RECENT).collect()
 }

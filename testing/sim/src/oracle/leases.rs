@@ -35,7 +35,7 @@ pub(super) struct Done<'a> {
     pub(super) command: &'a Command,
     pub(super) outcome: Option<&'a Outcome>,
     /// When its client sent the request.
-    pub(super) asked_at: Option<Time>,
+    pub(super) requested_at: Option<Time>,
 }
 
 pub(super) struct Leases {
@@ -59,7 +59,7 @@ impl Leases {
 
     /// A node is the first to apply an entry. `view` is the state after it.
     pub(super) fn on_done(&mut self, now: Time, done: &Done<'_>, view: &View) -> Check {
-        let since = done.asked_at.unwrap_or(now);
+        let since = done.requested_at.unwrap_or(now);
         match (done.command, done.outcome) {
             (_, Some(Outcome::LeaseGranted { id, ttl_s })) => {
                 let ttl = Duration::from_secs(ttl_s.unsigned_abs());

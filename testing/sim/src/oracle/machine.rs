@@ -94,10 +94,10 @@ impl Machines {
         self.placed.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node has started with tables at `index`. With `is_told`, it belongs to the cluster and must have the data from
-    /// before the run. Otherwise it starts without data.
-    pub(super) fn on_started(&mut self, node: NodeId, index: LogIndex, is_told: bool) -> Check {
-        if index < self.base && (is_told || index > LogIndex(0)) {
+    /// A node has started with tables at `index`. With `is_member`, it belongs to the cluster and must have the data
+    /// from before the run. Otherwise it starts without data.
+    pub(super) fn on_started(&mut self, node: NodeId, index: LogIndex, is_member: bool) -> Check {
+        if index < self.base && (is_member || index > LogIndex(0)) {
             let words = format!(
                 "Node {node} starts at log index {index}, before the first one of the run, {}.",
                 self.base

@@ -88,8 +88,8 @@ impl Promises {
             self.logs.on_started(node, raft)?;
         }
         // A node without a configuration does not belong to the cluster yet.
-        let is_told = raft.is_none_or(|raft| !raft.configuration().voters().is_empty());
-        self.machines.on_started(node, stored, is_told)?;
+        let is_member = raft.is_none_or(|raft| !raft.configuration().voters().is_empty());
+        self.machines.on_started(node, stored, is_member)?;
         self.machines.check_view(format_args!("Node {node} starts"), view)
     }
 
@@ -162,7 +162,7 @@ impl Promises {
             term: entry.term,
             command,
             outcome: placed.outcome.as_ref().ok(),
-            asked_at: self.requests.asked_at(envelope.id.sequence),
+            requested_at: self.requests.requested_at(envelope.id.sequence),
         };
         self.leases.on_done(now, &done, self.machines.view())
     }

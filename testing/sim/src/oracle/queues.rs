@@ -46,12 +46,12 @@ impl Queues {
         (floor, seen): (LogIndex, LogIndex),
     ) -> Check {
         let words = || format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue));
-        let Some((index, told)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {
+        let Some((index, receiver)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {
             let words =
                 format!("Request {request} returned {}, but the log does not contain its removal.", words());
             return broken(Invariant::TrueAnswers, words);
         };
-        if let Some(before) = told.replace(request) {
+        if let Some(before) = receiver.replace(request) {
             let words = format!("Request {before} and request {request} both returned {}.", words());
             return broken(Invariant::ExactlyOnce, words);
         }
@@ -67,11 +67,11 @@ impl Queues {
 
     /// Checks the final state. `open` clients have not received a response.
     pub(super) fn check_end(&self, open: usize) -> Check {
-        let untold = || self.taken.iter().filter(|(_, (_, told))| told.is_none());
-        if untold().count() <= self.in_doubt + open {
+        let unreceived = || self.taken.iter().filter(|(_, (_, receiver))| receiver.is_none());
+        if unreceived().count() <= self.in_doubt + open {
             return Ok(());
         }
-        let named = untold().map(|((queue, element), (index, _))| {
+        let named = unreceived().map(|((queue, element), (index, _))| {
             format!("{} of {} at {index}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue))
         });
         let words = format!(

@@ -46,7 +46,7 @@ impl Requests {
     }
 
     /// When the client sent the request. `None` for commands that no client sent.
-    pub(super) fn asked_at(&self, request: RequestId) -> Option<Time> {
+    pub(super) fn requested_at(&self, request: RequestId) -> Option<Time> {
         self.open.get(&request).map(|open| open.at)
     }
 

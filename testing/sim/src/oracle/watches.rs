@@ -29,7 +29,7 @@ struct Stream {
     creating: VecDeque<WatchSpec>,
     canceling: BTreeSet<i64>,
     /// The maximum number of outstanding responses to progress requests.
-    progress_asked: u64,
+    progress_requests: u64,
     watchers: BTreeMap<i64, Watcher>,
     /// The watcher that received a fragment. It must receive the next one.
     fragmented: Option<i64>,
@@ -50,7 +50,7 @@ impl Watches {
             node,
             creating: VecDeque::new(),
             canceling: BTreeSet::new(),
-            progress_asked: 0,
+            progress_requests: 0,
             watchers: BTreeMap::new(),
             fragmented: None,
         };
@@ -64,7 +64,7 @@ impl Watches {
                 stream.canceling.insert(*id);
             }
             WatchRequest::Refuse(_) => {}
-            WatchRequest::Progress => stream.progress_asked += 1,
+            WatchRequest::Progress => stream.progress_requests += 1,
         }
     }
 
@@ -267,10 +267,10 @@ impl Stream {
     }
 
     fn on_stream_progress(&mut self, revision: Revision, truth: &Machines) -> Result<(), String> {
-        if self.progress_asked == 0 {
+        if self.progress_requests == 0 {
             return Err(format!("there is a progress message for revision {revision} without a request."));
         }
-        self.progress_asked -= 1;
+        self.progress_requests -= 1;
         self.watchers.iter_mut().try_for_each(|(id, watcher)| watcher.promise(*id, revision, truth.events()))
     }
 }
@@ -327,13 +327,13 @@ impl Watcher {
         Ok(())
     }
 
-    /// Whether `told` is a correct message for `event`. The previous value may be missing if it has been compacted.
-    fn wants(&self, event: &Event, told: EventRef<'_>, compacted: Revision) -> bool {
-        let previous_is_right = match told.prev_kv {
+    /// Whether `sent` is a correct message for `event`. The previous value may be missing if it has been compacted.
+    fn wants(&self, event: &Event, sent: EventRef<'_>, compacted: Revision) -> bool {
+        let previous_is_right = match sent.prev_kv {
             Some(previous) => self.spec.prev_kv && event.prev_kv.as_ref() == Some(previous),
             None => !self.spec.prev_kv || event.prev_kv.is_none() || event.revision() <= compacted,
         };
-        event.kind == told.kind && event.kv == *told.kv && previous_is_right
+        event.kind == sent.kind && event.kv == *sent.kv && previous_is_right
     }
 }
 

@@ -90,17 +90,17 @@ impl World {
     }
 
     /// Whether `id` can reach a node that knows of its removal.
-    fn is_told_removed(&self, id: NodeId) -> bool {
+    fn gets_removal_notice(&self, id: NodeId) -> bool {
         let known = |id: NodeId| self.hosts[&id].running.as_ref().map(|running| &running.known);
         let bootstrap_id = known(id).map_or(0, |known| known.list().bootstrap_id);
-        let tells = |to: &NodeId| {
+        let notifies = |to: &NodeId| {
             *to != id
                 && !self.is_paused(*to)
                 && !self.network.is_cut((id.0, to.0))
                 && !self.network.is_cut((to.0, id.0))
                 && known(*to).is_some_and(|to| to.access(id, bootstrap_id) == Err(AccessRefusal::Removed))
         };
-        self.ids().iter().any(tells)
+        self.ids().iter().any(notifies)
     }
 
     /// Schedules the next check of `id`: what its groups need, and whether it was removed.
@@ -132,14 +132,14 @@ impl World {
         }
         self.refresh_needs(id);
         let (now, election_max) = (self.now, Duration::from_millis(self.scenario.settings.election_max_ms));
-        let is_told = self.is_told_removed(id);
+        let is_notified = self.gets_removal_notice(id);
         let host = self.host(id);
         let local = host.clock.local(now);
         let known = &mut host.up().known;
-        if is_told {
-            known.on_told_removed();
+        if is_notified {
+            known.on_removal_notice();
         }
-        let was_leaving = is_told || known.is_leaving();
+        let was_leaving = is_notified || known.is_leaving();
         if !known.must_stop(local, election_max) {
             if was_leaving && !known.is_leaving() {
                 marks::LEAVING_PUT_OFF.reach();

@@ -84,7 +84,7 @@ impl World {
         if let Some(command) = body.waiting() {
             self.requests.takers.insert(request, (node, command.clone()));
         }
-        let question = RedisRequest {
+        let execution = RedisRequest {
             origin: Origin::Here(request),
             body,
             deadline,
@@ -92,7 +92,7 @@ impl World {
             max_staleness,
             is_repeated: false,
         };
-        self.send_to_redis(node, group, ToMachine::Execute { requests: vec![question] });
+        self.send_to_redis(node, group, ToMachine::Execute { requests: vec![execution] });
     }
 
     /// The group that executes a request at `node`, as in production.
@@ -113,7 +113,7 @@ impl World {
         if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.now) + PROBE_TIMEOUT;
             let (group, body) = self.place(node, body).expect("the element was taken from one key");
-            let question = RedisRequest {
+            let execution = RedisRequest {
                 origin: Origin::Here(request),
                 body,
                 deadline,
@@ -121,7 +121,7 @@ impl World {
                 max_staleness: None,
                 is_repeated: false,
             };
-            self.send_to_redis(node, group, ToMachine::Execute { requests: vec![question] });
+            self.send_to_redis(node, group, ToMachine::Execute { requests: vec![execution] });
         }
     }
 

@@ -79,7 +79,7 @@ pub(crate) fn persist(edit: &mut Edit<'_>) -> Answer {
 }
 
 /// Converts the key's expiry with `convert`; -2 if the key does not exist, -1 if it does not expire.
-fn tell(view: &View<'_>, convert: impl FnOnce(i64) -> i64) -> Answer {
+fn expiry_reply(view: &View<'_>, convert: impl FnOnce(i64) -> i64) -> Answer {
     Ok(Reply::Integer(match view.peek(view.argument(1)) {
         None => -2,
         Some(entry) => entry.expires_at_ms.map_or(-1, convert),
@@ -92,7 +92,7 @@ fn rounded(ms: i64, unit_ms: i64) -> i64 {
 }
 
 pub(crate) fn ttl(view: &View<'_>, unit_ms: i64) -> Answer {
-    tell(view, |at_ms| rounded((at_ms - view.now.0).max(0), unit_ms))
+    expiry_reply(view, |at_ms| rounded((at_ms - view.now.0).max(0), unit_ms))
 }
 
 /// `CACHE.GET`: as `GET`, but shortly before the value expires, some clients get nothing. So one of them computes it
@@ -109,5 +109,5 @@ pub(crate) fn cache_get(view: &View<'_>) -> Answer {
 }
 
 pub(crate) fn expiretime(view: &View<'_>, unit_ms: i64) -> Answer {
-    tell(view, |at_ms| rounded(at_ms.saturating_add(view.dataset.ahead_ms), unit_ms))
+    expiry_reply(view, |at_ms| rounded(at_ms.saturating_add(view.dataset.ahead_ms), unit_ms))
 }

@@ -67,11 +67,11 @@ pub(crate) fn hexists(view: &View<'_>) -> Answer {
     Ok(Reply::flag(hash.is_some_and(|hash| hash.get(view.argument(2)).is_some())))
 }
 
-/// Converts all fields and values with `tell`.
-fn all<T>(view: &View<'_>, tell: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<T>, Failure> {
+/// Converts all fields and values with `convert`.
+fn all<T>(view: &View<'_>, convert: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<T>, Failure> {
     let hash = view.hash(view.argument(1))?;
     let fields = hash.into_iter().flat_map(crate::value::Hash::iter);
-    Ok(fields.map(|(field, value)| tell(field, value)).collect())
+    Ok(fields.map(|(field, value)| convert(field, value)).collect())
 }
 
 pub(crate) fn hkeys(view: &View<'_>) -> Answer {

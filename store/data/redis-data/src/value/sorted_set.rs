@@ -184,25 +184,25 @@ impl SortedSet {
         }
     }
 
-    /// The reply with the members in these ranks, which correspond to `asked`. If it is worth it, the reply is cached
+    /// The reply with the members in these ranks, which correspond to `query`. If it is worth it, the reply is cached
     /// until one of them changes.
-    pub(crate) fn tell(
+    pub(crate) fn reply_to(
         &self,
         ranks: Range<usize>,
-        asked: RankQuery,
-        tell: impl FnOnce(Range<usize>) -> Reply,
+        query: RankQuery,
+        build: impl FnOnce(Range<usize>) -> Reply,
     ) -> Reply {
         if self.is_packed() || !KEPT.contains(&ranks.len()) {
-            return tell(ranks);
+            return build(ranks);
         }
-        if let Some(reply) = self.top.find(asked) {
+        if let Some(reply) = self.top.find(query) {
             return reply;
         }
-        let last = if asked.from_end { ranks.start } else { ranks.end - 1 };
+        let last = if query.from_end { ranks.start } else { ranks.end - 1 };
         let last = self.range(last..last + 1).next().map(|(_, score)| score);
-        let is_full = ranks.len() == asked.count;
-        let reply = tell(ranks).kept();
-        self.top.keep(asked, last.filter(|_| is_full), reply.clone());
+        let is_full = ranks.len() == query.count;
+        let reply = build(ranks).kept();
+        self.top.keep(query, last.filter(|_| is_full), reply.clone());
         reply
     }
 

@@ -61,14 +61,14 @@ pub(crate) fn info(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) 
     let is_any = |names: &[&str]| wanted.iter().any(|name| names.iter().any(|known| is(name, known)));
     let (has_default, has_all) = (wanted.is_empty() || is_any(&["default"]), is_any(&["all", "everything"]));
     let mut text = String::new();
-    for (name, tell) in SECTIONS {
+    for (name, write_section) in SECTIONS {
         let is_included = has_all || (has_default && name != "Commandstats");
         if is_included || wanted.iter().any(|wanted| is(wanted, name)) {
             if !text.is_empty() {
                 text += "\r\n";
             }
             let mut lines = Lines(format!("# {name}\r\n"));
-            tell(state, facts, &mut lines);
+            write_section(state, facts, &mut lines);
             text += &lines.0;
         }
     }

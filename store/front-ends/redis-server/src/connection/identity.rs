@@ -19,7 +19,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             _ => return syntax_error(),
         };
         match self.session.authenticate(user, password).await {
-            Err(AuthFailure::NotAsked) if arguments.len() == 2 => Reply::error(
+            Err(AuthFailure::NotRequired) if arguments.len() == 2 => Reply::error(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
             ),
@@ -34,8 +34,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     fn identified(&mut self, user: &Bytes, outcome: &Result<(), AuthFailure>) -> Result<(), Reply> {
         match outcome {
             Ok(()) => {}
-            Err(AuthFailure::NotAsked) if *user == DEFAULT_USER => {}
-            Err(AuthFailure::Wrong | AuthFailure::NotAsked) => {
+            Err(AuthFailure::NotRequired) if *user == DEFAULT_USER => {}
+            Err(AuthFailure::Wrong | AuthFailure::NotRequired) => {
                 return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
             }
             Err(AuthFailure::CommandFailure(failure)) => return Err(failure.reply()),

@@ -66,9 +66,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.specs.clear();
         self.specs.push(command.spec());
         self.count(&response, started_at.elapsed());
-        let was_told_off = self.state.connected().end_waiting();
+        let was_unblocked_with_error = self.state.connected().end_waiting();
         // If the client was served at the same moment, it gets the element, because no other client has it.
-        let response = if was_told_off && response.as_ref().is_ok_and(is_empty) {
+        let response = if was_unblocked_with_error && response.as_ref().is_ok_and(is_empty) {
             Ok(Response::Replies(vec![Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")]))
         } else {
             response

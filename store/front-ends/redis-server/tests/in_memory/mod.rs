@@ -264,7 +264,7 @@ impl Session for InMemorySession {
     }
 
     async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
-        let Some(expected) = &self.store.password else { return Err(AuthFailure::NotAsked) };
+        let Some(expected) = &self.store.password else { return Err(AuthFailure::NotRequired) };
         if &user[..] != b"default" || password != expected {
             return Err(AuthFailure::Wrong);
         }

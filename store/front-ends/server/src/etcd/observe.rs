@@ -44,7 +44,7 @@ impl Observer {
             match queue::first(&view, &self.name)? {
                 Some(leader) => {
                     let key = leader.key.clone();
-                    self.tell(view.revision(), leader).await?;
+                    self.send_leader(view.revision(), leader).await?;
                     self.follow(key, next).await?;
                 }
                 None => self.wait_for_one(next).await?,
@@ -66,7 +66,7 @@ impl Observer {
                 if event.kind == EventKind::Delete {
                     return Ok(());
                 }
-                self.tell(event.kv.mod_revision, event.kv.clone()).await?;
+                self.send_leader(event.kv.mod_revision, event.kv.clone()).await?;
             }
             stream.sender.consumed(message.len_bytes());
         }
@@ -109,7 +109,7 @@ impl Observer {
         }
     }
 
-    async fn tell(&self, revision: Revision, leader: KeyValue) -> Result<(), Status> {
+    async fn send_leader(&self, revision: Revision, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         let sent = self.responses.send(encode(&response)).await;

@@ -51,7 +51,7 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
     let query = Query::of(&parts.uri);
     let key = optional_key_of(&parts.headers)
         .map_err(|problem| json_error(problem.status(), &problem.to_string()))?;
-    let question = question(&parts.method, path, &query, (key, &body)).map_err(|bad| match bad {
+    let command = command_of(&parts.method, path, &query, (key, &body)).map_err(|bad| match bad {
         BadRequest::Path => json_error(StatusCode::NOT_FOUND, "this path does not exist"),
         BadRequest::Method => {
             json_error(StatusCode::METHOD_NOT_ALLOWED, "this path does not support this method")
@@ -64,12 +64,12 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
     if server.redis.as_ref().is_some_and(|redis| database >= redis.databases()) {
         return Err(json_error(StatusCode::BAD_REQUEST, "this database does not exist"));
     }
-    let reply = session.run(&server.options.memory, question.words, database).await;
-    Ok(with_token(written(reply, &question.shape), &mut session, &parts.headers).await)
+    let reply = session.run(&server.options.memory, command.words, database).await;
+    Ok(with_token(written(reply, &command.shape), &mut session, &parts.headers).await)
 }
 
 /// Converts a request to a command.
-fn question(
+fn command_of(
     method: &Method,
     path: &str,
     query: &Query,
@@ -82,7 +82,7 @@ fn question(
         return Err(BadRequest::Path);
     }
     let below: Vec<&[u8]> = segments[1..].iter().map(|segment| &segment[..]).collect();
-    let asked = |name, default| Bytes::from(query.value(name).unwrap_or(default).to_owned());
+    let parameter = |name, default| Bytes::from(query.value(name).unwrap_or(default).to_owned());
     let (command, rest, shape) = match (method.as_str(), &below[..]) {
         ("GET", []) => ("lb.info", Vec::new(), Shape::AsItIs),
         ("PUT", []) => ("lb.create", rules(body)?, Shape::Done),
@@ -92,12 +92,12 @@ fn question(
             let once = key.into_iter().flat_map(|key| [Bytes::from_static(b"once"), key.into()]);
             ("lb.add", once.chain(pairs).collect(), Shape::Scores(players))
         }
-        ("GET", [b"top"]) => ("lb.top", vec![asked("count", TOP_DEFAULT)], Shape::Rows),
-        ("GET", [b"estimate"]) => ("lb.estimate", vec![asked("score", "")], Shape::Estimate),
+        ("GET", [b"top"]) => ("lb.top", vec![parameter("count", TOP_DEFAULT)], Shape::Rows),
+        ("GET", [b"estimate"]) => ("lb.estimate", vec![parameter("score", "")], Shape::Estimate),
         ("GET", [b"players", _]) => ("lb.rank", vec![segments[2].clone()], Shape::Rank),
         ("DELETE", [b"players", _]) => ("lb.rem", vec![segments[2].clone()], Shape::Count("removed")),
         ("GET", [b"players", _, b"around"]) => {
-            ("lb.around", vec![segments[2].clone(), asked("count", AROUND_DEFAULT)], Shape::Rows)
+            ("lb.around", vec![segments[2].clone(), parameter("count", AROUND_DEFAULT)], Shape::Rows)
         }
         (_, [] | [b"scores" | b"top" | b"estimate"] | [b"players", _] | [b"players", _, b"around"]) => {
             return Err(BadRequest::Method);
@@ -107,7 +107,7 @@ fn question(
     let mut words = vec![Bytes::from_static(command.as_bytes()), name];
     words.extend(rest);
     for option in OPTIONS.into_iter().filter(|option| method == Method::GET && query.has(option)) {
-        words.extend([Bytes::from_static(option.as_bytes()), asked(option, "")]);
+        words.extend([Bytes::from_static(option.as_bytes()), parameter(option, "")]);
     }
     Ok(LeaderboardCommand { words, shape })
 }
@@ -163,13 +163,13 @@ fn written(reply: Reply, shape: &Shape) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{BadRequest, Method, Query, question};
+    use super::{BadRequest, Method, Query, command_of};
 
     fn words(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
-        match question(&method, path, &Query::parse(query), (None, body.as_bytes())) {
-            Ok(question) => {
-                let words = question.words.iter().map(|word| String::from_utf8_lossy(word).into_owned());
+        match command_of(&method, path, &Query::parse(query), (None, body.as_bytes())) {
+            Ok(command) => {
+                let words = command.words.iter().map(|word| String::from_utf8_lossy(word).into_owned());
                 Ok(words.collect::<Vec<_>>().join(" "))
             }
             Err(BadRequest::Path) => Err("path"),

@@ -23,12 +23,12 @@ pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Statu
 
 /// Appends a message as JSON.
 pub(super) fn write(kind: &MessageDescriptor, message: Bytes, out: &mut Vec<u8>) -> Result<(), Status> {
-    let untold = |error: &dyn std::fmt::Display| {
+    let unencodable = |error: &dyn std::fmt::Display| {
         Status::internal(format!("the response cannot be encoded as JSON: {error}"))
     };
-    let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| untold(&error))?;
+    let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unencodable(&error))?;
     let mut serializer = serde_json::Serializer::new(out);
-    message.serialize_with_options(&mut serializer, &WRITE).map_err(|error| untold(&error))
+    message.serialize_with_options(&mut serializer, &WRITE).map_err(|error| unencodable(&error))
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub(crate) fn call_of(path: &str) -> Option<&str> {
 pub(crate) fn answer(server: Arc<Server>, request: Request<RequestBody>) -> Answering {
     Box::pin(async move {
         match find(&request) {
-            Ok(route) if socket::is_asked_for(request.headers()) => socket::open(server, route, request),
+            Ok(route) if socket::is_requested(request.headers()) => socket::open(server, route, request),
             Ok(route) => {
                 let (parts, body) = request.into_parts();
                 call(server, route, &parts.headers, Chunks::Connection(body)).await
@@ -62,7 +62,7 @@ pub(crate) fn answer(server: Arc<Server>, request: Request<RequestBody>) -> Answ
 fn find(request: &Request<RequestBody>) -> Result<&'static Route, Status> {
     let route = call_of(request.uri().path()).and_then(routes::find);
     let route = route.ok_or_else(|| Status::not_found("Not Found"))?;
-    if request.method() == Method::POST || socket::is_asked_for(request.headers()) {
+    if request.method() == Method::POST || socket::is_requested(request.headers()) {
         Ok(route)
     } else {
         Err(Status::unimplemented("Method Not Allowed"))

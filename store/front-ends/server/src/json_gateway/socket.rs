@@ -33,7 +33,7 @@ const PROTOCOL: HeaderValue = HeaderValue::from_static("websocket");
 type Socket = WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>;
 
 /// Whether a request asks for an upgrade to WebSocket.
-pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     let upgrade = headers.get(header::UPGRADE).and_then(|protocol| protocol.to_str().ok());
     upgrade.is_some_and(|protocol| protocol.eq_ignore_ascii_case("websocket"))
 }

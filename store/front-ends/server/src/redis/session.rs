@@ -174,11 +174,11 @@ impl RedisSession {
             while let Some(next) = rest.next_if(belongs) {
                 piece.push(next);
             }
-            let (asked, leaderboards) = (piece.len(), spread::leaderboards(&piece));
+            let (piece_len, leaderboards) = (piece.len(), spread::leaderboards(&piece));
             match self.execute_in(home, Request::Commands(piece)).await {
                 Ok(Response::Replies(mut some)) => {
                     self.continue_elsewhere(&leaderboards, &mut some).await;
-                    let are_all = some.len() == asked;
+                    let are_all = some.len() == piece_len;
                     replies.extend(some);
                     if !are_all {
                         break;
@@ -263,7 +263,7 @@ impl Databases for RedisSession {
         }
         let updates = homes.iter().map(|home| self.seen.updates(*home, level(*home)).cloned());
         let updates: Vec<Option<SeenUpdates>> = updates.collect();
-        let asked = commands.into_iter().zip(&homes).zip(updates).map(|((command, home), mut updates)| {
+        let pending = commands.into_iter().zip(&homes).zip(updates).map(|((command, home), mut updates)| {
             let (keyspace, seen) = (&self.store.keyspaces[*home], self.seen.position(*home));
             let request = Request::Commands(vec![command]);
             async move {
@@ -274,7 +274,7 @@ impl Databases for RedisSession {
                 (answer, updates)
             }
         });
-        let answers = join_all(asked).await;
+        let answers = join_all(pending).await;
         let mut replies = Vec::with_capacity(answers.len());
         let mut failure = None;
         for ((answer, updates), home) in answers.into_iter().zip(homes) {
@@ -346,7 +346,7 @@ impl Session for RedisSession {
         let view = self.store.rules.local_view();
         let auth = view.auth();
         if !auth.is_enabled() {
-            return Err(AuthFailure::NotAsked);
+            return Err(AuthFailure::NotRequired);
         }
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
             return Err(AuthFailure::Wrong);

@@ -151,12 +151,12 @@ impl<D: Databases> ScatterGather<'_, D> {
 
     /// Sends all pieces the same command. Returns their replies in order.
     async fn ask_all(&mut self, name: &'static str, rest: &[Bytes]) -> Gathered<Vec<Reply>> {
-        let questions = self.spread.pieces.iter().map(|piece| question(piece, name, rest)).collect();
-        self.ask(questions).await
+        let commands = self.spread.pieces.iter().map(|piece| command_for(piece, name, rest)).collect();
+        self.ask(commands).await
     }
 
-    async fn ask(&mut self, questions: Vec<Command>) -> Gathered<Vec<Reply>> {
-        let replies = self.databases.ask_at_once(questions).await?;
+    async fn ask(&mut self, commands: Vec<Command>) -> Gathered<Vec<Reply>> {
+        let replies = self.databases.ask_at_once(commands).await?;
         match replies.iter().find(|reply| reply.is_error()) {
             Some(error) => Err(Stop::Refused(error.clone())),
             None => Ok(replies),
@@ -184,7 +184,7 @@ impl<D: Databases> ScatterGather<'_, D> {
     async fn remove(&mut self) -> Gathered<Reply> {
         self.ask_all("lb.drop", &[]).await?;
         self.databases.histograms().forget(self.command.database(), &self.name());
-        let rules = question(&(self.command.database(), self.name()), "del", &[]);
+        let rules = command_for(&(self.command.database(), self.name()), "del", &[]);
         Ok(self.ask(vec![rules]).await?.remove(0))
     }
 
@@ -200,14 +200,14 @@ impl<D: Databases> ScatterGather<'_, D> {
         for (place, group) in groups.iter().enumerate() {
             places[self.piece_of(player_of(group))].push(place);
         }
-        let asked = places.iter().zip(&self.spread.pieces).filter(|(places, _)| !places.is_empty());
-        let questions = asked.map(|(places, piece)| {
+        let involved = places.iter().zip(&self.spread.pieces).filter(|(places, _)| !places.is_empty());
+        let commands = involved.map(|(places, piece)| {
             let own = places.iter().flat_map(|place| groups[*place]);
             let rest: Vec<Bytes> = options.iter().chain(own).cloned().collect();
-            question(piece, name, &rest)
+            command_for(piece, name, &rest)
         });
-        let questions = questions.collect();
-        let replies = self.ask(questions).await?;
+        let commands = commands.collect();
+        let replies = self.ask(commands).await?;
         Ok(places.into_iter().filter(|places| !places.is_empty()).zip(replies).collect())
     }
 
@@ -233,8 +233,8 @@ impl<D: Databases> ScatterGather<'_, D> {
     /// The player's score.
     async fn score(&mut self, player: &Bytes, options: &[Bytes]) -> Gathered<Option<Double>> {
         let rest = [std::slice::from_ref(player), options].concat();
-        let question = question(&self.spread.pieces[self.piece_of(player)], "lb.rank", &rest);
-        Ok(match items(self.ask(vec![question]).await?.remove(0)).get(1) {
+        let command = command_for(&self.spread.pieces[self.piece_of(player)], "lb.rank", &rest);
+        Ok(match items(self.ask(vec![command]).await?.remove(0)).get(1) {
             Some(Reply::Double(score)) => Some(*score),
             _ => None,
         })
@@ -288,19 +288,19 @@ impl<D: Databases> ScatterGather<'_, D> {
             )));
         }
         // Usually, each piece has about as many of these players as the others.
-        let mut asked = (2 * end / self.spread.pieces.len() + 10).min(end);
+        let mut limit = (2 * end / self.spread.pieces.len() + 10).min(end);
         loop {
-            let rest = [&[Bytes::from(asked.to_string())][..], &options].concat();
+            let rest = [&[Bytes::from(limit.to_string())][..], &options].concat();
             let pieces: Vec<Vec<Reply>> =
                 self.ask_all("lb.top", &rest).await?.into_iter().map(items).collect();
-            let full = pieces.iter().filter(|rows| rows.len() == asked && asked < end);
+            let full = pieces.iter().filter(|rows| rows.len() == limit && limit < end);
             let last: BTreeSet<Bytes> = full.filter_map(|rows| rows::player(rows.last()?)).collect();
             let rows = rows::merged(pieces.into_iter(), self.spread.is_lowest_best);
             // If all rows of a piece are in the list, its next ones may be, too.
             if !rows.iter().take(end).any(|row| last.contains(&row.player)) {
                 return Ok(rows::listed(rows, from - 1..end, from));
             }
-            asked = (4 * asked).min(end);
+            limit = (4 * limit).min(end);
         }
     }
 
@@ -320,16 +320,16 @@ impl<D: Databases> ScatterGather<'_, D> {
         let count = rows_wanted(&arguments[3])?;
         let Some(score) = self.score(&player, &options).await? else { return Ok(Some(Reply::NullArray)) };
         let places = self.places(double_text(score).into(), &player, &options).await?;
-        let questions = places.iter().zip(&self.spread.pieces).map(|((ahead, _), piece)| {
+        let commands = places.iter().zip(&self.spread.pieces).map(|((ahead, _), piece)| {
             // The nearest players overall are among the nearest players of the pieces.
             let first = ahead.saturating_sub(count);
             let wanted = (ahead - first + count + 1).min(ROWS_MAX);
             let [wanted, from] = [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
             let rest = [&[wanted, Bytes::from_static(b"from"), from][..], &options].concat();
-            question(piece, "lb.top", &rest)
+            command_for(piece, "lb.top", &rest)
         });
-        let questions = questions.collect();
-        let parts = self.ask(questions).await?;
+        let commands = commands.collect();
+        let parts = self.ask(commands).await?;
         let rows = rows::merged(parts.into_iter().map(items), self.spread.is_lowest_best);
         let Some(place) = rows.iter().position(|row| row.player == player) else { return Ok(None) };
         let start = place.saturating_sub(count);
@@ -386,7 +386,7 @@ impl<D: Databases> ScatterGather<'_, D> {
 }
 
 /// A command for one piece.
-fn question((database, piece): &(u16, Bytes), name: &'static str, rest: &[Bytes]) -> Command {
+fn command_for((database, piece): &(u16, Bytes), name: &'static str, rest: &[Bytes]) -> Command {
     let arguments = [Bytes::from_static(name.as_bytes()), piece.clone()];
     Command::parse([&arguments, rest].concat(), *database).expect("the commands here exist and are whole")
 }

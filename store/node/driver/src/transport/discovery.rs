@@ -20,10 +20,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     /// No member responded.
-    #[error("no member of the cluster responds at {asked}: {source}")]
+    #[error("no member of the cluster responds at {addresses}: {source}")]
     Unreachable {
         /// The addresses that it tried.
-        asked: String,
+        addresses: String,
         source: Box<HandshakeError>,
     },
     #[error(
@@ -48,31 +48,35 @@ pub struct Discovery {
     pub members: Vec<Member>,
 }
 
-/// Asks the members at `asked` until one of them lists a member with the address `own`. Blocks the calling thread for
-/// up to half a minute.
+/// Asks the members at `addresses` until one of them lists a member with the address `own`. Blocks the calling thread
+/// for up to half a minute.
 ///
 /// # Errors
 /// [`DiscoveryError`].
-pub fn discover(asked: &[String], own: &str, security: &PeerSecurity) -> Result<Discovery, DiscoveryError> {
+pub fn discover(
+    addresses: &[String],
+    own: &str,
+    security: &PeerSecurity,
+) -> Result<Discovery, DiscoveryError> {
     // This needs its own thread, because the caller may be in a runtime, where no other one can run.
     std::thread::scope(|scope| {
         let asking = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map_err(DiscoveryError::System)?.block_on(ask_until_listed(asked, own, security))
+            runtime.map_err(DiscoveryError::System)?.block_on(ask_until_listed(addresses, own, security))
         };
         scope.spawn(asking).join().expect("discovery does not panic")
     })
 }
 
 async fn ask_until_listed(
-    asked: &[String],
+    addresses: &[String],
     own: &str,
     security: &PeerSecurity,
 ) -> Result<Discovery, DiscoveryError> {
     let started = Instant::now();
     loop {
         let mut failure = DiscoveryError::NotListed { address: own.to_owned() };
-        for address in asked {
+        for address in addresses {
             match ask(address, own, security).await {
                 Ok(Found { cluster, members }) => {
                     let me = members.iter().find(|member| member.is_at(own));
@@ -84,8 +88,10 @@ async fn ask_until_listed(
                 }
                 Err(source) => {
                     tracing::info!(address, error = %source, "a member of the cluster does not respond");
-                    failure =
-                        DiscoveryError::Unreachable { asked: asked.join(", "), source: Box::new(source) };
+                    failure = DiscoveryError::Unreachable {
+                        addresses: addresses.join(", "),
+                        source: Box::new(source),
+                    };
                 }
             }
         }

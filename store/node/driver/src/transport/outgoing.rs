@@ -278,7 +278,7 @@ async fn keep_connected(
             }
             Err(error) => {
                 if matches!(error, HandshakeError::Refused(Refused::Removed)) {
-                    roster.known(KnownMembers::on_told_removed);
+                    roster.known(KnownMembers::on_removal_notice);
                 }
                 let error = error.to_string();
                 if error != errors[at] {

@@ -198,7 +198,7 @@ impl Group {
 
     /// Tells the nodes without a copy what became of their requests to earlier leaders. They do not learn it from any
     /// other member, and if the message is lost, they report an unknown outcome.
-    pub(super) fn tell_outcomes(
+    pub(super) fn send_outcomes(
         &self,
         (seen, term): (LogIndex, Term),
         OutcomesOfOthers { since, mut outcomes }: OutcomesOfOthers,

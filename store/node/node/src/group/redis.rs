@@ -83,7 +83,7 @@ impl Group {
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
                 forwarding.on_outcomes(context, (Term(0), term), (seen, outcomes), out);
-                of_others.into_iter().for_each(|outcomes| self.tell_outcomes((seen, term), outcomes, out));
+                of_others.into_iter().for_each(|outcomes| self.send_outcomes((seen, term), outcomes, out));
                 self.schedule_relay_check(now);
             }
             ToGroup::Propose { entry, number, .. } => {

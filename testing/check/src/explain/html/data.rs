@@ -296,8 +296,8 @@ impl Bar {
             Outcome::Fail => 1,
             Outcome::Info => 2,
         };
-        let is_told = op.outcome == Outcome::Ok;
-        let is_read = op.input.is_nil() && is_told;
+        let is_ok = op.outcome == Outcome::Ok;
+        let is_read = op.input.is_nil() && is_ok;
         Bar(
             id.0,
             row_of[op.process.0 as usize],

@@ -151,7 +151,7 @@ impl Facts {
 /// The reads and writes of an operation, if all are known and its writes do not depend on the state.
 fn sure_accesses(operations: &Operations<'_>, item: &Item) -> Option<Vec<Access>> {
     let (mut accesses, mut blind) = (Vec::new(), Vec::new());
-    let is_told = operations.model.accesses(item.call, item.certain, &mut accesses)
+    let is_known = operations.model.accesses(item.call, item.certain, &mut accesses)
         && operations.model.accesses(item.call, false, &mut blind);
     let is_write = |access: &&Access| matches!(access, Access::Write { .. } | Access::Add { .. });
     let is_sure = accesses.iter().filter(is_write).eq(blind.iter().filter(is_write));
@@ -160,5 +160,5 @@ fn sure_accesses(operations: &Operations<'_>, item: &Item) -> Option<Vec<Access>
         Access::Saw { ordered, .. } => !ordered,
         _ => false,
     });
-    (is_told && is_sure && is_plain).then_some(accesses)
+    (is_known && is_sure && is_plain).then_some(accesses)
 }

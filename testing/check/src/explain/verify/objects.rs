@@ -113,9 +113,9 @@ impl<'h> Objects<'h> {
     /// Whether `reader` read a value that only `writer` wrote. `None` if it read no value of `writer`.
     fn is_read_from(&self, writer: &Item, reader: &Item) -> Option<bool> {
         let (mut wrote, mut saw) = (Vec::new(), Vec::new());
-        let is_told = self.0.model.accesses(writer.call, writer.certain, &mut wrote)
+        let is_known = self.0.model.accesses(writer.call, writer.certain, &mut wrote)
             & self.0.model.accesses(reader.call, reader.certain, &mut saw);
-        if !is_told {
+        if !is_known {
             return Some(false);
         }
         let mut seen = FxHashSet::default();

@@ -17,7 +17,7 @@ pub struct Host<C: Core> {
     /// The last position that it has applied since it started.
     pub applied: Position,
     /// The commands that clients have requested from it since it started.
-    pub asked: BTreeSet<Command>,
+    pub requested: BTreeSet<Command>,
     /// What happens after the pause, while it is paused.
     pub held: Option<Vec<Event<C::Message>>>,
     pub tick_at: Option<Time>,
@@ -39,7 +39,7 @@ impl<C: Core> Host<C> {
             life: 0,
             disk: Disk::default(),
             applied: 0,
-            asked: BTreeSet::new(),
+            requested: BTreeSet::new(),
             held: None,
             tick_at: None,
             crash_after: None,
@@ -52,7 +52,7 @@ impl<C: Core> Host<C> {
     pub fn stop(&mut self, power: bool, rng: &mut Rng) {
         self.core = None;
         self.held = None;
-        self.asked.clear();
+        self.requested.clear();
         (self.tick_at, self.crash_after, self.applied, self.led) = (None, None, 0, 0);
         self.disk.stop(power, rng);
     }

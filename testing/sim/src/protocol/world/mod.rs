@@ -411,7 +411,7 @@ impl<'a, C: Core> World<'a, C> {
             return self.fail(wrong);
         }
         if let Some(command) = value
-            && (leads || self.clients.ask_all() || self.host(id).asked.contains(&command))
+            && (leads || self.clients.ask_all() || self.host(id).requested.contains(&command))
         {
             self.respond(id, command);
         }

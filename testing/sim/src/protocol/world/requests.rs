@@ -51,7 +51,7 @@ impl<C: Core> World<'_, C> {
             let response = Event::Response { command, from: id, reply: Reply::MAX };
             self.queue.put(self.one_way(), response);
         }
-        self.host(id).asked.insert(command);
+        self.host(id).requested.insert(command);
         let applied = self.host(id).applied;
         match self.agreed.result(command, applied) {
             Some(_) => self.respond(id, command),

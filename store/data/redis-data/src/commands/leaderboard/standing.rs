@@ -161,7 +161,7 @@ impl<'a> Standing<'a> {
         let from_end = self.rules.best == Best::Highest;
         let form = FORMS[usize::from(self.rules.ties == Ties::Time)];
         let ranks = if from_end { scores.len() - end..scores.len() - start } else { start..end };
-        scores.tell(ranks, RankQuery { skipped, count, from_end, form }, |_| {
+        scores.reply_to(ranks, RankQuery { skipped, count, from_end, form }, |_| {
             Reply::Array(self.rows(skipped, count))
         })
     }

@@ -149,7 +149,7 @@ impl<'a> Wanted<'a> {
     }
 
     /// The same as ranks from the end that is read first; `None` if they depend on the other end or on scores.
-    fn asked(&self) -> Option<RankQuery> {
+    fn query(&self) -> Option<RankQuery> {
         let Ends::Ranks(start, end) = self.ends else { return None };
         let (skipped, last) = (usize::try_from(start).ok()?, usize::try_from(end).ok()?);
         let (count, form) = (last.checked_sub(skipped)?.checked_add(1)?, u8::from(self.with_scores));
@@ -165,7 +165,7 @@ pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> A
     let wanted = Wanted::parse(&view.arguments[2..], Given { by, from_end, stores: false })?;
     let set = view.sorted_set(view.argument(1))?;
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
-    let tell = |ranks| {
+    let build = |ranks| {
         let members = set.range(ranks);
         if wanted.from_end {
             listed(copied(members.rev()), wanted.with_scores)
@@ -174,9 +174,9 @@ pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> A
         }
     };
     let ranks = wanted.ranks(set);
-    Ok(match wanted.asked() {
-        Some(asked) => set.tell(ranks, asked, tell),
-        None => tell(ranks),
+    Ok(match wanted.query() {
+        Some(query) => set.reply_to(ranks, query, build),
+        None => build(ranks),
     })
 }
 

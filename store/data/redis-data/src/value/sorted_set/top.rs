@@ -23,7 +23,7 @@ pub(crate) struct RankQuery {
 }
 
 struct Answer {
-    asked: RankQuery,
+    query: RankQuery,
     /// The score of the last member; `None` if there were fewer than requested, so that any change may add one.
     last: Option<Score>,
     reply: Reply,
@@ -34,22 +34,22 @@ pub(super) struct Top(Cell<Option<Box<Answer>>>);
 
 impl Top {
     /// The cached reply, if the request is the same and nothing has changed.
-    pub(super) fn find(&self, asked: RankQuery) -> Option<Reply> {
+    pub(super) fn find(&self, query: RankQuery) -> Option<Reply> {
         let answer = self.0.take();
-        let reply = answer.as_ref().filter(|answer| answer.asked == asked).map(|answer| answer.reply.clone());
+        let reply = answer.as_ref().filter(|answer| answer.query == query).map(|answer| answer.reply.clone());
         self.0.set(answer);
         reply
     }
 
-    pub(super) fn keep(&self, asked: RankQuery, last: Option<Score>, reply: Reply) {
-        self.0.set(Some(Box::new(Answer { asked, last, reply })));
+    pub(super) fn keep(&self, query: RankQuery, last: Option<Score>, reply: Reply) {
+        self.0.set(Some(Box::new(Answer { query, last, reply })));
     }
 
     /// A member with this old or new score has changed.
     pub(super) fn change(&mut self, score: Score) {
         let Some(answer) = self.0.get_mut() else { return };
         let is_apart =
-            answer.last.is_some_and(|last| if answer.asked.from_end { score < last } else { score > last });
+            answer.last.is_some_and(|last| if answer.query.from_end { score < last } else { score > last });
         if !is_apart {
             self.forget();
         }
@@ -82,11 +82,11 @@ mod tests {
     use quorate_resp::Reply;
     use quorate_types::Rng;
 
-    fn tell(set: &SortedSet, asked: RankQuery) -> Reply {
-        let end = (asked.skipped + asked.count).min(set.len());
-        let start = asked.skipped.min(end);
-        let ranks = if asked.from_end { set.len() - end..set.len() - start } else { start..end };
-        set.tell(ranks, asked, |ranks| {
+    fn reply_to(set: &SortedSet, query: RankQuery) -> Reply {
+        let end = (query.skipped + query.count).min(set.len());
+        let start = query.skipped.min(end);
+        let ranks = if query.from_end { set.len() - end..set.len() - start } else { start..end };
+        set.reply_to(ranks, query, |ranks| {
             let member = |(member, score): (&[u8], Score)| {
                 Reply::Array(vec![Reply::Bulk(member.to_vec().into()), Reply::Double(score.get())])
             };
@@ -103,7 +103,7 @@ mod tests {
             let members = 400;
             let first: Vec<_> = (100..members).map(|member| (member.to_string().into(), none)).collect();
             let mut set = SortedSet::from_sorted(&first, || Incarnation(1));
-            let asked = RankQuery {
+            let query = RankQuery {
                 skipped: rng.below(3) as usize * 10,
                 count: 20,
                 from_end: rng.chance(1, 2),
@@ -116,14 +116,14 @@ mod tests {
                     0 if set.len() > 60 => {
                         let start = rng.below(set.len() as u64 - 5) as usize;
                         let before = set.remove_ranks(start..start + 5, true);
-                        assert_eq!(tell(&set, asked), tell(&set.clone(), asked));
+                        assert_eq!(reply_to(&set, query), reply_to(&set.clone(), query));
                         set.restore(before);
                     }
                     1..=4 => drop(set.remove(member.as_bytes())),
                     _ => drop(set.put(member.as_bytes(), score)),
                 }
-                kept += usize::from(set.top.find(asked).is_some());
-                assert_eq!(tell(&set, asked), tell(&set.clone(), asked), "seed {seed}");
+                kept += usize::from(set.top.find(query).is_some());
+                assert_eq!(reply_to(&set, query), reply_to(&set.clone(), query), "seed {seed}");
             }
         }
         assert!(kept > 10_000, "{kept} of 40,000 answers were kept");

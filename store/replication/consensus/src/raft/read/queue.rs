@@ -2,8 +2,8 @@
 //!
 //! Problem: on a follower, each read needs an index from the leader, and the request or the response can be lost.
 //!
-//! Idea: a read is *queued*, then *asked* in a batch, then *confirmed* until its index is applied. A batch without a
-//! response is asked again with the same id.
+//! Idea: a read is *queued*, then *sent* in a batch, then *confirmed* until its index is applied. A batch without a
+//! response is sent again with the same id.
 //!
 //! **Invariant:** each read is in one of these states, and each batch is confirmed at most once.
 
@@ -13,17 +13,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Maximum number of unanswered batches. Further reads wait for the next batch.
-const MAX_ASKED_BATCHES: usize = 8;
+const MAX_SENT_BATCHES: usize = 8;
 
 struct Batch {
     id: ReadId,
     reads: Vec<ReadId>,
-    asked_at: Time,
+    sent_at: Time,
 }
 
 pub(in crate::raft) struct ReadQueue {
     queued: Vec<ReadId>,
-    asked: VecDeque<Batch>,
+    in_flight: VecDeque<Batch>,
     /// Starts at a random number, so that responses to requests before a restart match nothing.
     next_batch: u64,
     confirmed: BTreeSet<(LogIndex, ReadId)>,
@@ -33,15 +33,15 @@ impl ReadQueue {
     pub(in crate::raft) fn new(rng: &mut Rng) -> Self {
         ReadQueue {
             queued: Vec::new(),
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
             next_batch: rng.next_u64(),
             confirmed: BTreeSet::new(),
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        let asked: usize = self.asked.iter().map(|batch| batch.reads.len()).sum();
-        self.queued.len() + asked + self.confirmed.len()
+        let in_flight: usize = self.in_flight.iter().map(|batch| batch.reads.len()).sum();
+        self.queued.len() + in_flight + self.confirmed.len()
     }
 
     pub(super) fn push(&mut self, reads: impl IntoIterator<Item = ReadId>) {
@@ -51,20 +51,20 @@ impl ReadQueue {
     /// Puts all queued reads into a batch, and returns the id to ask with. `None` if there are no reads, or too many
     /// unanswered batches.
     pub(super) fn ask(&mut self, now: Time) -> Option<ReadId> {
-        if self.queued.is_empty() || self.asked.len() >= MAX_ASKED_BATCHES {
+        if self.queued.is_empty() || self.in_flight.len() >= MAX_SENT_BATCHES {
             return None;
         }
         let id = ReadId(self.next_batch);
         self.next_batch = self.next_batch.wrapping_add(1);
-        self.asked.push_back(Batch { id, reads: std::mem::take(&mut self.queued), asked_at: now });
+        self.in_flight.push_back(Batch { id, reads: std::mem::take(&mut self.queued), sent_at: now });
         Some(id)
     }
 
-    /// The batches that have had no response for this time. They are asked again now.
+    /// The batches that have had no response for this time. They are sent again now.
     pub(super) fn ask_again(&mut self, now: Time, after: Duration) -> Vec<ReadId> {
-        let overdue = self.asked.iter_mut().filter(|batch| now >= batch.asked_at + after);
+        let overdue = self.in_flight.iter_mut().filter(|batch| now >= batch.sent_at + after);
         let ids = overdue.map(|batch| {
-            batch.asked_at = now;
+            batch.sent_at = now;
             batch.id
         });
         ids.collect()
@@ -72,13 +72,13 @@ impl ReadQueue {
 
     /// When the first batch has had no response for this time.
     pub(super) fn ask_again_at(&self, after: Duration) -> Option<Time> {
-        self.asked.iter().map(|batch| batch.asked_at + after).min()
+        self.in_flight.iter().map(|batch| batch.sent_at + after).min()
     }
 
     /// Removes the reads of a batch that has got its response.
     pub(super) fn take_batch(&mut self, id: ReadId) -> Option<Vec<ReadId>> {
-        let position = self.asked.iter().position(|batch| batch.id == id)?;
-        self.asked.remove(position).map(|batch| batch.reads)
+        let position = self.in_flight.iter().position(|batch| batch.id == id)?;
+        self.in_flight.remove(position).map(|batch| batch.reads)
     }
 
     /// Keeps a read until the state machine has applied `index`.
@@ -94,12 +94,12 @@ impl ReadQueue {
 
     /// Whether reads wait for a leader.
     pub(super) fn are_unconfirmed(&self) -> bool {
-        !self.asked.is_empty() || !self.queued.is_empty()
+        !self.in_flight.is_empty() || !self.queued.is_empty()
     }
 
     pub(super) fn take_unconfirmed(&mut self) -> Vec<ReadId> {
-        let asked = self.asked.drain(..).flat_map(|batch| batch.reads);
-        asked.chain(self.queued.drain(..)).collect()
+        let in_flight = self.in_flight.drain(..).flat_map(|batch| batch.reads);
+        in_flight.chain(self.queued.drain(..)).collect()
     }
 
     pub(super) fn take_confirmed(&mut self) -> impl Iterator<Item = ReadId> + use<> {
@@ -109,7 +109,7 @@ impl ReadQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_ASKED_BATCHES, ReadQueue};
+    use super::{MAX_SENT_BATCHES, ReadQueue};
     use crate::raft::message::ReadId;
     use quorate_types::{LogIndex, Rng, Time};
     use std::time::Duration;
@@ -138,10 +138,10 @@ mod tests {
     #[test]
     fn reads_wait_while_too_many_batches_are_unanswered() {
         let mut reads = ReadQueue::new(&mut Rng::new(1));
-        for read in 0..=MAX_ASKED_BATCHES as u64 {
+        for read in 0..=MAX_SENT_BATCHES as u64 {
             reads.push([ReadId(read)]);
-            assert_eq!(reads.ask(Time(0)).is_some(), read < MAX_ASKED_BATCHES as u64);
+            assert_eq!(reads.ask(Time(0)).is_some(), read < MAX_SENT_BATCHES as u64);
         }
-        assert_eq!(reads.len(), MAX_ASKED_BATCHES + 1);
+        assert_eq!(reads.len(), MAX_SENT_BATCHES + 1);
     }
 }
