@@ -6,7 +6,7 @@
 //! that a read uses, and when a write is applied. **Invariant.** This module only decides who the caller is.
 //!
 //! The caller is the user of its token. Without a token, and if client certificates are required, it is the common name
-//! of the certificate. Calls through the JSON gateway have no certificate, because the gateway does not pass it on.
+//! of the certificate. Calls through the JSON API have no certificate, because that API does not pass it on.
 //!
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
@@ -31,7 +31,7 @@ const BASIC: &str = "Basic ";
 /// How long a password may wait for its check.
 const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads a call's metadata and authenticates the caller. `extensions` has the identity of the peer; the gateway has
+/// Reads a call's metadata and authenticates the caller. `extensions` has the identity of the peer; the JSON API has
 /// none to pass on.
 ///
 /// # Errors

@@ -29,7 +29,7 @@ mod flag;
 mod gathered;
 mod grpc;
 mod http_api;
-mod json_gateway;
+mod json_api;
 mod large;
 mod leadership;
 mod limits;

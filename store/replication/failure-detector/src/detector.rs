@@ -17,7 +17,7 @@ const INDIRECT_PROBES: usize = 3;
 /// A `Nack` must reach the prober before its period ends (Lifeguard: 80 % of the timeout).
 const NACK_TIMEOUT: Duration = Duration::from_millis(160);
 /// Probes for others that may be unanswered; more are ignored.
-const MAX_RELAYS: usize = 64;
+const MAX_INDIRECT: usize = 64;
 /// The worst value of [`Detector::local_health`].
 pub const MAX_LOCAL_HEALTH: u32 = 7;
 
@@ -54,7 +54,7 @@ pub struct Detector {
     /// The present period's probe while it is unanswered.
     probe: Option<Probe>,
     /// Probes for others, the oldest first.
-    relays: VecDeque<Relay>,
+    indirect: VecDeque<IndirectProbe>,
     last_number: u32,
     period_end: Time,
     local_health: u32,
@@ -71,7 +71,7 @@ struct Probe {
 }
 
 /// A `Ping` sent on behalf of `requester`.
-struct Relay {
+struct IndirectProbe {
     number: u32,
     requester: NodeId,
     /// The number of the `PingReq`.
@@ -95,7 +95,7 @@ impl Detector {
             arrivals: Arrivals::default(),
             round: Round::default(),
             probe: None,
-            relays: VecDeque::new(),
+            indirect: VecDeque::new(),
             period_end: now + first_period,
             local_health: 0,
         }
@@ -108,14 +108,17 @@ impl Detector {
             Input::Message { from, message } => self.on_message(now, from, message, out),
             Input::Tick => self.on_tick(now, out),
         }
-        assert!(self.local_health <= MAX_LOCAL_HEALTH && self.relays.len() <= MAX_RELAYS, "bounds are kept");
+        assert!(
+            self.local_health <= MAX_LOCAL_HEALTH && self.indirect.len() <= MAX_INDIRECT,
+            "bounds are kept"
+        );
     }
 
     /// When [`Input::Tick`] is wanted next.
     #[must_use]
     pub fn next_deadline(&self) -> Time {
         let indirect = self.probe.as_ref().and_then(|probe| probe.indirect_at);
-        let nack = self.relays.front().map(|relay| relay.nack_at);
+        let nack = self.indirect.front().map(|probe| probe.nack_at);
         [indirect, nack].into_iter().flatten().fold(self.period_end, Time::min)
     }
 
@@ -183,26 +186,31 @@ impl Detector {
         if self.probe.as_ref().is_some_and(|probe| probe.number == number) {
             self.probe = None;
             self.local_health = self.local_health.saturating_sub(1);
-        } else if let Some(at) = self.relays.iter().position(|relay| relay.number == number)
-            && let Some(relay) = self.relays.remove(at)
+        } else if let Some(at) = self.indirect.iter().position(|probe| probe.number == number)
+            && let Some(probe) = self.indirect.remove(at)
         {
-            self.send(relay.requester, Kind::Ack, relay.request, out);
+            self.send(probe.requester, Kind::Ack, probe.request, out);
         }
     }
 
     fn on_ping_req(&mut self, now: Time, from: NodeId, target: NodeId, request: u32, out: &mut Vec<Effect>) {
-        if self.relays.len() == MAX_RELAYS || !self.members.contains(target) || target == self.id {
+        if self.indirect.len() == MAX_INDIRECT || !self.members.contains(target) || target == self.id {
             return;
         }
         let number = self.next_number();
-        self.relays.push_back(Relay { number, requester: from, request, nack_at: now + NACK_TIMEOUT });
+        self.indirect.push_back(IndirectProbe {
+            number,
+            requester: from,
+            request,
+            nack_at: now + NACK_TIMEOUT,
+        });
         self.send(target, Kind::Ping, number, out);
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
-        while let Some(relay) = self.relays.front().filter(|relay| now >= relay.nack_at) {
-            let (requester, request) = (relay.requester, relay.request);
-            self.relays.pop_front();
+        while let Some(probe) = self.indirect.front().filter(|probe| now >= probe.nack_at) {
+            let (requester, request) = (probe.requester, probe.request);
+            self.indirect.pop_front();
             self.send(requester, Kind::Nack, request, out);
         }
         if now >= self.period_end {
@@ -313,7 +321,7 @@ impl Detector {
 
 #[cfg(test)]
 mod tests {
-    use super::{Detector, Effect, Input, MAX_RELAYS, NACK_TIMEOUT};
+    use super::{Detector, Effect, Input, MAX_INDIRECT, NACK_TIMEOUT};
     use crate::message::{Kind, MemberState, Message, Update};
     use quorate_types::{NodeId, Time};
 
@@ -383,11 +391,11 @@ mod tests {
         let mut detector = detector();
         let kind = Kind::PingReq { target: NodeId(3) };
         let pings = (0..100).map(|number| answers(&mut detector, 2, kind, number, &[]).len());
-        assert_eq!(pings.sum::<usize>(), MAX_RELAYS);
+        assert_eq!(pings.sum::<usize>(), MAX_INDIRECT);
         let mut out = Vec::new();
         detector.step(Time(0) + NACK_TIMEOUT, Input::Tick, &mut out);
         let nacks =
             sent(out).into_iter().filter(|(to, message)| *to == NodeId(2) && message.kind == Kind::Nack);
-        assert_eq!(nacks.count(), MAX_RELAYS);
+        assert_eq!(nacks.count(), MAX_INDIRECT);
     }
 }

@@ -6,7 +6,7 @@
 //! reason. If one no longer occurs, the run fails, so that the list stays correct.
 
 mod client;
-mod gateway;
+mod json_api;
 mod mask;
 mod options;
 mod order;
@@ -16,7 +16,7 @@ mod script;
 
 use crate::etcd::{self, Binaries, Servers, System};
 use client::Client;
-use gateway::{Gateway, is_page};
+use json_api::{JsonApi, is_page};
 use options::Options;
 use report::Report;
 use rpc::{Rpc, is_direct};
@@ -124,13 +124,13 @@ fn play(play: &Play<'_>, binaries: &Binaries, dir: &Path) -> Answers {
         let servers = Servers::start(system, binaries, &own, 1)?;
         let mut client = Client::new(play.etcdctl, servers.endpoints(), &own);
         let mut rpc = Rpc::new(&servers.endpoints())?;
-        let mut gateway = Gateway::new(servers.endpoints());
+        let mut json_api = JsonApi::new(servers.endpoints());
         let answer = |step: &Step| {
             if system == System::Etcd && changes_members(step) {
                 thread::sleep(ETCD_SETTLES);
             }
             match () {
-                () if is_page(&step.call) => gateway.run(step),
+                () if is_page(&step.call) => json_api.run(step),
                 () if is_direct(&step.call) => rpc.run(step),
                 () => client.run(step),
             }

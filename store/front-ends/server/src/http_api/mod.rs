@@ -21,7 +21,7 @@ pub use metrics::METRICS;
 
 use crate::admission;
 use crate::grpc::Body;
-use crate::json_gateway;
+use crate::json_api;
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use crate::request_body::RequestBody;
 use crate::server::Server;
@@ -53,8 +53,8 @@ pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> R
     let allowed = access::allowed_origin(&server.options, request.headers());
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Whole(None))
-    } else if json_gateway::call_of(request.uri().path()).is_some() {
-        json_gateway::answer(server, request).await
+    } else if json_api::call_of(request.uri().path()).is_some() {
+        json_api::answer(server, request).await
     } else if request.uri().path() == console::STREAM
         && request.method() == Method::GET
         && sees(&server, &request).await

@@ -1,6 +1,6 @@
 //! Keys of a causal keyspace over HTTP.
 
-use super::gateway::send;
+use super::json_api::send;
 use super::{Fixture, put, with};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -1,6 +1,6 @@
 //! Leaderboards: as JSON, and over several keyspaces.
 
-use super::gateway::send;
+use super::json_api::send;
 use super::{Fixture, serve_with};
 use quorate_client::leaderboard::{Ended, Merge, NotTaken, Ranked, Rules, Standing, Ties};
 use quorate_client::{Config, Error};

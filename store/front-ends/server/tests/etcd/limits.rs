@@ -1,7 +1,7 @@
 //! Rate limits over HTTP, and over Envoy's service.
 
 use super::Fixture;
-use super::gateway::send;
+use super::json_api::send;
 use http::Request;
 use quorate_client::{Client, Config};
 use quorate_limits::driver::LedgerLimits;

@@ -296,7 +296,7 @@ impl Group {
         self.report_acknowledged(now, out);
         if leader_changed {
             self.on_new_leader(now, out);
-            self.check_relay(now, out);
+            self.check_forwarded(now, out);
             bug!(RetryWithoutProof, self.pending.requeue_before(self.raft.term()));
             self.submit(now, out);
         }
@@ -479,7 +479,7 @@ impl Group {
         self.announce_leader(now, out);
         self.delete_data(now, out);
         if self.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_due(now)) {
-            self.check_relay(now, out);
+            self.check_forwarded(now, out);
         }
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.expire(now, out);

@@ -181,7 +181,7 @@ impl Group {
         }
         self.non_members.hint = Some(LeaderHint { term, leader: from, members, at: now });
         if self.leader() != before {
-            self.check_relay(now, out);
+            self.check_forwarded(now, out);
         }
         self.delete_data(now, out);
     }

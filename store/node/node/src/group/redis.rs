@@ -36,7 +36,7 @@ impl Group {
         }
     }
 
-    fn relay_context(&self, now: Time) -> Context {
+    fn forwarding_context(&self, now: Time) -> Context {
         let (term, leader) = self.leader();
         Context { now, me: self.me, group: self.id, term, leader }
     }
@@ -52,14 +52,14 @@ impl Group {
         requests: Vec<RedisRequest>,
         out: &mut Vec<Effect>,
     ) {
-        let context = self.relay_context(now);
+        let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
         forwarding.forward(context, requests, out);
-        self.schedule_relay_check(now);
+        self.schedule_forwarding_check(now);
     }
 
     pub(crate) fn on_machine_message(&mut self, now: Time, message: ToGroup, out: &mut Vec<Effect>) {
-        let context = self.relay_context(now);
+        let context = self.forwarding_context(now);
         if let ToGroup::Propose { term, .. } | ToGroup::ConfirmRead { term: Some(term), .. } = message
             && !self.leads_in(term)
         {
@@ -84,7 +84,7 @@ impl Group {
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
                 forwarding.on_outcomes(context, (Term(0), term), (seen, outcomes), out);
                 of_others.into_iter().for_each(|outcomes| self.send_outcomes((seen, term), outcomes, out));
-                self.schedule_relay_check(now);
+                self.schedule_forwarding_check(now);
             }
             ToGroup::Propose { entry, number, .. } => {
                 forwarding.proposing = Some(number);
@@ -108,13 +108,13 @@ impl Group {
         message: RedisMessage,
         out: &mut Vec<Effect>,
     ) {
-        let context = self.relay_context(now);
+        let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
         match message {
             RedisMessage::Requests(batch) => {
                 forwarding.on_requests(context, (from, sent_at), batch, out);
                 if !forwarding.is_idle() {
-                    self.schedule_relay_check(now);
+                    self.schedule_forwarding_check(now);
                 }
             }
             RedisMessage::Response { number, response } => {
@@ -126,7 +126,7 @@ impl Group {
             RedisMessage::Present { is_uninformed } => self.on_present(now, from, is_uninformed, out),
             RedisMessage::Outcomes { term, since, seen, outcomes } => {
                 forwarding.on_outcomes(context, (since, term), (seen, outcomes), out);
-                self.schedule_relay_check(now);
+                self.schedule_forwarding_check(now);
             }
         }
     }
@@ -157,20 +157,20 @@ impl Group {
             && let Some(forwarding) = &mut self.forwarding
         {
             forwarding.unconfirmed = forwarding.unconfirmed.max(Some(id.0));
-            self.schedule_relay_check(now);
+            self.schedule_forwarding_check(now);
         }
         true
     }
 
-    fn schedule_relay_check(&mut self, now: Time) {
+    fn schedule_forwarding_check(&mut self, now: Time) {
         if let Some(forwarding) = &mut self.forwarding {
             forwarding.check_at.get_or_insert(now + CHECK_INTERVAL);
         }
     }
 
     /// Checks forwarded requests. To be called at `check_at`, and when another leader is known.
-    pub(crate) fn check_relay(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let context = self.relay_context(now);
+    pub(crate) fn check_forwarded(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
         if context.leader.is_some() && forwarding.known_leader != context.leader {
             forwarding.known_leader = context.leader;

@@ -1,7 +1,7 @@
 //! Who may call what, and what is said to who may not.
 
 use super::*;
-use crate::gateway::send;
+use crate::json_api::send;
 use crate::outside::http_get;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;

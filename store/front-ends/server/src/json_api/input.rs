@@ -244,7 +244,7 @@ mod tests {
     use crate::client::ClientId;
     use crate::connections::Connection;
     use crate::grpc::{Code, Incoming, Messages};
-    use crate::json_gateway::routes;
+    use crate::json_api::routes;
     use quorate_types::Bytes;
     use std::pin::pin;
     use std::sync::Arc;

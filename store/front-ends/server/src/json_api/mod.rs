@@ -1,6 +1,6 @@
 //! etcd's API as JSON over HTTP: `POST /v3/…`.
 //!
-//! **Problem.** Shell scripts and programs without gRPC need the same calls. **Idea.** The gateway makes no decisions.
+//! **Problem.** Shell scripts and programs without gRPC need the same calls. **Idea.** This module makes no decisions.
 //! It uses the protocol's descriptors to convert a JSON message to the gRPC message, sends the call through the same
 //! dispatch as every gRPC call, and converts the response back. So everything that applies to a gRPC call applies here,
 //! too. **Invariant.** No route has its own code. A request is received and converted only after its client was
@@ -34,18 +34,18 @@ const METADATA_PREFIX: &str = "grpc-metadata-";
 const OWN_PREFIX: &str = "quorate-";
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// etcd's gateway adds this header to converted responses.
+/// etcd adds this header to converted responses.
 const TRANSLATED_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 /// JSON is longer than the converted message: 4/3 for keys and values, plus names.
 const JSON_FACTOR: usize = 2;
 
-/// The part of `path` after the gateway's prefix, if it has one.
+/// The part of `path` after the prefix of the JSON API, if it has one.
 pub(crate) fn call_of(path: &str) -> Option<&str> {
     PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-/// Handles a request to the gateway.
+/// Handles a request to the JSON API.
 pub(crate) fn answer(server: Arc<Server>, request: Request<RequestBody>) -> Answering {
     Box::pin(async move {
         match find(&request) {
@@ -122,7 +122,7 @@ mod tests {
     use http::HeaderMap;
 
     #[test]
-    fn paths_of_the_gateway() {
+    fn paths_of_the_json_api() {
         assert_eq!(call_of("/v3/kv/put"), Some("kv/put"));
         assert_eq!(call_of("/v3beta/kv/put"), Some("kv/put"));
         assert_eq!(call_of("/v3"), None);

@@ -6,7 +6,7 @@ use quorate_proto::FILE_DESCRIPTOR_SET;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// A call that the gateway supports.
+/// A call that the JSON API supports.
 #[derive(Debug)]
 pub(super) struct Route {
     pub(super) method: Method,

@@ -17,12 +17,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const METHODS: [&str; 3] = ["POST /", "GET /", "PUT /"];
 
 /// The HTTP API of one system.
-pub struct Gateway {
+pub struct JsonApi {
     address: String,
     names: Names,
 }
 
-/// Whether this request is for [`Gateway`]: a method and a path, optionally after the name of a token.
+/// Whether this request is for [`JsonApi`]: a method and a path, optionally after the name of a token.
 pub fn is_page(call: &Invocation) -> bool {
     METHODS.iter().any(|method| split_token(&call.text).1.starts_with(method))
 }
@@ -32,9 +32,9 @@ fn split_token(text: &str) -> (Option<&str>, &str) {
     marked.map_or((None, text), |(token, rest)| (Some(token), rest))
 }
 
-impl Gateway {
-    pub fn new(address: String) -> Gateway {
-        Gateway { address, names: Names::default() }
+impl JsonApi {
+    pub fn new(address: String) -> JsonApi {
+        JsonApi { address, names: Names::default() }
     }
 
     /// Sends the requests of a step. Returns the responses, with everything masked that may differ.
