@@ -56,7 +56,7 @@ const RULES: [(&str, Rule); 10] = [
     ("size: short files and functions", size::check),
     ("lines: short lines", lines::check),
     ("fields: few that other files can change", fields::check),
-    ("names: every module says what it is", names::check),
+    ("names: every module and type says what it is", names::check),
     ("manifests: one set of lints, all tests run", manifests::check),
     ("words: no open ends, no private registries", words::check),
     ("docs: links, paths and commands exist", docs::check),

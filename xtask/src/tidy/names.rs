@@ -1,10 +1,12 @@
-//! Checks that module names are meaningful: no collections of odds and ends, no numbered copies.
+//! Checks that names are meaningful: no collections of odds and ends, no numbered copies, no types called `State`.
 
 use super::Violation;
+use crate::source::{blank, line_of, words};
 use crate::tree::Tree;
 
 const DRAWERS: [&str; 8] = ["utils", "util", "common", "helpers", "helper", "misc", "manager", "stuff"];
 const TWIN_ENDINGS: [&str; 6] = ["_v1", "_v2", "_v3", "_old", "_new", "_legacy"];
+const VAGUE_TYPES: [&str; 7] = ["State", "Call", "Place", "Ask", "Asked", "Told", "Question"];
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -27,6 +29,18 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
             ));
         }
     }
+    for file in tree.ending(".rs") {
+        let code = blank(&file.text);
+        for name in VAGUE_TYPES {
+            // An associated type is indented, and its trait says what it is.
+            let is_defined = |at: &usize| {
+                ["struct ", "enum ", "\ntype "].iter().any(|keyword| code[..*at].ends_with(keyword))
+            };
+            let what = format!("`{name}` says nothing: name the type for what it is");
+            let lines = words(&code, name).filter(is_defined).map(|at| line_of(&code, at));
+            found.extend(lines.map(|line| Violation::new(&file.path, line, &what)));
+        }
+    }
     found
 }
 
@@ -41,6 +55,16 @@ mod tests {
             check(&Tree::of(&[("store/kv/src/lease.rs", ""), ("store/kv/fixtures/put_v1.bin", "")])),
             []
         );
+    }
+
+    #[test]
+    fn vague_types_fail() {
+        for (text, count) in [
+            ("pub struct State<T>(T);\nenum Call {}\ntype Place = u8;", 3),
+            ("struct StateHash;\nimpl Model for A {\n    type State = u8;\n}\n// struct State", 0),
+        ] {
+            assert_eq!(check(&Tree::of(&[("a/src/a.rs", text)])).len(), count, "{text}");
+        }
     }
 
     #[test]
