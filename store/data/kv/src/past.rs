@@ -41,26 +41,37 @@ type Recent = BTreeMap<Bytes, Changed>;
 type Then = Result<(Bytes, Option<KeyValue>), TableError>;
 type Changes<'a> = Box<dyn Iterator<Item = Then> + 'a>;
 
-/// The pairs of `range` at `revision`, sorted by key.
-pub(crate) fn pairs<'a>(
-    state: &StoreState<'a>,
-    range: &KeyRange,
-    revision: Revision,
-) -> Result<Pairs<'a>, TableError> {
-    if range.is_empty() {
-        return Ok(Box::new(std::iter::empty()));
+impl<'a> StoreState<'a> {
+    /// The pairs in `range`, sorted by key.
+    pub(crate) fn pairs(&self, range: &KeyRange, at: At) -> Result<Pairs<'a>, TableError> {
+        let At::Past(revision) = at else { return self.current_pairs(range) };
+        if range.is_empty() {
+            return Ok(Box::new(std::iter::empty()));
+        }
+        if range.is_one_key() {
+            return Ok(Box::new(pair_at(self.rows, &range.key, revision)?.map(Ok).into_iter()));
+        }
+        let changes: Changes<'a> = match recent(self, range, revision)? {
+            Some(recent) => Box::new(recent.into_iter().map(|(key, changed)| Ok((key, changed.then)))),
+            None => Box::new(Indexed::new(self.rows, range, revision)),
+        };
+        put_back(self, range, revision, changes)
     }
-    if range.is_one_key() {
-        return Ok(Box::new(pair_at(state.rows, &range.key, revision)?.map(Ok).into_iter()));
+
+    pub(crate) fn count(&self, range: &KeyRange, at: At) -> Result<u64, TableError> {
+        let At::Past(revision) = at else { return self.current_count(range) };
+        if !range.is_one_key()
+            && let Some(recent) = recent(self, range, revision)?
+        {
+            let appeared = recent.values().filter(|changed| changed.lives && changed.then.is_none()).count();
+            let vanished = recent.values().filter(|changed| !changed.lives && changed.then.is_some()).count();
+            return Ok(self.current_count(range)? + vanished as u64 - appeared as u64);
+        }
+        self.pairs(range, at)?.try_fold(0, |keys, pair| pair.map(|_| keys + 1))
     }
-    let changes: Changes<'a> = match recent(state, range, revision)? {
-        Some(recent) => Box::new(recent.into_iter().map(|(key, changed)| Ok((key, changed.then)))),
-        None => Box::new(Indexed::new(state.rows, range, revision)),
-    };
-    put_back(state, range, revision, changes)
 }
 
-/// Like [`pairs`], for a range of several keys, but always with the index.
+/// Like [`StoreState::pairs`], for an older revision of several keys, but always with the index.
 pub(crate) fn scan<'a>(
     state: &StoreState<'a>,
     range: &KeyRange,
@@ -75,26 +86,8 @@ fn put_back<'a>(
     revision: Revision,
     changes: Changes<'a>,
 ) -> Result<Pairs<'a>, TableError> {
-    let now = state.pairs(range, At::Now)?;
+    let now = state.current_pairs(range)?;
     Ok(Box::new(PutBack { now: now.peekable(), changes: changes.peekable(), revision }))
-}
-
-pub(crate) fn count(state: &StoreState<'_>, range: &KeyRange, revision: Revision) -> Result<u64, TableError> {
-    if !range.is_one_key()
-        && let Some(recent) = recent(state, range, revision)?
-    {
-        let appeared =
-            recent.values().filter(|changed| changed.lives && changed.then.is_none()).count() as u64;
-        let vanished =
-            recent.values().filter(|changed| !changed.lives && changed.then.is_some()).count() as u64;
-        return Ok(state.count(range, At::Now)? + vanished - appeared);
-    }
-    let mut keys = 0;
-    for pair in pairs(state, range, revision)? {
-        pair?;
-        keys += 1;
-    }
-    Ok(keys)
 }
 
 /// The pair of `key` at `revision`, which must not be below the compacted one.
@@ -137,7 +130,7 @@ fn recent(
     range: &KeyRange,
     revision: Revision,
 ) -> Result<Option<Recent>, TableError> {
-    let keys_now = state.count(range, At::Now)?;
+    let keys_now = state.current_count(range)?;
     let limit = keys_now.clamp(RECENT_CHANGES_MIN, RECENT_CHANGES_MAX);
     if (state.revision.0 - revision.0) as u64 > limit {
         return Ok(None);

@@ -1,10 +1,10 @@
 //! A consistent state of the store for reads: a published view, or the state of a machine while it executes an entry.
 
+use crate::count;
 use crate::count_tree::CountTree;
 use crate::marks;
 use crate::request::{KeyRange, KeyValue, Refusal};
 use crate::row::{self, Stored};
-use crate::{count, past};
 use quorate_table::{Direction, Read, TableError};
 use quorate_types::Revision;
 use std::fmt;
@@ -106,23 +106,15 @@ impl<'a> StoreState<'a> {
         })
     }
 
-    /// The pairs in `range`, sorted by key.
-    pub(crate) fn pairs(&self, range: &KeyRange, at: At) -> Result<Pairs<'a>, TableError> {
-        match at {
-            At::Now if range.is_one_key() => {
-                Ok(Box::new(self.get(&range.key)?.map(|stored| Ok(stored.pair)).into_iter()))
-            }
-            At::Now => Ok(Box::new(
-                self.stored(range, Direction::Forward).map(|item| item.map(|stored| stored.pair)),
-            )),
-            At::Past(revision) => past::pairs(self, range, revision),
+    /// The current pairs in `range`, sorted by key.
+    pub(crate) fn current_pairs(&self, range: &KeyRange) -> Result<Pairs<'a>, TableError> {
+        if range.is_one_key() {
+            return Ok(Box::new(self.get(&range.key)?.map(|stored| Ok(stored.pair)).into_iter()));
         }
+        Ok(Box::new(self.stored(range, Direction::Forward).map(|item| item.map(|stored| stored.pair))))
     }
 
-    pub(crate) fn count(&self, range: &KeyRange, at: At) -> Result<u64, TableError> {
-        match at {
-            At::Now => count::count(self.counts, self.rows, range),
-            At::Past(revision) => past::count(self, range, revision),
-        }
+    pub(crate) fn current_count(&self, range: &KeyRange) -> Result<u64, TableError> {
+        count::count(self.counts, self.rows, range)
     }
 }
