@@ -15,7 +15,6 @@ use crate::request::KeyValue;
 use crate::row::{self, Lease, Position, PutMeta, Stored};
 use quorate_table::{TableError, Tables};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, Term};
-use std::fmt;
 
 /// Rows are committed when this many bytes are waiting.
 const BATCH_LEN_BYTES: usize = 4 << 20;
@@ -73,55 +72,24 @@ pub struct ImportedAuth {
 }
 
 /// Why records cannot be imported. The caller must delete the tables.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// A record does not follow the previous one, changes a key twice in one revision, or is inconsistent with the pair
     /// that it replaces.
+    #[error("revision {revision} of key `{}`: {what}", .key.escape_ascii())]
     Record { revision: Revision, key: Bytes, what: &'static str },
     /// A lease occurs twice, or its time to live is invalid.
+    #[error("lease {:x} occurs twice, or its time to live is invalid", .id.0)]
     Lease { id: LeaseId },
     /// The users and roles are inconsistent.
+    #[error("users or roles occur twice, or access control is enabled without a root user")]
     Auth,
     /// The tables are not empty, or have another format.
-    Open(OpenError),
+    #[error("{0}")]
+    Open(#[source] OpenError),
     /// The tables failed.
-    Tables(TableError),
-}
-
-impl From<TableError> for ImportError {
-    fn from(source: TableError) -> Self {
-        ImportError::Tables(source)
-    }
-}
-
-impl fmt::Display for ImportError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ImportError::Record { revision, key, what } => {
-                write!(f, "revision {revision} of key `{}`: {what}", key.escape_ascii())
-            }
-            ImportError::Lease { id } => {
-                write!(f, "lease {:x} occurs twice, or its time to live is invalid", id.0)
-            }
-            ImportError::Auth => write!(
-                f,
-                "users or roles occur twice, or access control is enabled \
-                 without a root user"
-            ),
-            ImportError::Open(source) => source.fmt(f),
-            ImportError::Tables(source) => source.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ImportError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            ImportError::Open(source) => Some(source),
-            ImportError::Tables(source) => Some(source),
-            ImportError::Record { .. } | ImportError::Lease { .. } | ImportError::Auth => None,
-        }
-    }
+    #[error("{0}")]
+    Tables(#[from] TableError),
 }
 
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use crate::count::Counts;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
 use crate::members;
-use crate::meta::{self, Meta, MetaError};
+use crate::meta::{self, FORMAT, Meta, MetaError};
 use crate::request::{Outcome, Refusal};
 use crate::row;
 use crate::session_rows::{SESSIONS_MAX, SessionIndex};
@@ -35,18 +35,14 @@ impl Default for KvOptions {
 }
 
 /// Why tables cannot be opened as a machine.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another version wrote the tables in a format that this one cannot read.
+    #[error("the key-value tables have format {found}, but this version reads only format {FORMAT}")]
     UnknownFormat { found: u8 },
     /// The tables failed or are damaged.
-    Tables(TableError),
-}
-
-impl From<TableError> for OpenError {
-    fn from(source: TableError) -> Self {
-        OpenError::Tables(source)
-    }
+    #[error("{0}")]
+    Tables(#[from] TableError),
 }
 
 impl From<MetaError> for OpenError {
@@ -54,30 +50,6 @@ impl From<MetaError> for OpenError {
         match error {
             MetaError::Format(found) => OpenError::UnknownFormat { found },
             MetaError::Tables(source) => OpenError::Tables(source),
-        }
-    }
-}
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OpenError::UnknownFormat { found } => {
-                write!(
-                    f,
-                    "the key-value tables have format {found}, but this version reads only format {}",
-                    meta::FORMAT
-                )
-            }
-            OpenError::Tables(source) => source.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for OpenError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            OpenError::UnknownFormat { .. } => None,
-            OpenError::Tables(source) => Some(source),
         }
     }
 }

@@ -7,44 +7,21 @@ use crate::request::{KeyRange, KeyValue, Refusal};
 use crate::row::{self, Stored};
 use quorate_table::{Direction, Read, TableError};
 use quorate_types::Revision;
-use std::fmt;
 
 /// Why a read failed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The request was rejected.
+    #[error("the read was refused: {0:?}")]
     Refused(Refusal),
     /// The tables failed, and the node must stop.
-    Tables(TableError),
-}
-
-impl From<TableError> for ReadError {
-    fn from(source: TableError) -> Self {
-        ReadError::Tables(source)
-    }
+    #[error("{0}")]
+    Tables(#[from] TableError),
 }
 
 impl From<Refusal> for ReadError {
     fn from(refusal: Refusal) -> Self {
         ReadError::Refused(refusal)
-    }
-}
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReadError::Refused(refusal) => write!(f, "the read was refused: {refusal:?}"),
-            ReadError::Tables(source) => source.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            ReadError::Refused(_) => None,
-            ReadError::Tables(source) => Some(source),
-        }
     }
 }
 

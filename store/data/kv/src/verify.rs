@@ -13,7 +13,6 @@ use crate::view::View;
 use quorate_membership::ROW_PREFIX;
 use quorate_table::{Direction, Row, TableError, TableId};
 use quorate_types::{Bytes, LeaseId, StateHash};
-use std::fmt;
 use std::ops::Bound;
 
 /// An inconsistency in a state.
@@ -49,11 +48,13 @@ pub enum Damage {
 }
 
 /// Why a state did not pass the check.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum VerifyError {
     /// The state is inconsistent.
+    #[error("the state is inconsistent: {0:?}")]
     Damaged(Damage),
     /// The state cannot be read.
+    #[error("{0}")]
     Tables(TableError),
 }
 
@@ -62,17 +63,6 @@ impl From<TableError> for VerifyError {
         VerifyError::Tables(source)
     }
 }
-
-impl fmt::Display for VerifyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            VerifyError::Damaged(damage) => write!(f, "the state is inconsistent: {damage:?}"),
-            VerifyError::Tables(source) => source.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for VerifyError {}
 
 fn ensure(holds: bool, damage: impl FnOnce() -> Damage) -> Result<(), VerifyError> {
     if holds { Ok(()) } else { Err(VerifyError::Damaged(damage())) }

@@ -22,7 +22,6 @@ use quorate_table::REPLACE_MEMBER;
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::{Bytes, ClusterId, GroupId, NodeId, Term};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 8] = b"QUORDIR\n";
@@ -244,94 +243,61 @@ fn decode_body(body: Bytes, version: u32) -> Result<Identity, DecodeError> {
 }
 
 /// Why a data directory cannot be used.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum DataDirError {
     /// Another process, or another node in this process, is using it.
+    #[error(
+        "the data directory {dir} is in use by another process: stop that process, or choose another directory"
+    )]
     InUse { dir: PathBuf },
     /// It is not empty, but has no identity.
+    #[error("{}", foreign(.dir, .found))]
     Foreign {
         dir: PathBuf,
         /// One of the files in it.
         found: String,
     },
     /// It belongs to another cluster.
+    #[error(
+        "the data directory {dir} was created with another cluster token or member list (cluster {found}, not \
+         {expected}): check --cluster-token and --cluster, or choose an empty directory to join as a new member"
+    )]
     OtherCluster { dir: PathBuf, found: ClusterId, expected: ClusterId },
     /// It belongs to another member.
+    #[error(
+        "the data directory {dir} belongs to node {} (`{}`), not {} (`{}`): start that node with it, \
+         or choose this node's own directory", .found.0, .found.1, .expected.0, .expected.1
+    )]
     OtherNode { dir: PathBuf, found: (NodeId, String), expected: (NodeId, String) },
     /// A newer version wrote it.
+    #[error(
+        "the data directory {dir} has format {found}, but this version reads formats up to {FORMAT_VERSION}: \
+         start a newer version"
+    )]
     Newer { dir: PathBuf, found: u32 },
     /// The identity file is damaged.
+    #[error("{file} is damaged ({reason}); {REPLACE_MEMBER}")]
     Damaged {
         file: PathBuf,
         /// What is wrong with it.
         reason: &'static str,
     },
     /// The disk failed.
-    Disk(DiskError),
+    #[error("{0}")]
+    Disk(#[from] DiskError),
 }
 
-impl From<DiskError> for DataDirError {
-    fn from(error: DiskError) -> Self {
-        DataDirError::Disk(error)
-    }
-}
-
-impl fmt::Display for DataDirError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DataDirError::InUse { dir } => write!(
-                f,
-                "the data directory {} is in use by another process: stop that process, or choose another \
-                 directory",
-                dir.display()
-            ),
-            DataDirError::Foreign { dir, found } if LATER_FILES.contains(&found.as_str()) => write!(
-                f,
-                "the data directory {} has lost its file `{IDENTITY_FILE}`; {REPLACE_MEMBER}. If `quorate snapshot restore` was \
-                 interrupted, delete the directory and restore again",
-                dir.display()
-            ),
-            DataDirError::Foreign { dir, found } => write!(
-                f,
-                "the directory {} is not a data directory of Quorate, and it contains `{found}`: choose an \
-                 empty or a new one",
-                dir.display()
-            ),
-            DataDirError::OtherCluster { dir, found, expected } => write!(
-                f,
-                "the data directory {} was created with another cluster token or member list (cluster {found}, not {expected}): \
-                 check --cluster-token and --cluster, or choose an empty directory to join as a new member",
-                dir.display()
-            ),
-            DataDirError::OtherNode { dir, found, expected } => write!(
-                f,
-                "the data directory {} belongs to node {} (`{}`), not {} (`{}`): start that node with it, \
-                 or choose this node's own directory",
-                dir.display(),
-                found.0,
-                found.1,
-                expected.0,
-                expected.1
-            ),
-            DataDirError::Newer { dir, found } => write!(
-                f,
-                "the data directory {} has format {found}, but this version reads formats up to \
-                 {FORMAT_VERSION}: start a newer version",
-                dir.display()
-            ),
-            DataDirError::Damaged { file, reason } => {
-                write!(f, "{} is damaged ({reason}); {REPLACE_MEMBER}", file.display())
-            }
-            DataDirError::Disk(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for DataDirError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            DataDirError::Disk(error) => Some(error),
-            _ => None,
-        }
+fn foreign(dir: &Path, found: &str) -> String {
+    let dir = dir.display();
+    if LATER_FILES.contains(&found) {
+        format!(
+            "the data directory {dir} has lost its file `{IDENTITY_FILE}`; {REPLACE_MEMBER}. If `quorate snapshot \
+             restore` was interrupted, delete the directory and restore again"
+        )
+    } else {
+        format!(
+            "the directory {dir} is not a data directory of Quorate, and it contains `{found}`: choose an empty or \
+             a new one"
+        )
     }
 }

@@ -17,7 +17,6 @@ use quorate_node::declaration::MAX_KEYSPACES;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, ClusterId, LogIndex};
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// The header for tokens in requests and responses. An empty value requests the first token.
 pub(crate) const HEADER: &str = "quorate-session";
@@ -27,23 +26,14 @@ const UPDATES: u8 = 2;
 const CHECKSUM_LEN_BYTES: usize = 4;
 
 /// Why a token is invalid.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum BadToken {
     /// The format is wrong.
+    #[error("this is not a session token: start a new session")]
     Malformed,
     /// It belongs to another cluster.
+    #[error("the session token belongs to another cluster: start a new session")]
     OtherCluster,
-}
-
-impl fmt::Display for BadToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BadToken::Malformed => f.write_str("this is not a session token: start a new session"),
-            BadToken::OtherCluster => {
-                f.write_str("the session token belongs to another cluster: start a new session")
-            }
-        }
-    }
 }
 
 /// What a client has seen of each keyspace, by name.

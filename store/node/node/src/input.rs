@@ -10,7 +10,6 @@ use quorate_pubsub::Message;
 use quorate_redis_data::UnixMs;
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -246,22 +245,15 @@ pub enum Effect {
 }
 
 /// The reason why a message was ignored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Impossible {
     /// The term is too high.
+    #[error("the term {0} is impossibly high")]
     Term(Term),
     /// A forwarded command is invalid, or belongs to another node.
+    #[error("cannot read a forwarded command")]
     Command,
     /// It contradicts what this node knows.
+    #[error("{0}")]
     Contradiction(Contradiction),
-}
-
-impl fmt::Display for Impossible {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Impossible::Term(term) => write!(f, "the term {term} is impossibly high"),
-            Impossible::Command => f.write_str("cannot read a forwarded command"),
-            Impossible::Contradiction(what) => write!(f, "{what}"),
-        }
-    }
 }

@@ -10,7 +10,6 @@ use crate::marks;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Restored, SnapshotMeta};
 use quorate_types::LogIndex;
 use quorate_types::bug;
-use std::fmt;
 
 /// The log of a group, as read from disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,22 +22,14 @@ pub struct RecoveredLog {
 }
 
 /// The tables end before the log starts. The entries between them are lost on this node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the tables are at log index {applied}, but the log starts after {start}")]
 pub struct TablesBehindLog {
     /// The log position of the tables.
     pub applied: LogIndex,
     /// The log starts after this position.
     pub start: LogIndex,
 }
-
-impl fmt::Display for TablesBehindLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let TablesBehindLog { applied, start } = self;
-        write!(f, "the tables are at log index {applied}, but the log starts after {start}")
-    }
-}
-
-impl std::error::Error for TablesBehindLog {}
 
 /// The state with which a core starts, for this log and [the position of the tables](crate::StoredState::at). If there
 /// is also a [`LogWrite`], it must be written before the core starts. It resets the log, so the tables must be durable

@@ -2,29 +2,19 @@
 
 use quorate_kv::OpenError;
 use quorate_table::{SnapshotError, TableError};
-use std::fmt;
 
 /// The reason why a machine has stopped. The node must not serve requests from it any more.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MachineFailure {
+    #[error("{0}")]
     Tables(TableError),
     /// The pieces of the leader's snapshot do not match.
+    #[error("cannot use the leader's snapshot: {0}")]
     Snapshot(SnapshotError),
     /// The tables of a new snapshot cannot be opened.
+    #[error("cannot open the leader's snapshot: {0}")]
     Reopen(OpenError),
 }
-
-impl fmt::Display for MachineFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MachineFailure::Tables(source) => write!(f, "{source}"),
-            MachineFailure::Snapshot(source) => write!(f, "cannot use the leader's snapshot: {source}"),
-            MachineFailure::Reopen(source) => write!(f, "cannot open the leader's snapshot: {source}"),
-        }
-    }
-}
-
-impl std::error::Error for MachineFailure {}
 
 impl From<TableError> for MachineFailure {
     fn from(source: TableError) -> Self {
