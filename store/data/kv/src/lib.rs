@@ -51,13 +51,13 @@ mod session;
 mod session_rows;
 mod staged_rows;
 mod state;
+mod store;
 mod txn;
 mod txn_apply;
 mod validate;
 mod verify;
 mod view;
 pub mod watch;
-mod write;
 
 pub use alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 pub use alarm_rule::ALARMS_MAX;

@@ -3,8 +3,8 @@
 use crate::kv::Kv;
 use crate::request::{OperationResponse, TxnRequest, TxnResponse};
 use crate::state::ReadError;
+use crate::store::Writing;
 use crate::txn::{Path, Step, answer_range, plan};
-use crate::write::Writing;
 use quorate_table::TableError;
 
 impl Kv {
