@@ -6,9 +6,9 @@
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::alarm_rows::Alarms;
-use crate::kv::Kv;
 use crate::quota::growth_len_bytes;
 use crate::request::{Command, Outcome, Refusal};
+use crate::staged_rows::StagedRows;
 
 pub const ALARMS_MAX: usize = 1024;
 
@@ -25,6 +25,34 @@ impl Alarms {
             Ok(())
         }
     }
+
+    pub(crate) fn apply(&mut self, rows: &mut StagedRows, command: AlarmCommand) -> Result<Outcome, Refusal> {
+        let mut alarms = Vec::new();
+        match command {
+            AlarmCommand::Raise { alarm, by } => {
+                let stands = self.raised_by(alarm);
+                if stands.is_none() && self.len() >= ALARMS_MAX {
+                    return Err(Refusal::TooManyAlarms);
+                }
+                if stands.is_none_or(|stands| stands == RaisedBy::System && by == RaisedBy::Operator) {
+                    self.set(rows, alarm, Some(by));
+                }
+                alarms.push(alarm);
+            }
+            AlarmCommand::Disarm { alarm } if self.raised_by(alarm).is_some() => alarms.push(alarm),
+            AlarmCommand::Disarm { .. } => {}
+            AlarmCommand::Clear => {
+                let is_cleared = |(alarm, by): &(Alarm, RaisedBy)| {
+                    alarm.kind == AlarmKind::NoSpace && *by == RaisedBy::System
+                };
+                alarms.extend(self.iter().filter(is_cleared).map(|(alarm, _)| alarm));
+            }
+        }
+        if !matches!(command, AlarmCommand::Raise { .. }) {
+            alarms.iter().for_each(|alarm| self.set(rows, *alarm, None));
+        }
+        Ok(Outcome::Alarms { alarms })
+    }
 }
 
 /// Whether a store with different replicas rejects the command.
@@ -39,34 +67,4 @@ fn writes(command: &Command) -> bool {
             | Command::LeaseRevoke { .. }
             | Command::LeaseExpire { .. }
     )
-}
-
-impl Kv {
-    pub(crate) fn apply_alarm(&mut self, command: AlarmCommand) -> Result<Outcome, Refusal> {
-        let mut alarms = Vec::new();
-        match command {
-            AlarmCommand::Raise { alarm, by } => {
-                let stands = self.alarms.raised_by(alarm);
-                if stands.is_none() && self.alarms.len() >= ALARMS_MAX {
-                    return Err(Refusal::TooManyAlarms);
-                }
-                if stands.is_none_or(|stands| stands == RaisedBy::System && by == RaisedBy::Operator) {
-                    self.alarms.set(&mut self.rows, alarm, Some(by));
-                }
-                alarms.push(alarm);
-            }
-            AlarmCommand::Disarm { alarm } if self.alarms.raised_by(alarm).is_some() => alarms.push(alarm),
-            AlarmCommand::Disarm { .. } => {}
-            AlarmCommand::Clear => {
-                let is_cleared = |(alarm, by): &(Alarm, RaisedBy)| {
-                    alarm.kind == AlarmKind::NoSpace && *by == RaisedBy::System
-                };
-                alarms.extend(self.alarms.iter().filter(is_cleared).map(|(alarm, _)| alarm));
-            }
-        }
-        if !matches!(command, AlarmCommand::Raise { .. }) {
-            alarms.iter().for_each(|alarm| self.alarms.set(&mut self.rows, *alarm, None));
-        }
-        Ok(Outcome::Alarms { alarms })
-    }
 }

@@ -5,48 +5,52 @@
 use crate::auth::{Auth, AuthCommand, By, Permission, ROOT, Role, User};
 use crate::auth_rows as rows;
 use crate::envelope::Envelope;
-use crate::import::ImportedAuth;
-use crate::kv::Kv;
 use crate::lease;
 use crate::request::{KeyRange, Outcome, Refusal};
 use crate::rights::needs;
 use crate::row;
 use crate::staged_rows::StagedRows;
 use crate::state::ReadError;
-use quorate_table::TableError;
-use quorate_types::{Bytes, LeaseId};
+use quorate_types::Bytes;
 use std::collections::BTreeSet;
 
-impl Kv {
-    /// Checks the permissions for a command and returns the name of the user. The name is empty for a node, and for
-    /// anonymous requests while access control is disabled.
-    pub(crate) fn authorize<'a>(&self, envelope: &'a Envelope) -> Result<&'a str, ReadError> {
-        let user = match &envelope.by {
-            Some(By::Node) => return Ok(""),
-            Some(By::User { name, .. }) => name,
-            None => "",
-        };
-        if self.auth.is_enabled() {
-            let mut keys_of = |id: LeaseId| -> Result<Vec<Bytes>, ReadError> {
-                let keys = |state: &crate::state::StoreState<'_>| {
-                    lease::keys(state.rows, id).collect::<Result<Vec<_>, TableError>>()
-                };
-                Ok(self.read(self.meta.revision, keys)?)
-            };
-            self.auth.decide(envelope.by.as_ref(), &needs(&envelope.command), &mut keys_of)?;
-        }
-        Ok(user)
-    }
+/// The users and roles at the start of the new store.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ImportedAuth {
+    /// Whether access control is enabled.
+    pub enabled: bool,
+    /// The revision of the access rules.
+    pub revision: u64,
+    /// Name, password hash if there is one, and roles.
+    pub users: Vec<(String, Option<Bytes>, Vec<String>)>,
+    /// Name and permissions.
+    pub roles: Vec<(String, Vec<Permission>)>,
+}
 
-    pub(crate) fn change_auth(&mut self) -> AuthChange<'_> {
-        AuthChange { auth: &mut self.auth, rows: &mut self.rows }
+/// Checks the permissions for a command and returns the name of the user. The name is empty for a node, and for
+/// anonymous requests while access control is disabled.
+pub(crate) fn authorize<'a>(
+    auth: &Auth,
+    rows: &StagedRows,
+    envelope: &'a Envelope,
+) -> Result<&'a str, ReadError> {
+    let user = match &envelope.by {
+        Some(By::Node) => return Ok(""),
+        Some(By::User { name, .. }) => name,
+        None => "",
+    };
+    if auth.is_enabled() {
+        let rows = rows.read();
+        let mut keys_of = |id| lease::keys(&rows, id).collect::<Result<_, _>>().map_err(ReadError::from);
+        auth.decide(envelope.by.as_ref(), &needs(&envelope.command), &mut keys_of)?;
     }
+    Ok(user)
 }
 
 /// Changes the access rules and their rows.
 pub(crate) struct AuthChange<'a> {
-    auth: &'a mut Auth,
-    rows: &'a mut StagedRows,
+    pub(crate) auth: &'a mut Auth,
+    pub(crate) rows: &'a mut StagedRows,
 }
 
 impl AuthChange<'_> {

@@ -4,17 +4,17 @@
 //! that can no longer be read are always the first ones of the history. Each replica deletes them in slices when it
 //! has time. This progress is not part of the replicated state.
 
-use crate::kv::Kv;
 use crate::marks;
 use crate::request::{Outcome, Refusal};
 use crate::row::{self, Position};
 use crate::state::ReadError;
+use crate::store::Store;
 use quorate_table::{Direction, Read, TableError};
 use quorate_types::bug;
 use quorate_types::{Bytes, Revision};
 use std::ops::Bound;
 
-impl Kv {
+impl Store {
     pub(crate) fn compact(&mut self, revision: Revision) -> Result<Outcome, ReadError> {
         if revision > self.meta.revision {
             return Err(Refusal::FutureRevision.into());
@@ -26,22 +26,12 @@ impl Kv {
         Ok(Outcome::Compacted)
     }
 
-    /// Whether [`Kv::compact_slice`] still has rows to delete.
-    #[must_use]
-    pub fn has_garbage(&self) -> bool {
+    pub(crate) fn has_garbage(&self) -> bool {
         self.meta.purged < self.meta.compacted
     }
 
-    /// Stages the deletion of up to `rows_max` history rows before the compacted revision. The next commit executes it.
-    /// Returns whether there are more. Call this between entries. One slice costs about as much as `rows_max` puts.
-    /// After a restart, it continues from the last commit.
-    ///
-    /// # Errors
-    /// [`TableError`]; the machine must be dropped.
-    ///
-    /// # Panics
-    /// If `rows_max` is 0.
-    pub fn compact_slice(&mut self, rows_max: usize) -> Result<bool, TableError> {
+    /// See [`crate::Kv::compact_slice`].
+    pub(crate) fn compact_slice(&mut self, rows_max: usize) -> Result<bool, TableError> {
         assert!(rows_max > 0, "a slice has at least one row");
         if !self.has_garbage() {
             return Ok(false);

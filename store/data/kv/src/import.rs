@@ -9,10 +9,11 @@
 //!
 //! **Invariant:** the same records give the same rows and the same state hash on every replica.
 
-use crate::auth::Permission;
+use crate::auth_apply::ImportedAuth;
 use crate::kv::{Kv, KvOptions, OpenError};
+use crate::lease;
 use crate::request::KeyValue;
-use crate::row::{self, Lease, Position, PutMeta, Stored};
+use crate::row::{Position, Stored};
 use quorate_table::{TableError, Tables};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, Term};
 
@@ -58,19 +59,6 @@ pub struct ImportedLease {
     pub remaining_ttl_s: i64,
 }
 
-/// The users and roles at the start of the new store.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ImportedAuth {
-    /// Whether access control is enabled.
-    pub enabled: bool,
-    /// The revision of the access rules.
-    pub revision: u64,
-    /// Name, password hash if there is one, and roles.
-    pub users: Vec<(String, Option<Bytes>, Vec<String>)>,
-    /// Name and permissions.
-    pub roles: Vec<(String, Vec<Permission>)>,
-}
-
 /// Why records cannot be imported. The caller must delete the tables.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
@@ -110,9 +98,9 @@ impl Import {
     pub fn new(tables: Box<dyn Tables>, compacted: Revision) -> Result<Self, ImportError> {
         let mut kv = Kv::open_with(tables, KvOptions::default()).map_err(ImportError::Open)?;
         assert!(kv.applied().0 == LogIndex(0) && kv.revision() == Revision(1), "the tables are empty");
-        kv.meta.compacted = compacted;
-        kv.meta.purged = compacted;
-        kv.meta.revision = compacted.max(Revision(1));
+        kv.store.meta.compacted = compacted;
+        kv.store.meta.purged = compacted;
+        kv.store.meta.revision = compacted.max(Revision(1));
         Ok(Import { kv, next: Position::start_of(Revision(0)) })
     }
 
@@ -137,25 +125,24 @@ impl Import {
         }
         let position = self.next;
         self.next.sub += 1;
-        let previous = self.kv.read(revision, |state| state.get(&key))?;
-        let is_past = revision < self.kv.meta.compacted;
+        let previous = self.kv.store.read(revision, |state| state.get(&key))?;
+        let is_past = revision < self.kv.store.meta.compacted;
         let changed_before = previous.as_ref().is_some_and(|stored| stored.pair.mod_revision == revision);
         if changed_before && !is_past {
             return refuse("its key already changed at this revision");
         }
         match record {
             Record::Put(pair) => {
-                if let Some(what) = contradiction(&pair, previous.as_ref(), self.kv.meta.compacted) {
+                if let Some(what) = contradiction(&pair, previous.as_ref(), self.kv.store.meta.compacted) {
                     return refuse(what);
                 }
-                self.kv.import_put(position, &pair, previous.as_ref())?;
+                self.kv.store.import(position, &key, Some(&pair), previous.as_ref())?;
             }
-            Record::Delete { .. } if previous.is_none() && revision > self.kv.meta.compacted => {
+            Record::Delete { .. } if previous.is_none() && revision > self.kv.store.meta.compacted => {
                 return refuse("it deletes a key that does not exist");
             }
-            Record::Delete { .. } => self.kv.import_delete(position, &key, previous.as_ref()),
+            Record::Delete { .. } => self.kv.store.import(position, &key, None, previous.as_ref())?,
         }
-        self.kv.meta.revision = self.kv.meta.revision.max(revision);
         if self.kv.pending_len_bytes() >= BATCH_LEN_BYTES {
             self.kv.commit()?;
         }
@@ -169,7 +156,7 @@ impl Import {
     pub fn add_lease(&mut self, lease: ImportedLease) -> Result<(), ImportError> {
         let ImportedLease { id, granted_ttl_s, remaining_ttl_s } = lease;
         let in_range = |ttl_s: i64| (1..=crate::LEASE_TTL_MAX_S).contains(&ttl_s);
-        let is_new = id.0 != 0 && self.kv.find_lease(id)?.is_none();
+        let is_new = id.0 != 0 && lease::find(&self.kv.store.rows.read(), id)?.is_none();
         if !is_new || !in_range(granted_ttl_s) || !in_range(remaining_ttl_s) {
             return Err(ImportError::Lease { id });
         }
@@ -187,7 +174,7 @@ impl Import {
     /// # Errors
     /// [`ImportError`].
     pub fn grant_missing_leases(&mut self, ttl_s: i64) -> Result<u64, ImportError> {
-        let missing = self.kv.missing_leases()?;
+        let missing = lease::missing(&self.kv.store.rows.read())?;
         for id in &missing {
             self.add_lease(ImportedLease { id: *id, granted_ttl_s: ttl_s, remaining_ttl_s: ttl_s })?;
         }
@@ -210,7 +197,7 @@ impl Import {
     /// # Errors
     /// [`ImportError`].
     pub fn finish(mut self, index: LogIndex, term: Term) -> Result<Kv, ImportError> {
-        (self.kv.meta.applied, self.kv.meta.term) = (index, term);
+        (self.kv.store.meta.applied, self.kv.store.meta.term) = (index, term);
         self.kv.commit()?;
         Ok(self.kv)
     }
@@ -232,55 +219,4 @@ fn contradiction(pair: &KeyValue, previous: Option<&Stored>, compacted: Revision
         None => (created, pair.version) == (changed, 1),
     };
     (!fits).then_some("it does not follow the key's previous version")
-}
-
-impl Kv {
-    /// Sets the current pair of its key, with a history row if the revision is readable.
-    fn import_put(
-        &mut self,
-        position: Position,
-        pair: &KeyValue,
-        previous: Option<&Stored>,
-    ) -> Result<(), TableError> {
-        let mut out = Vec::with_capacity(row::pair_len_max(&pair.value));
-        row::put_pair(&mut out, pair);
-        let put = PutMeta { create_revision: pair.create_revision, version: pair.version, lease: pair.lease };
-        self.import_change(position, &pair.key, Some(put), previous);
-        let lease_before = previous.and_then(|stored| stored.pair.lease);
-        self.set_current(&pair.key, Some(Bytes::from(out)), previous);
-        self.move_lease(&pair.key, lease_before, pair.lease);
-        if previous.is_none() {
-            self.counts.created(&pair.key, &self.rows.read())?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the current pair of `key`, with a history row if the revision is readable.
-    fn import_delete(&mut self, position: Position, key: &Bytes, previous: Option<&Stored>) {
-        self.import_change(position, key, None, previous);
-        let Some(previous) = previous else { return };
-        self.set_current(key, None, Some(previous));
-        self.move_lease(key, previous.pair.lease, None);
-        self.counts.deleted(key);
-    }
-
-    fn import_change(
-        &mut self,
-        position: Position,
-        key: &Bytes,
-        put: Option<PutMeta>,
-        previous: Option<&Stored>,
-    ) {
-        if position.revision < self.meta.compacted {
-            return;
-        }
-        // Pairs from before the compacted revision are not readable, so no replica needs them.
-        let previous = previous.filter(|_| position.revision > self.meta.compacted);
-        self.stage_change(Vec::new(), position, key, put, previous);
-    }
-
-    fn import_lease(&mut self, id: LeaseId, granted_ttl_s: i64, remaining_ttl_s: i64) {
-        let lease = Lease { ttl_s: granted_ttl_s, expiry_ns: self.expiry_after(remaining_ttl_s), renewal: 0 };
-        self.leases.set(&mut self.rows, id, None, Some(lease));
-    }
 }

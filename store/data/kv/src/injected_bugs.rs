@@ -52,7 +52,7 @@ fn an_unchecked_nested_transaction_writes_without_permission() {
         let put = PutRequest { key: "z".into(), ..PutRequest::default() };
         let nested = TxnRequest { success: vec![Operation::Put(put)], ..TxnRequest::default() };
         let txn = TxnRequest { success: vec![Operation::Txn(nested)], ..TxnRequest::default() };
-        let revision = kv.auth.revision();
+        let revision = kv.commit().unwrap().view.auth().revision();
         as_user(&mut kv, revision, Command::Txn(txn))
     });
     assert_eq!((right, wrong), (Err(Refusal::PermissionDenied), Ok(())));
@@ -62,7 +62,7 @@ fn an_unchecked_nested_transaction_writes_without_permission() {
 fn a_write_with_old_permissions_is_executed_after_a_change() {
     let (right, wrong) = compare(Bug::OldPermissionsAccepted, || {
         let mut kv = guarded();
-        let old = kv.auth.revision();
+        let old = kv.commit().unwrap().view.auth().revision();
         apply(&mut kv, Envelope::by_node(Command::Auth(AuthCommand::RoleAdd { name: "new".into() })));
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         as_user(&mut kv, old, Command::Put(put))

@@ -1,21 +1,26 @@
-//! The state machine: its state, and how it is opened and committed. `apply` executes the entries.
+//! The state machine: how it is opened, how it applies each command, and how it is committed.
+//!
+//! Each handler first does all checks that can reject the command, and then makes its changes. A handler returns
+//! [`ReadError`] only from these checks or if the tables failed. A failure of the tables stops the machine, so no
+//! command is ever half done.
 
 use crate::alarm_rows::Alarms;
 use crate::auth::Auth;
-use crate::count::Counts;
+use crate::auth_apply::{AuthChange, authorize};
+use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
-use crate::members;
-use crate::meta::{self, FORMAT, Meta, MetaError};
-use crate::request::{Outcome, Refusal};
-use crate::row;
+use crate::meta::{self, FORMAT, MetaError};
+use crate::request::{Command, Outcome, Refusal};
+use crate::session::{self, Admission};
 use crate::session_rows::{SESSIONS_MAX, SessionIndex};
-use crate::staged_rows::StagedRows;
-use crate::state::StoreState;
+use crate::state::ReadError;
+use crate::store::Store;
+use crate::validate::validate;
 use crate::view::{Indexes, View};
-use quorate_membership::Members;
+use crate::{members, row};
 use quorate_table::{Persist, Read, TableError, Tables};
-use quorate_types::{Bytes, LogIndex, Revision, StateHash, Term};
+use quorate_types::{Bytes, LeaseId, LogIndex, Revision, StateHash, Term, bug};
 use std::fmt;
 use std::sync::Arc;
 
@@ -73,23 +78,17 @@ pub struct Committed {
 /// The state machine; see the crate. After any [`TableError`], it must be dropped. Everything that it committed before
 /// is consistent.
 pub struct Kv {
-    pub(crate) rows: StagedRows,
-    pub(crate) options: KvOptions,
-    pub(crate) meta: Meta,
-    pub(crate) counts: Counts,
-    pub(crate) leases: LeaseIndex,
-    pub(crate) sessions: SessionIndex,
-    pub(crate) alarms: Alarms,
-    pub(crate) members: Arc<Members>,
-    pub(crate) auth: Auth,
-    pub(crate) events: Vec<Event>,
+    pub(crate) store: Store,
+    options: KvOptions,
+    indexes: Indexes,
+    sessions: SessionIndex,
     configuration: Bytes,
     view: Arc<View>,
 }
 
 impl fmt::Debug for Kv {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kv").field("meta", &self.meta).finish_non_exhaustive()
+        f.debug_struct("Kv").field("meta", &self.store.meta).finish_non_exhaustive()
     }
 }
 
@@ -107,38 +106,114 @@ impl Kv {
     /// # Errors
     /// [`OpenError`]; nothing was changed.
     pub fn open_with(tables: Box<dyn Tables>, options: KvOptions) -> Result<Self, OpenError> {
-        let (meta, hash) = Meta::open(&*tables)?;
-        let counts = Counts::open(&*tables)?;
-        let leases = LeaseIndex::open(&*tables)?;
-        let sessions = SessionIndex::open(&*tables)?;
-        let alarms = Alarms::open(&*tables)?;
-        let members = members::open(&*tables)?;
-        let auth = Auth::open(&*tables)?;
-        let configuration = meta::configuration(&*tables)?;
-        let indexes = Indexes {
-            counts: counts.tree().clone(),
-            leases: leases.clone(),
-            alarms: alarms.clone(),
-            members: members.clone(),
-            auth: auth.clone(),
+        let store = Store::open(tables)?;
+        let rows = store.rows.committed();
+        let (leases, sessions) = (LeaseIndex::open(rows)?, SessionIndex::open(rows)?);
+        let (alarms, members, auth) = (Alarms::open(rows)?, members::open(rows)?, Auth::open(rows)?);
+        let (indexes, configuration) =
+            (Indexes { leases, alarms, members, auth }, meta::configuration(rows)?);
+        let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
+        Ok(Kv { store, options, indexes, sessions, configuration, view })
+    }
+
+    /// Applies the log entry at `index`. Later entries see its changes at once, readers after [`Kv::commit`]. Without
+    /// an envelope (the first entry of a leader, or a configuration), only the applied index changes. A rejected
+    /// command changes only the applied index and the cluster time.
+    ///
+    /// # Errors
+    /// [`TableError`]; the machine must be dropped.
+    ///
+    /// # Panics
+    /// If `index` does not follow the last applied one, or `term` is lower than the last one.
+    pub fn apply(
+        &mut self,
+        index: LogIndex,
+        term: Term,
+        envelope: Option<&Envelope>,
+    ) -> Result<Applied, TableError> {
+        let meta = &mut self.store.meta;
+        bug!(ApplyTwiceAfterRestart, (meta.applied, meta.term) = (index.previous(), term));
+        assert_eq!(index, meta.applied.next(), "entries are applied one after the other");
+        assert!(term >= meta.term, "terms never decrease along a log");
+        (meta.applied, meta.term) = (index, term);
+        let Some(envelope) = envelope else {
+            return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
-        let rows = StagedRows::new(tables, hash);
-        let view = Arc::new(View::new(&rows, meta, indexes, configuration.clone()));
-        let events = Vec::new();
-        Ok(Kv {
-            rows,
-            options,
-            meta,
-            counts,
-            leases,
-            sessions,
-            alarms,
-            members,
-            auth,
-            events,
-            configuration,
-            view,
-        })
+        meta.cluster_time_ns = meta.cluster_time_ns.max(envelope.cluster_time_ns);
+        match self.apply_envelope(envelope) {
+            Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
+            Err(ReadError::Refused(refusal)) => {
+                Ok(Applied { outcome: Err(refusal), revision: self.revision() })
+            }
+            Err(ReadError::Tables(error)) => Err(error),
+        }
+    }
+
+    /// Checks permissions and executes the command. Also returns the revision for the response.
+    fn apply_envelope(&mut self, envelope: &Envelope) -> Result<(Outcome, Revision), ReadError> {
+        let user = authorize(&self.indexes.auth, &self.store.rows, envelope)?;
+        let Some(write) = envelope.session else {
+            return Ok((self.apply_command(&envelope.command, user)?, self.revision()));
+        };
+        match session::admit(&self.store, write, &envelope.command, user)? {
+            Admission::Repeated(outcome, revision) => Ok((outcome, revision)),
+            Admission::New(session) => {
+                let outcome = self.apply_command(&envelope.command, user)?;
+                self.sessions.record(&mut self.store, write, &session, &outcome)?;
+                Ok((outcome, self.revision()))
+            }
+        }
+    }
+
+    fn apply_command(&mut self, command: &Command, user: &str) -> Result<Outcome, ReadError> {
+        let Kv { store, options, sessions, indexes: Indexes { leases, alarms, members, .. }, .. } = self;
+        validate(command)?;
+        alarms.admit(command)?;
+        match command {
+            Command::Put(request) => store.apply_put(request),
+            Command::Delete(request) => store.apply_delete(request),
+            Command::Txn(request) => Ok(Outcome::Txn(store.apply_txn(request)?)),
+            Command::Compact { revision } => store.compact(*revision),
+            Command::LeaseGrant { id, ttl_s } => {
+                leases.grant(store, *id, options.lease_ttl_min_s.max(*ttl_s).max(1))
+            }
+            Command::LeaseRevoke { id } => leases.revoke(store, *id),
+            Command::LeaseRenew { ids } => leases.renew(store, ids),
+            Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
+            Command::Tick => Ok(Outcome::Done),
+            Command::SessionOpen => sessions.begin(store, user, options.sessions_max),
+            Command::SessionClose { id } => sessions.close(store, *id),
+            Command::Alarm(command) => Ok(alarms.apply(&mut store.rows, *command)?),
+            Command::Members(command) => Ok(members::apply(members, &mut store.rows, command)?),
+            Command::Auth(change) => Ok(self.change_auth().apply(change)?),
+        }
+    }
+
+    pub(crate) fn change_auth(&mut self) -> AuthChange<'_> {
+        AuthChange { auth: &mut self.indexes.auth, rows: &mut self.store.rows }
+    }
+
+    pub(crate) fn import_lease(&mut self, id: LeaseId, granted_ttl_s: i64, remaining_ttl_s: i64) {
+        self.indexes.leases.add(&mut self.store, id, granted_ttl_s, remaining_ttl_s);
+    }
+
+    /// Whether [`Kv::compact_slice`] still has rows to delete.
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        self.store.has_garbage()
+    }
+
+    /// Stages the deletion of up to `rows_max` history rows before the compacted revision. The next commit executes it.
+    /// Returns whether there are more. Call this between entries. One slice costs about as much as `rows_max` puts.
+    /// After a restart, it continues from the last commit.
+    ///
+    /// # Errors
+    /// [`TableError`]; the machine must be dropped.
+    ///
+    /// # Panics
+    /// If `rows_max` is 0.
+    pub fn compact_slice(&mut self, rows_max: usize) -> Result<bool, TableError> {
+        self.store.compact_slice(rows_max)
     }
 
     #[must_use]
@@ -149,26 +224,26 @@ impl Kv {
     /// The last applied entry and its term, committed or not.
     #[must_use]
     pub fn applied(&self) -> (LogIndex, Term) {
-        (self.meta.applied, self.meta.term)
+        (self.store.meta.applied, self.store.meta.term)
     }
 
     /// The revision of the store, including uncommitted changes.
     #[must_use]
     pub fn revision(&self) -> Revision {
-        self.meta.revision
+        self.store.meta.revision
     }
 
     /// The hash of all replicated data, including uncommitted changes. Equal on all replicas that applied the same
     /// entries.
     #[must_use]
     pub fn state_hash(&self) -> StateHash {
-        self.rows.hash()
+        self.store.rows.hash()
     }
 
     /// The cluster time of the last applied entry, in nanoseconds.
     #[must_use]
     pub fn cluster_time_ns(&self) -> u64 {
-        self.meta.cluster_time_ns
+        self.store.meta.cluster_time_ns
     }
 
     #[must_use]
@@ -180,13 +255,13 @@ impl Kv {
     /// snapshot: then get a new one.
     #[must_use]
     pub fn persist_handle(&self) -> Arc<dyn Persist> {
-        self.rows.persist_handle()
+        self.store.rows.persist_handle()
     }
 
     /// The size of the rows that the next commit will write, with which the caller can limit a batch.
     #[must_use]
     pub fn pending_len_bytes(&self) -> usize {
-        self.rows.changes_len_bytes()
+        self.store.rows.changes_len_bytes()
     }
 
     /// The last value of [`Kv::set_configuration`]; empty if there is none.
@@ -199,14 +274,14 @@ impl Kv {
     /// commit.
     pub fn set_configuration(&mut self, configuration: Bytes) {
         let (key, value) = meta::configuration_row(&configuration);
-        self.rows.put_unhashed(row::META, key, value);
+        self.store.rows.put_unhashed(row::META, key, value);
         self.configuration = configuration;
     }
 
     /// The rows as of the last commit, including those of other machines in the same tables.
     #[must_use]
     pub fn rows(&self) -> &dyn Read {
-        self.rows.committed()
+        self.store.rows.committed()
     }
 
     /// Makes all applied entries visible, atomically.
@@ -214,33 +289,10 @@ impl Kv {
     /// # Errors
     /// [`TableError`]; nothing of the batch is visible, and the machine must be dropped.
     pub fn commit(&mut self) -> Result<Committed, TableError> {
-        if !self.rows.has_changes() && self.meta == *self.view.meta() {
-            assert!(self.events.is_empty(), "each event changes a row");
+        let Some(events) = self.store.commit(self.view.meta())? else {
             return Ok(Committed { view: self.view(), events: Vec::new() });
-        }
-        self.counts.stage(&mut self.rows);
-        let (key, value) = self.meta.row(self.rows.hash());
-        self.rows.put_unhashed(row::META, key, value);
-        self.rows.commit()?;
-        let indexes = Indexes {
-            counts: self.counts.tree().clone(),
-            leases: self.leases.clone(),
-            alarms: self.alarms.clone(),
-            members: self.members.clone(),
-            auth: self.auth.clone(),
         };
-        self.view = Arc::new(View::new(&self.rows, self.meta, indexes, self.configuration.clone()));
-        Ok(Committed { view: self.view(), events: std::mem::take(&mut self.events) })
-    }
-
-    /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
-    pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
-        let rows = self.rows.read();
-        read(&StoreState {
-            rows: &rows,
-            counts: self.counts.tree(),
-            revision,
-            compacted: self.meta.compacted,
-        })
+        self.view = Arc::new(View::new(&self.store, self.indexes.clone(), self.configuration.clone()));
+        Ok(Committed { view: self.view(), events })
     }
 }

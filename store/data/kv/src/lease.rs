@@ -60,6 +60,20 @@ pub(crate) fn keys(rows: &dyn Read, id: LeaseId) -> impl Iterator<Item = Result<
         .map(|item| Ok(item?.0.slice(8..)))
 }
 
+/// The leases that keys refer to but that do not exist, in order.
+pub(crate) fn missing(rows: &dyn Read) -> Result<Vec<LeaseId>, TableError> {
+    let mut missing: Vec<LeaseId> = Vec::new();
+    for item in rows.range(row::LEASE_KEYS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+        let (member, _) = item?;
+        let id = member.get(..8).ok_or_else(|| row::corrupt("lease key", &member))?;
+        let id = row::lease_id(id)?;
+        if missing.last() != Some(&id) && find(rows, id)?.is_none() {
+            missing.push(id);
+        }
+    }
+    Ok(missing)
+}
+
 /// Whole seconds until `expiry_ns`; 0 if it has passed.
 pub(crate) fn remaining_s(expiry_ns: u64, now_ns: u64) -> i64 {
     (expiry_ns.saturating_sub(now_ns) / NS_PER_S) as i64

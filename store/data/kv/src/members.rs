@@ -2,8 +2,10 @@
 //!
 //! **Invariant:** the list has exactly the content of the rows, and all of them are part of the state hash.
 
+use crate::request::{Outcome, Refusal};
 use crate::row;
-use quorate_membership::{Members, ROW_PREFIX};
+use crate::staged_rows::StagedRows;
+use quorate_membership::{MemberCommand, Members, ROW_PREFIX};
 use quorate_table::{Direction, Read, TableError};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,4 +15,20 @@ pub(crate) fn open(rows: &dyn Read) -> Result<Arc<Members>, TableError> {
     let ours = rows.take_while(|item| item.as_ref().map_or(true, |(key, _)| key.starts_with(ROW_PREFIX)));
     let list = Members::from_rows(ours.collect::<Result<Vec<_>, _>>()?);
     list.map(Arc::new).map_err(|damaged| row::corrupt("member row", &damaged.key))
+}
+
+/// Changes the list and its rows.
+pub(crate) fn apply(
+    members: &mut Arc<Members>,
+    rows: &mut StagedRows,
+    command: &MemberCommand,
+) -> Result<Outcome, Refusal> {
+    let list = members.apply(command).map_err(Refusal::Members)?;
+    let before = members.rows_unlike(&list);
+    for (key, row) in list.rows_unlike(members) {
+        let old = before.get(&key).map(|old| &old[..]);
+        rows.replace(row::META, key, old, Some(row));
+    }
+    *members = Arc::new(list);
+    Ok(Outcome::Members(members.clone()))
 }

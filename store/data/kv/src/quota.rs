@@ -112,7 +112,7 @@ impl Quota {
     /// # Errors
     /// [`Refusal::NoSpace`] or [`Refusal::Corrupt`].
     pub fn admit(self, view: &View, command: &Command) -> Result<(), Refusal> {
-        view.alarms.admit(command)?;
+        view.indexes.alarms.admit(command)?;
         if self.len_bytes == 0 {
             return Ok(());
         }
@@ -135,7 +135,7 @@ impl Quota {
     /// progress have filled the store, or the end of an alarm.
     #[must_use]
     pub fn due_command(self, view: &View, member: NodeId) -> Option<Command> {
-        if view.alarms.has_system_no_space() && self.has_room(view) {
+        if view.indexes.alarms.has_system_no_space() && self.has_room(view) {
             return Some(Command::Alarm(AlarmCommand::Clear));
         }
         let is_full = self.len_bytes > 0 && view.live_len_bytes() >= self.len_bytes;

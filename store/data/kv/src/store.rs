@@ -1,12 +1,26 @@
-//! The two changes of a key, put and delete, with everything that they affect: rows, state hash, counts, leases and
-//! events.
+//! The keys with their revisions, and the two changes of a key: put and delete.
+//!
+//! **Invariant:** the current pairs, their history, their counts, the keys of leases and the events change together.
 
+use crate::count::Counts;
+use crate::count_tree::CountTree;
 use crate::event::{Event, EventKind};
-use crate::kv::Kv;
+use crate::meta::{Meta, MetaError};
 use crate::request::KeyValue;
 use crate::row::{self, Position, PutMeta, Stored};
-use quorate_table::TableError;
+use crate::staged_rows::StagedRows;
+use crate::state::StoreState;
+use quorate_table::{TableError, Tables};
 use quorate_types::{Bytes, LeaseId, Revision};
+
+pub(crate) struct Store {
+    /// Leases, sessions, alarms and access rules have their rows here, too.
+    pub(crate) rows: StagedRows,
+    pub(crate) meta: Meta,
+    counts: Counts,
+    /// The changes since the last commit.
+    events: Vec<Event>,
+}
 
 /// The new revision of an entry. The store adopts it only if something changed.
 pub(crate) struct Writing {
@@ -32,7 +46,36 @@ impl Writing {
     }
 }
 
-impl Kv {
+impl Store {
+    pub(crate) fn open(tables: Box<dyn Tables>) -> Result<Self, MetaError> {
+        let (meta, hash) = Meta::open(&*tables)?;
+        let counts = Counts::open(&*tables)?;
+        Ok(Store { rows: StagedRows::new(tables, hash), meta, counts, events: Vec::new() })
+    }
+
+    pub(crate) fn counts(&self) -> &CountTree {
+        self.counts.tree()
+    }
+
+    /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
+    pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
+        let (rows, compacted) = (self.rows.read(), self.meta.compacted);
+        read(&StoreState { rows: &rows, counts: self.counts(), revision, compacted })
+    }
+
+    /// Writes all changes and returns their events. `None` if nothing has changed since `committed`.
+    pub(crate) fn commit(&mut self, committed: &Meta) -> Result<Option<Vec<Event>>, TableError> {
+        if !self.rows.has_changes() && self.meta == *committed {
+            assert!(self.events.is_empty(), "each event changes a row");
+            return Ok(None);
+        }
+        self.counts.stage(&mut self.rows);
+        let (key, value) = self.meta.row(self.rows.hash());
+        self.rows.put_unhashed(row::META, key, value);
+        self.rows.commit()?;
+        Ok(Some(std::mem::take(&mut self.events)))
+    }
+
     /// Starts the next revision.
     pub(crate) fn begin(&self) -> Writing {
         Writing { revision: self.meta.revision.next(), next_sub: 0 }
@@ -56,18 +99,12 @@ impl Kv {
         previous: Option<Stored>,
     ) -> Result<(), TableError> {
         let position = writing.next();
-        let put = PutMeta {
-            create_revision: previous
-                .as_ref()
-                .map_or(position.revision, |stored| stored.pair.create_revision),
-            version: previous.as_ref().map_or(1, |stored| stored.pair.version + 1),
-            lease,
-        };
+        let before = previous.as_ref().map(|stored| &stored.pair);
         let pair = KeyValue {
             key: key.clone(),
-            create_revision: put.create_revision,
+            create_revision: before.map_or(position.revision, |pair| pair.create_revision),
             mod_revision: position.revision,
-            version: put.version,
+            version: before.map_or(1, |pair| pair.version + 1),
             value,
             lease,
         };
@@ -76,14 +113,8 @@ impl Kv {
             Vec::with_capacity(row::pair_len_max(&pair.value) + self.change_len_max(key, previous.as_ref()));
         row::put_pair(&mut out, &pair);
         let row_end = out.len();
-        let buffer = self.stage_change(out, position, key, Some(put), previous.as_ref());
-        let row = buffer.slice(..row_end);
-
-        self.set_current(key, Some(row), previous.as_ref());
-        self.move_lease(key, previous.as_ref().and_then(|stored| stored.pair.lease), lease);
-        if previous.is_none() {
-            self.counts.created(key, &self.rows.read())?;
-        }
+        let buffer = self.stage_change(out, position, key, Some(&pair), previous.as_ref());
+        self.put_current(&pair, buffer.slice(..row_end), previous.as_ref())?;
         self.events.push(Event {
             kind: EventKind::Put,
             kv: pair,
@@ -98,16 +129,58 @@ impl Kv {
         let key = previous.pair.key.clone();
         let out = Vec::with_capacity(self.change_len_max(&key, Some(&previous)));
         self.stage_change(out, position, &key, None, Some(&previous));
-
-        self.set_current(&key, None, Some(&previous));
-        self.move_lease(&key, previous.pair.lease, None);
-        self.counts.deleted(&key);
+        self.delete_current(&previous);
         let kv = KeyValue { key, mod_revision: position.revision, ..KeyValue::default() };
         self.events.push(Event { kind: EventKind::Delete, kv, prev_kv: Some(previous.pair) });
     }
 
+    /// Repeats a change from a backup: `pair`, or a deletion. It has a history row if its revision is readable.
+    pub(crate) fn import(
+        &mut self,
+        position: Position,
+        key: &Bytes,
+        pair: Option<&KeyValue>,
+        previous: Option<&Stored>,
+    ) -> Result<(), TableError> {
+        self.meta.revision = self.meta.revision.max(position.revision);
+        if position.revision >= self.meta.compacted {
+            // Pairs from before the compacted revision are not readable, so no replica needs them.
+            let previous = previous.filter(|_| position.revision > self.meta.compacted);
+            self.stage_change(Vec::new(), position, key, pair, previous);
+        }
+        if let Some(pair) = pair {
+            let mut out = Vec::with_capacity(row::pair_len_max(&pair.value));
+            row::put_pair(&mut out, pair);
+            self.put_current(pair, Bytes::from(out), previous)?;
+        } else if let Some(previous) = previous {
+            self.delete_current(previous);
+        }
+        Ok(())
+    }
+
+    fn put_current(
+        &mut self,
+        pair: &KeyValue,
+        row: Bytes,
+        previous: Option<&Stored>,
+    ) -> Result<(), TableError> {
+        self.set_current(&pair.key, Some(row), previous);
+        self.move_lease(&pair.key, previous.and_then(|stored| stored.pair.lease), pair.lease);
+        if previous.is_none() {
+            self.counts.created(&pair.key, &self.rows.read())?;
+        }
+        Ok(())
+    }
+
+    fn delete_current(&mut self, previous: &Stored) {
+        let KeyValue { key, lease, .. } = &previous.pair;
+        self.set_current(key, None, Some(previous));
+        self.move_lease(key, *lease, None);
+        self.counts.deleted(key);
+    }
+
     /// Replaces or deletes the row of the current pair.
-    pub(crate) fn set_current(&mut self, key: &Bytes, row: Option<Bytes>, previous: Option<&Stored>) {
+    fn set_current(&mut self, key: &Bytes, row: Option<Bytes>, previous: Option<&Stored>) {
         let from = previous.map(|stored| &stored.row[..]);
         let len_bytes = |row: Option<&[u8]>| row.map_or(0, |row| (key.len() + row.len()) as u64);
         self.meta.live_len_bytes += len_bytes(row.as_deref());
@@ -122,14 +195,19 @@ impl Kv {
 
     /// Stages the history row of a change, and its index row if the change replaces a pair. Appends both to `out` and
     /// returns the whole buffer.
-    pub(crate) fn stage_change(
+    fn stage_change(
         &mut self,
         mut out: Vec<u8>,
         position: Position,
         key: &[u8],
-        put: Option<PutMeta>,
+        pair: Option<&KeyValue>,
         previous: Option<&Stored>,
     ) -> Bytes {
+        let put = pair.map(|&KeyValue { create_revision, version, lease, .. }| PutMeta {
+            create_revision,
+            version,
+            lease,
+        });
         let key_start = out.len();
         out.extend_from_slice(&position.key());
         let change_start = out.len();
@@ -153,7 +231,7 @@ impl Kv {
     }
 
     /// Moves `key` from one lease to another.
-    pub(crate) fn move_lease(&mut self, key: &[u8], from: Option<LeaseId>, to: Option<LeaseId>) {
+    fn move_lease(&mut self, key: &[u8], from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;
         }

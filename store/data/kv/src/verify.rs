@@ -142,7 +142,7 @@ fn verify_leases(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> {
         leases.push((lease.expiry_ns, row::lease_id(&key)?, lease.renewal));
     }
     leases.sort_unstable();
-    ensure(view.leases.iter().eq(leases), || Damage::LeaseExpiry)
+    ensure(view.indexes.leases.iter().eq(leases), || Damage::LeaseExpiry)
 }
 
 fn verify_alarms_and_members(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> {
@@ -152,8 +152,8 @@ fn verify_alarms_and_members(view: &View, hash: &mut StateHash) -> Result<(), Ve
             hash.add(&row::hash(row::META, &key, &value));
         }
     }
-    ensure(Alarms::open(&*view.rows)?.iter().eq(view.alarms.iter()), || Damage::Alarms)?;
-    ensure(members::open(&*view.rows)? == view.members, || Damage::Members)
+    ensure(Alarms::open(&*view.rows)?.iter().eq(view.indexes.alarms.iter()), || Damage::Alarms)?;
+    ensure(members::open(&*view.rows)? == view.indexes.members, || Damage::Members)
 }
 
 fn verify_lease_keys(view: &View) -> Result<(), VerifyError> {

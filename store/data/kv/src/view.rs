@@ -8,8 +8,8 @@ use crate::lease::{self, LeaseIndex};
 use crate::meta::Meta;
 use crate::request::{KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use crate::rights::Need;
-use crate::staged_rows::StagedRows;
 use crate::state::{ReadError, StoreState};
+use crate::store::Store;
 use crate::validate::{is_read_only, validate_range, validate_txn};
 use crate::{range, txn};
 use quorate_membership::Members;
@@ -22,19 +22,16 @@ use std::sync::Arc;
 pub struct View {
     pub(crate) rows: Arc<dyn Snapshot>,
     pub(crate) counts: CountTree,
-    pub(crate) leases: LeaseIndex,
-    pub(crate) alarms: Alarms,
-    pub(crate) members: Arc<Members>,
-    pub(crate) auth: Auth,
+    pub(crate) indexes: Indexes,
     meta: Meta,
     state_hash: StateHash,
     configuration: Bytes,
     len_bytes: u64,
 }
 
-/// The indexes that are kept in memory. Cheap to copy.
+/// The replicated state that is kept in memory as well as in rows. A copy costs O(1).
+#[derive(Clone)]
 pub(crate) struct Indexes {
-    pub(crate) counts: CountTree,
     pub(crate) leases: LeaseIndex,
     pub(crate) alarms: Alarms,
     pub(crate) members: Arc<Members>,
@@ -48,11 +45,11 @@ impl fmt::Debug for View {
 }
 
 impl View {
-    /// The committed `rows`, with the indexes and numbers that belong to them.
-    pub(crate) fn new(rows: &StagedRows, meta: Meta, indexes: Indexes, configuration: Bytes) -> Self {
-        let Indexes { counts, leases, alarms, members, auth } = indexes;
+    /// The state of `store` directly after a commit, with what is kept in memory beside it.
+    pub(crate) fn new(store: &Store, indexes: Indexes, configuration: Bytes) -> Self {
+        let (rows, meta, counts) = (&store.rows, store.meta, store.counts().clone());
         let (state_hash, len_bytes, rows) = (rows.hash(), rows.len_bytes(), rows.snapshot());
-        View { rows, counts, leases, alarms, members, auth, meta, state_hash, configuration, len_bytes }
+        View { rows, counts, indexes, meta, state_hash, configuration, len_bytes }
     }
 
     #[must_use]
@@ -118,7 +115,7 @@ impl View {
     /// keyspace.
     #[must_use]
     pub fn members(&self) -> &Arc<Members> {
-        &self.members
+        &self.indexes.members
     }
 
     #[must_use]
@@ -176,19 +173,19 @@ impl View {
     /// The active alarms, sorted by kind and member.
     #[must_use]
     pub fn alarms(&self) -> Vec<Alarm> {
-        self.alarms.iter().map(|(alarm, _)| alarm).collect()
+        self.indexes.alarms.iter().map(|(alarm, _)| alarm).collect()
     }
 
     /// Whether any member has an active alarm of this kind.
     #[must_use]
     pub fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.alarms.has(kind)
+        self.indexes.alarms.has(kind)
     }
 
     /// Users and roles, and whether access control is enabled.
     #[must_use]
     pub fn auth(&self) -> &Auth {
-        &self.auth
+        &self.indexes.auth
     }
 
     /// Checks whether `by` has all permissions in `needs`.
@@ -198,7 +195,7 @@ impl View {
     pub fn permit(&self, by: Option<&By>, needs: &[Need<'_>]) -> Result<(), ReadError> {
         let mut lease_keys =
             |id| lease::keys(&*self.rows, id).collect::<Result<_, _>>().map_err(ReadError::from);
-        self.auth.decide(by, needs, &mut lease_keys)
+        self.indexes.auth.decide(by, needs, &mut lease_keys)
     }
 
     /// The lease `id` at the cluster time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.
@@ -229,20 +226,20 @@ impl View {
     /// All leases, sorted by expiry.
     #[must_use]
     pub fn leases(&self) -> Vec<LeaseId> {
-        self.leases.iter().map(|(_, id, _)| id).collect()
+        self.indexes.leases.iter().map(|(_, id, _)| id).collect()
     }
 
     /// Up to `limit` leases that have expired at the cluster time `now_ns`, each with its renewal number. This is the
     /// content of [`crate::Command::LeaseExpire`].
     #[must_use]
     pub fn due_leases(&self, now_ns: u64, limit: usize) -> Vec<(LeaseId, u64)> {
-        let due = self.leases.iter().take_while(|(expiry_ns, ..)| *expiry_ns <= now_ns);
+        let due = self.indexes.leases.iter().take_while(|(expiry_ns, ..)| *expiry_ns <= now_ns);
         due.take(limit).map(|(_, id, renewal)| (id, renewal)).collect()
     }
 
     /// The cluster time at which the next lease expires; `None` if there are no leases.
     #[must_use]
     pub fn next_lease_expiry(&self) -> Option<u64> {
-        self.leases.iter().next().map(|(expiry_ns, ..)| expiry_ns)
+        self.indexes.leases.iter().next().map(|(expiry_ns, ..)| expiry_ns)
     }
 }

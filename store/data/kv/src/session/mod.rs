@@ -22,12 +22,12 @@
 mod answer;
 
 use crate::envelope::SessionWrite;
-use crate::kv::Kv;
 use crate::request::{Command, Outcome, Refusal};
-use crate::session_rows::{self, Session};
+use crate::session_rows::{self, Session, SessionIndex};
 use crate::state::ReadError;
+use crate::store::Store;
 use crate::{marks, row};
-use quorate_table::{Direction, TableError};
+use quorate_table::{Direction, Read, TableError};
 use quorate_types::bug;
 use quorate_types::{Bytes, Revision, SessionId};
 use std::ops::Bound;
@@ -40,109 +40,119 @@ pub const KEPT_LEN_MAX_BYTES: u64 = 256 << 10;
 /// hours.
 const USE_GRAIN_NS: u64 = 60 * 1_000_000_000;
 
-impl Kv {
-    /// Opens a session that only `user` can use. An empty name means an anonymous client.
-    pub(crate) fn session_open(&mut self, user: &str) -> Result<Outcome, ReadError> {
-        if self.sessions.len() >= self.options.sessions_max
-            && let Some(idle) = self.sessions.most_idle()
+/// What happens to a numbered write.
+pub(crate) enum Admission {
+    /// It was executed before: its response, and the revision of the store at that time.
+    Repeated(Outcome, Revision),
+    /// It must be executed, and then recorded in this session.
+    New(Session),
+}
+
+/// Checks a numbered write. The session of another user counts as missing, so that nobody can read its responses by
+/// guessing a number.
+pub(crate) fn admit(
+    store: &Store,
+    write: SessionWrite,
+    command: &Command,
+    user: &str,
+) -> Result<Admission, ReadError> {
+    if !is_for_sessions(command) {
+        return Err(Refusal::NotForSessions.into());
+    }
+    let session = find(store, write.session)?.filter(|session| session.owner == user);
+    let session = session.ok_or(Refusal::SessionNotFound)?;
+    let key = session_rows::answer_key(write.session, write.sequence);
+    let mut known = store.rows.read().get(row::SESSIONS, &key)?;
+    bug!(NumberedWriteRepeated, known = None);
+    if let Some(row) = &known {
+        marks::SESSION_ANSWERED_AGAIN.reach();
+        let (outcome, mut revision) = answer::decode(row)?;
+        bug!(RepeatedWriteNewRevision, revision = store.meta.revision);
+        return Ok(Admission::Repeated(outcome, revision));
+    }
+    let acknowledged = session.acknowledged.max(write.acknowledged);
+    let mut is_old = write.sequence <= acknowledged;
+    bug!(LateWriteRepeated, is_old = false);
+    if is_old || write.sequence.saturating_sub(acknowledged) > WINDOW {
+        return Err(Refusal::SessionSequence { acknowledged }.into());
+    }
+    Ok(Admission::New(session))
+}
+
+impl SessionIndex {
+    /// Opens a session that only `user` can use, one of at most `max`. An empty name means an anonymous client.
+    pub(crate) fn begin(&mut self, store: &mut Store, user: &str, max: usize) -> Result<Outcome, ReadError> {
+        if self.len() >= max
+            && let Some(idle) = self.most_idle()
         {
             marks::SESSION_EVICTED.reach();
-            self.end_session(idle)?;
+            self.end(store, idle)?;
         }
-        let id = SessionId(self.meta.applied.0);
+        let id = SessionId(store.meta.applied.0);
         let owner = user.to_owned();
-        let session = Session { used_ns: self.meta.cluster_time_ns, owner, ..Session::default() };
-        self.sessions.set(&mut self.rows, id, None, Some(&session));
+        let session = Session { used_ns: store.meta.cluster_time_ns, owner, ..Session::default() };
+        self.set(&mut store.rows, id, None, Some(&session));
         Ok(Outcome::SessionOpened { id })
     }
 
-    pub(crate) fn session_close(&mut self, id: SessionId) -> Result<Outcome, ReadError> {
-        self.session(id)?.ok_or(Refusal::SessionNotFound)?;
-        self.end_session(id)?;
+    pub(crate) fn close(&mut self, store: &mut Store, id: SessionId) -> Result<Outcome, ReadError> {
+        find(store, id)?.ok_or(Refusal::SessionNotFound)?;
+        self.end(store, id)?;
         Ok(Outcome::Done)
     }
 
-    /// Executes a numbered write, or returns the stored response if it was executed before. Also returns the revision
-    /// of the store at that time. The session of another user counts as missing, so that nobody can read its responses
-    /// by guessing a number.
-    pub(crate) fn apply_in_session(
+    /// Stores the response to a write that was admitted to the session `before`.
+    pub(crate) fn record(
         &mut self,
+        store: &mut Store,
         write: SessionWrite,
-        command: &Command,
-        user: &str,
-    ) -> Result<(Outcome, Revision), ReadError> {
-        if !is_for_sessions(command) {
-            return Err(Refusal::NotForSessions.into());
-        }
-        let before = self.session(write.session)?.filter(|session| session.owner == user);
-        let before = before.ok_or(Refusal::SessionNotFound)?;
-        let key = session_rows::answer_key(write.session, write.sequence);
-        let mut known = self.kept(&key)?;
-        bug!(NumberedWriteRepeated, known = None);
-        if let Some(row) = &known {
-            marks::SESSION_ANSWERED_AGAIN.reach();
-            let (outcome, mut revision) = answer::decode(row)?;
-            bug!(RepeatedWriteNewRevision, revision = self.meta.revision);
-            return Ok((outcome, revision));
-        }
+        before: &Session,
+        outcome: &Outcome,
+    ) -> Result<(), TableError> {
         let acknowledged = before.acknowledged.max(write.acknowledged);
-        let mut is_old = write.sequence <= acknowledged;
-        bug!(LateWriteRepeated, is_old = false);
-        if is_old || write.sequence.saturating_sub(acknowledged) > WINDOW {
-            return Err(Refusal::SessionSequence { acknowledged }.into());
-        }
-        let outcome = self.apply_command(command, user)?;
-        let dropped_len_bytes = self.drop_answers(write.session, acknowledged)?;
         let mut session = Session { acknowledged, ..before.clone() };
-        session.kept_len_bytes -= dropped_len_bytes;
-        if self.meta.cluster_time_ns - session.used_ns >= USE_GRAIN_NS {
-            session.used_ns = self.meta.cluster_time_ns;
+        session.kept_len_bytes -= drop_answers(store, write.session, acknowledged)?;
+        if store.meta.cluster_time_ns - session.used_ns >= USE_GRAIN_NS {
+            session.used_ns = store.meta.cluster_time_ns;
         }
-        let mut kept = answer::encode(&outcome, self.meta.revision);
+        let mut kept = answer::encode(outcome, store.meta.revision);
         if session.kept_len_bytes + kept.len() as u64 > KEPT_LEN_MAX_BYTES {
-            kept = answer::encode(&Outcome::DoneBefore, self.meta.revision);
+            kept = answer::encode(&Outcome::DoneBefore, store.meta.revision);
         }
         session.kept_len_bytes += kept.len() as u64;
-        self.rows.replace(row::SESSIONS, Bytes::copy_from_slice(&key), known.as_deref(), Some(kept));
-        self.sessions.set(&mut self.rows, write.session, Some(&before), Some(&session));
-        Ok((outcome, self.meta.revision))
-    }
-
-    fn session(&self, id: SessionId) -> Result<Option<Session>, TableError> {
-        self.kept(&session_rows::session_key(id))?.map(|row| session_rows::session(&row)).transpose()
-    }
-
-    fn kept(&self, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.read(self.meta.revision, |state| state.rows.get(row::SESSIONS, key))
-    }
-
-    /// Deletes the responses of a session up to a number, and returns their size.
-    fn drop_answers(&mut self, id: SessionId, upto: u64) -> Result<u64, TableError> {
-        let (from, to) = (session_rows::answer_key(id, 0), session_rows::answer_key(id, upto));
-        let rows = self.read(self.meta.revision, |state| {
-            let rows = state.rows.range(
-                row::SESSIONS,
-                (Bound::Included(&from), Bound::Included(&to)),
-                Direction::Forward,
-            );
-            rows.collect::<Result<Vec<_>, TableError>>()
-        })?;
-        let mut len_bytes = 0;
-        for (key, value) in rows {
-            len_bytes += value.len() as u64;
-            self.rows.replace(row::SESSIONS, key, Some(&value), None);
-        }
-        Ok(len_bytes)
+        let key = session_rows::answer_key(write.session, write.sequence);
+        store.rows.replace(row::SESSIONS, Bytes::copy_from_slice(&key), None, Some(kept));
+        self.set(&mut store.rows, write.session, Some(before), Some(&session));
+        Ok(())
     }
 
     /// Removes a session and all its responses, of which there are at most [`WINDOW`].
-    fn end_session(&mut self, id: SessionId) -> Result<(), TableError> {
-        self.drop_answers(id, u64::MAX)?;
-        if let Some(session) = self.session(id)? {
-            self.sessions.set(&mut self.rows, id, Some(&session), None);
+    fn end(&mut self, store: &mut Store, id: SessionId) -> Result<(), TableError> {
+        drop_answers(store, id, u64::MAX)?;
+        if let Some(session) = find(store, id)? {
+            self.set(&mut store.rows, id, Some(&session), None);
         }
         Ok(())
     }
+}
+
+fn find(store: &Store, id: SessionId) -> Result<Option<Session>, TableError> {
+    let row = store.rows.read().get(row::SESSIONS, &session_rows::session_key(id))?;
+    row.map(|row| session_rows::session(&row)).transpose()
+}
+
+/// Deletes the responses of a session up to a number, and returns their size.
+fn drop_answers(store: &mut Store, id: SessionId, upto: u64) -> Result<u64, TableError> {
+    let (from, to) = (session_rows::answer_key(id, 0), session_rows::answer_key(id, upto));
+    let keys = (Bound::Included(&from[..]), Bound::Included(&to[..]));
+    let rows: Vec<_> =
+        store.rows.read().range(row::SESSIONS, keys, Direction::Forward).collect::<Result<_, _>>()?;
+    let mut len_bytes = 0;
+    for (key, value) in rows {
+        len_bytes += value.len() as u64;
+        store.rows.replace(row::SESSIONS, key, Some(&value), None);
+    }
+    Ok(len_bytes)
 }
 
 /// Whether a session supports the command. These are the changes of the data by clients.
