@@ -49,13 +49,42 @@ impl Peer {
 }
 
 /// What the disks of all replicas had at one moment.
-pub(crate) struct Common {
+struct Common {
     /// On every disk.
     version: VersionVector,
     /// On any disk.
     all: VersionVector,
     /// `all` contains every update that was made before this time.
     unix_ms: i64,
+}
+
+/// Which updates are stable.
+///
+/// **Invariant:** `version` never shrinks.
+pub(crate) struct Stability {
+    /// What was reported as stable, even before a restart.
+    version: VersionVector,
+    /// What will be stable once everything is here that the others had.
+    next: Option<Common>,
+}
+
+impl Stability {
+    pub(crate) fn new(version: VersionVector) -> Self {
+        Stability { version, next: None }
+    }
+
+    pub(crate) fn version(&self) -> &VersionVector {
+        &self.version
+    }
+
+    pub(crate) fn raise(&mut self, stable: &VersionVector) {
+        self.version.merge(stable);
+    }
+
+    /// What the others have announced no longer holds.
+    pub(crate) fn restart(&mut self) {
+        self.next = None;
+    }
 }
 
 /// When this replica made its latest updates: the others should have them soon.
@@ -120,8 +149,8 @@ impl Leaderless {
 
     /// Announces this replica's version to `to`.
     pub(crate) fn acknowledge(&self, to: NodeId, request: Option<RequestId>, out: &mut Vec<Effect>) {
-        let durable = self.journal.durable().clone();
-        let unix_ms = self.journal.durable_until(self.unix_ms);
+        let durable = self.log.journal.durable().clone();
+        let unix_ms = self.log.journal.durable_until(self.unix_ms);
         let version = self.copied_here().clone();
         self.send(to, Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms }), out);
     }
@@ -136,7 +165,7 @@ impl Leaderless {
         // All replicas of a node wake it at the same moments, so that their messages travel together.
         let interval_ns = u64::try_from(self.config.announce_interval.as_nanos()).unwrap_or(u64::MAX);
         self.announce_at = Time((self.now.0 / interval_ns + 1).saturating_mul(interval_ns));
-        if !self.has_data {
+        if !self.has_data() {
             return;
         }
         for node in self.others() {
@@ -146,17 +175,17 @@ impl Leaderless {
         self.report_stable(out);
         self.check_arrival(out);
         self.confirm_incarnation(out);
-        if self.replicated < self.own_sequence() || !self.reads.is_empty() {
+        if self.replicated < self.own_sequence() || self.reads.deadline().is_some() {
             self.announce_soon();
         }
     }
 
     /// The updates that have a copy on this replica.
     fn copied_here(&self) -> &VersionVector {
-        bug!(CopyClaimedBeforeSync, return &self.version);
+        bug!(CopyClaimedBeforeSync, return self.log.version());
         match self.config.durability {
-            Durability::Disk => self.journal.durable(),
-            Durability::Memory => &self.version,
+            Durability::Disk => self.log.journal.durable(),
+            Durability::Memory => self.log.version(),
         }
     }
 
@@ -225,14 +254,14 @@ impl Leaderless {
         // Nobody would hear of a write on a node that has left the cluster.
         let is_member = !self.replicas.removed.contains(&self.replica.node);
         let can_write =
-            self.has_data && !self.is_starting() && !self.is_stopped && is_member && self.has_room();
+            self.has_data() && !self.is_starting() && !self.is_stopped && is_member && self.has_room();
         can_write && (!is_strict || is_replicable())
     }
 
     /// Whether the log keeps up with what is written.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.journal.unsynced_bytes() < self.config.max_unsynced_bytes
+        self.log.journal.unsynced_bytes() < self.config.max_unsynced_bytes
     }
 
     /// Reports updates of this replica that have enough copies now.
@@ -269,20 +298,20 @@ impl Leaderless {
     /// on any disk at that moment. Later updates do not matter. Otherwise, nothing would ever be stable while others
     /// write and one link is slow.
     fn report_stable(&mut self, out: &mut Vec<Effect>) {
-        if self.common.is_none() {
-            self.common = self.common_now();
+        if self.stability.next.is_none() {
+            self.stability.next = self.common_now();
         }
         let is_here = |common: &mut Common| {
             bug!(StableBeforeDelivered, return true);
-            self.version.includes(&common.all)
+            self.log.version().includes(&common.all)
         };
         if self.fetcher.has_rows() {
             return marks::STABILITY_WAITED.reach();
         }
-        match self.common.take_if(is_here) {
+        match self.stability.next.take_if(is_here) {
             Some(Common { version, unix_ms, .. }) => {
-                self.stable.merge(&version);
-                self.recent.forget(&version);
+                self.stability.raise(&version);
+                self.log.on_stable(&version);
                 out.push(Effect::Stable { version, unix_ms });
             }
             None => marks::STABILITY_WAITED.reach(),
@@ -292,14 +321,14 @@ impl Leaderless {
     /// What the disks of all replicas have, as far as this replica knows. `None` if one of them has not announced it in
     /// this epoch, or may still take updates of an earlier incarnation.
     fn common_now(&self) -> Option<Common> {
-        let mut version = self.journal.durable().clone();
+        let mut version = self.log.journal.durable().clone();
         let mut all = VersionVector::new();
-        let mut unix_ms = self.journal.durable_until(self.unix_ms);
+        let mut unix_ms = self.log.journal.durable_until(self.unix_ms);
         let mut peers = self.peers.values();
         bug!(StableWithoutOne, _ = peers.next());
         for peer in peers {
             let is_known = |(replica, _)| peer.durable.get(replica).is_some();
-            let mut refuses_earlier = self.version.iter().all(is_known);
+            let mut refuses_earlier = self.log.version().iter().all(is_known);
             bug!(StableBeforeIncarnationKnown, refuses_earlier = true);
             let mut is_of_epoch = peer.epoch == Some(self.replicas.epoch);
             bug!(StableInEarlierEpoch, is_of_epoch = peer.epoch.is_some());

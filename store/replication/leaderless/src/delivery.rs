@@ -9,17 +9,19 @@
 //! Source: Birman, Schiper, Stephenson: "Lightweight causal and atomic group multicast" (1991), §5.1. Difference: a
 //! missing cause is fetched from the replica that sent the update, because that replica has it.
 
-use crate::Leaderless;
-use crate::config::Durability;
+use crate::config::{Config, Durability};
 use crate::input::{Effect, NewUpdate};
+use crate::journal::Journal;
 use crate::marks;
 use crate::message::{Acknowledgment, Body, Record, RequestId, Update};
-use quorate_types::{Dot, NodeId, ReplicaId, Timestamp, VersionVector, bug};
+use crate::recent::Recent;
+use crate::{Data, Leaderless};
+use quorate_types::{Dot, LogIndex, NodeId, ReplicaId, Timestamp, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Updates whose causes are missing, with the replica that sent each.
 #[derive(Default)]
-pub(crate) struct Waiting {
+struct Waiting {
     updates: BTreeMap<Dot, (NodeId, Update)>,
     len_bytes: usize,
 }
@@ -56,25 +58,12 @@ impl Waiting {
         Some(update)
     }
 
-    /// Drops the updates that `node` has made. It may have forgotten them, and asks what is known here. If not, they
-    /// come again.
-    pub(crate) fn forget(&mut self, node: NodeId) {
-        if self.updates.keys().any(|dot| dot.replica.node == node) {
-            self.retain(|_, dot| dot.replica.node != node);
-        }
-    }
-
     fn retain(&mut self, keep: impl Fn(NodeId, Dot) -> bool) {
         self.updates.retain(|dot, (from, _)| keep(*from, *dot));
         self.len_bytes = self.updates.values().map(|(_, update)| update.len_bytes()).sum();
     }
 
-    /// A replica that has what these updates wait for.
-    pub(crate) fn source(&self) -> Option<NodeId> {
-        self.updates.values().next().map(|(from, _)| *from)
-    }
-
-    pub(crate) fn check_invariants(&self, version: &VersionVector, max_bytes: usize) {
+    fn check_invariants(&self, version: &VersionVector, max_bytes: usize) {
         assert!(self.len_bytes <= max_bytes, "memory is bounded");
         for (dot, (_, update)) in &self.updates {
             let is_next = version.get(dot.replica).is_some_and(|sequence| dot.sequence == sequence + 1);
@@ -84,28 +73,148 @@ impl Waiting {
     }
 }
 
+/// The updates that this replica has.
+///
+/// **Invariant:** whatever enters `version` also enters `journal` and `recent`.
+pub(crate) struct CausalLog {
+    pub(crate) journal: Journal,
+    version: VersionVector,
+    /// `version` as of this replica's last update.
+    written: VersionVector,
+    recent: Recent,
+    waiting: Waiting,
+}
+
+impl CausalLog {
+    /// The log after a start: the rows have `version` as of `position`, and `records` follow.
+    pub(crate) fn recover(
+        mut version: VersionVector,
+        position: LogIndex,
+        records: Vec<Record>,
+        config: &Config,
+    ) -> Self {
+        let last = LogIndex(position.0 + records.len() as u64);
+        let mut recent = Recent::new(config.max_recent_bytes, version.clone());
+        for record in records {
+            match record {
+                Record::Update(update) if !version.contains(update.dot) => {
+                    version.raise(update.dot.replica, update.dot.sequence);
+                    recent.push(update);
+                }
+                Record::Incarnation(replica) => drop(version.raise(replica, 0)),
+                // The rows have the data: the driver has checked it.
+                Record::Update(_) | Record::RowsMerged(_) | Record::Replicas(_) => {}
+            }
+        }
+        let journal = Journal::new(last, version.clone());
+        CausalLog { journal, version, written: VersionVector::new(), recent, waiting: Waiting::default() }
+    }
+
+    pub(crate) fn version(&self) -> &VersionVector {
+        &self.version
+    }
+
+    pub(crate) fn recent(&self) -> &Recent {
+        &self.recent
+    }
+
+    /// Begins an incarnation of this replica.
+    pub(crate) fn begin(&mut self, replica: ReplicaId) {
+        self.version.raise(replica, 0);
+        self.journal.stage_silently(Record::Incarnation(replica));
+    }
+
+    /// Every replica has the updates in `stable`.
+    pub(crate) fn on_stable(&mut self, stable: &VersionVector) {
+        self.recent.forget(stable);
+    }
+
+    /// A replica that has the causes of waiting updates.
+    pub(crate) fn awaited_source(&self) -> Option<NodeId> {
+        self.waiting.updates.values().next().map(|(from, _)| *from)
+    }
+
+    /// Drops the waiting updates that `node` has made. It may have forgotten them, and asks what is known here. If not,
+    /// they come again.
+    pub(crate) fn drop_waiting_of(&mut self, node: NodeId) {
+        if self.waiting.updates.keys().any(|dot| dot.replica.node == node) {
+            self.waiting.retain(|_, dot| dot.replica.node != node);
+        }
+    }
+
+    pub(crate) fn drop_waiting(&mut self) {
+        self.waiting = Waiting::default();
+    }
+
+    /// Delivers an update of another replica, or lets it wait for its causes.
+    fn receive(&mut self, from: NodeId, update: Update, max_waiting_bytes: usize) {
+        if self.is_deliverable(&update) {
+            self.waiting.remove(update.dot);
+            self.deliver(update);
+            self.deliver_waiting();
+        } else {
+            self.waiting.insert(from, update, max_waiting_bytes);
+        }
+    }
+
+    fn is_deliverable(&self, update: &Update) -> bool {
+        let is_next = self.version.get(update.dot.replica) == update.dot.sequence.checked_sub(1);
+        bug!(DeliveredBeforeCauses, return true);
+        bug!(OnlyOwnOrderKept, return is_next);
+        is_next && self.version.includes(&update.dependencies)
+    }
+
+    /// Delivers waiting updates whose causes have arrived.
+    fn deliver_waiting(&mut self) {
+        while let Some(update) = self.waiting.take_deliverable(&self.version) {
+            self.deliver(update);
+        }
+    }
+
+    fn deliver(&mut self, update: Update) {
+        self.version.raise(update.dot.replica, update.dot.sequence);
+        self.recent.push(update.clone());
+        self.journal.stage(Record::Update(update));
+    }
+
+    fn merge_rows(&mut self, version: &VersionVector) {
+        self.version.merge(version);
+        self.recent.on_rows_merged(version);
+        self.journal.stage(Record::RowsMerged(version.clone()));
+        self.waiting.retain(|_, dot| !self.version.contains(dot));
+        self.deliver_waiting();
+    }
+
+    pub(crate) fn check_invariants(&self, max_waiting_bytes: usize) {
+        self.journal.check_invariants(&self.version);
+        self.recent.check_invariants(&self.version);
+        self.waiting.check_invariants(&self.version, max_waiting_bytes);
+        assert!(self.version.includes(&self.written), "a version never shrinks");
+    }
+}
+
 impl Leaderless {
     /// Numbers updates of this replica, logs them, and sends them to the others.
     pub(crate) fn on_write(&mut self, new: Vec<NewUpdate>, out: &mut Vec<Effect>) {
         assert!(
-            self.has_data && !self.is_starting(),
+            self.has_data() && !self.is_starting(),
             "a replica without data or incarnation takes no writes"
         );
         let is_new = |(replica, sequence): &(ReplicaId, u64)| {
-            *replica != self.replica && *sequence > self.written.get(*replica).unwrap_or(0)
+            *replica != self.replica && *sequence > self.log.written.get(*replica).unwrap_or(0)
         };
         // Those of the later updates are implied.
-        let mut dependencies = self.version.iter().filter(is_new).collect();
+        let mut dependencies = self.log.version.iter().filter(is_new).collect();
         let mut updates = Vec::with_capacity(new.len());
         for NewUpdate { time, body } in new {
             let made_at = Timestamp { time, replica: self.replica };
             assert!(made_at.unix_ms() >= self.unix_ms, "a write's time is not from before the last tick");
             let dependencies = std::mem::take(&mut dependencies);
             let update = Update { dot: self.next_dot(), time, dependencies, body };
-            self.deliver(update.clone());
+            self.log.deliver(update.clone());
             updates.push(update);
         }
-        self.written.clone_from(&self.version);
+        self.log.written.clone_from(&self.log.version);
         self.recent_writes.on_written(self.now, self.own_sequence(), self.config.retry_interval);
         let max_bytes = self.config.max_message_bytes;
         while !updates.is_empty() {
@@ -130,81 +239,53 @@ impl Leaderless {
             // catches up for a second each time.
             return request.into_iter().for_each(|request| self.on_fetched(request, false));
         }
-        let (before, is_empty) = (self.version.clone(), updates.is_empty());
+        let (before, is_empty) = (self.log.version.clone(), updates.is_empty());
         for update in updates {
             self.learn(update.dot.replica);
-            if update.dot.replica == self.replica || self.version.contains(update.dot) {
+            if update.dot.replica == self.replica || self.log.version.contains(update.dot) {
                 continue;
             }
-            if self.is_deliverable(&update) {
-                self.waiting.remove(update.dot);
-                self.deliver(update);
-                self.deliver_waiting();
-            } else {
-                self.waiting.insert(from, update, self.config.max_waiting_bytes);
-            }
+            self.log.receive(from, update, self.config.max_waiting_bytes);
         }
         if let Some(request) = request {
-            self.on_fetched(request, self.version != before);
+            self.on_fetched(request, self.log.version != before);
             if is_empty {
                 self.has_everything_of(from);
             }
         }
     }
 
-    fn is_deliverable(&self, update: &Update) -> bool {
-        let is_next = self.version.get(update.dot.replica) == update.dot.sequence.checked_sub(1);
-        bug!(DeliveredBeforeCauses, return true);
-        bug!(OnlyOwnOrderKept, return is_next);
-        is_next && self.version.includes(&update.dependencies)
-    }
-
-    /// Delivers waiting updates whose causes have arrived.
-    pub(crate) fn deliver_waiting(&mut self) {
-        while let Some(update) = self.waiting.take_deliverable(&self.version) {
-            self.deliver(update);
-        }
-    }
-
-    fn deliver(&mut self, update: Update) {
-        self.version.raise(update.dot.replica, update.dot.sequence);
-        self.recent.push(update.clone());
-        self.journal.stage(Record::Update(update));
-    }
-
     /// The state now contains `version`, because rows of another replica were merged.
     pub(crate) fn merge_rows(&mut self, version: &VersionVector) {
-        (self.has_data, self.is_outdated) = (true, false);
+        self.data = Data::Present;
         version.iter().for_each(|(replica, _)| self.learn(replica));
-        self.version.merge(version);
-        self.recent.on_rows_merged(version);
-        self.journal.stage(Record::RowsMerged(version.clone()));
-        self.waiting.retain(|_, dot| !self.version.contains(dot));
-        self.deliver_waiting();
+        self.log.merge_rows(version);
     }
 
     /// Records that an incarnation exists. Its node may have lost updates of the earlier one. If another replica has
     /// delivered them, they spread from there. Otherwise nobody may deliver them any more, because tombstones that
     /// are newer may be deleted already.
     pub(crate) fn learn(&mut self, replica: ReplicaId) {
-        if self.version.get(replica).is_some() {
+        if self.log.version.get(replica).is_some() {
             return;
         }
-        if self.version.newest_incarnation(replica.node) < Some(replica.incarnation) {
-            self.waiting.retain(|from, _| from != replica.node);
+        if self.log.version.newest_incarnation(replica.node) < Some(replica.incarnation) {
+            self.log.waiting.retain(|from, _| from != replica.node);
             if let Some(peer) = self.peers.get_mut(&replica.node) {
                 peer.version = peer.durable.clone();
             }
         }
-        self.version.raise(replica, 0);
+        self.log.version.raise(replica, 0);
         bug!(IncarnationUnlogged, return);
-        self.journal.stage(Record::Incarnation(replica));
+        self.log.journal.stage(Record::Incarnation(replica));
     }
 
     /// Writes the records of this step to the log, delivers updates to the state, and acknowledges them to their
     /// writers.
     pub(crate) fn flush(&mut self, out: &mut Vec<Effect>) {
-        let Some((position, records)) = self.journal.flush(&self.version, self.unix_ms) else { return };
+        let Some((position, records)) = self.log.journal.flush(&self.log.version, self.unix_ms) else {
+            return;
+        };
         let others = records.iter().filter_map(|record| match record {
             Record::Update(update) if update.dot.replica != self.replica => Some(update.clone()),
             _ => None,
@@ -215,7 +296,7 @@ impl Leaderless {
         for writer in writers.into_iter().filter(|node| self.peers.contains_key(node)) {
             match self.config.durability {
                 Durability::Disk => {
-                    let (version, unix_ms) = (self.version.clone(), self.unix_ms);
+                    let (version, unix_ms) = (self.log.version.clone(), self.unix_ms);
                     let durable = version.clone();
                     let has = Acknowledgment { request: None, version, durable, unix_ms };
                     then.push((writer, self.message(Body::Acknowledge(has))));

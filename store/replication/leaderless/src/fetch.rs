@@ -110,7 +110,7 @@ impl Leaderless {
             }
             None => {
                 self.fetcher.first_choice = NodeId(source.0.wrapping_add(1));
-                let version = if self.has_data { self.version.clone() } else { VersionVector::new() };
+                let version = if self.has_data() { self.log.version().clone() } else { VersionVector::new() };
                 let fetch = Fetch { request: self.new_request(), version, sequence: 0 };
                 Open { source, fetch, attempts: 1, piece: Piece::Wanted, state: (0, VersionVector::new()) }
             }
@@ -120,12 +120,12 @@ impl Leaderless {
 
     /// The next replica that has something that is missing here.
     fn source(&self) -> Option<NodeId> {
-        let waited_for = self.waiting.source();
+        let waited_for = self.log.awaited_source();
         let has_more = |node: &NodeId| {
-            let has_all = !self.has_data && self.replicas.current.contains_key(node);
+            let has_all = !self.has_data() && self.replicas.current.contains_key(node);
             has_all
                 || Some(*node) == waited_for
-                || self.peers.get(node).is_some_and(|peer| !self.version.includes(&peer.version))
+                || self.peers.get(node).is_some_and(|peer| !self.log.version().includes(&peer.version))
         };
         let order = |node: &NodeId| (!self.is_reachable(*node), *node < self.fetcher.first_choice, *node);
         self.others().filter(has_more).min_by_key(order)
@@ -150,10 +150,10 @@ impl Leaderless {
     /// `source` has sent everything that is missing here. If it once had more, its disk has lost that.
     pub(crate) fn has_everything_of(&mut self, source: NodeId) {
         let Some(peer) = self.peers.get_mut(&source) else { return };
-        if !self.version.includes(&peer.version) {
-            peer.version.intersect(&self.version);
-            peer.durable.intersect(&self.version);
-            self.common = None;
+        if !self.log.version().includes(&peer.version) {
+            peer.version.intersect(self.log.version());
+            peer.durable.intersect(self.log.version());
+            self.stability.restart();
         }
     }
 
@@ -169,7 +169,7 @@ impl Leaderless {
             return marks::LATE_ROWS_DROPPED.reach();
         };
         if rows.sequence == 0 {
-            let mut is_new_enough = rows.version.includes(&self.stable);
+            let mut is_new_enough = rows.version.includes(self.stability.version());
             bug!(LateRowsMerged, is_new_enough = true);
             if !is_new_enough {
                 // An outdated source needs a moment to notice that it is one.
@@ -204,7 +204,7 @@ impl Leaderless {
             Piece::LastBeingStored => {
                 marks::ROWS_MERGED.reach();
                 (self.fetcher.due, self.fetcher.first_choice) = (Some(self.now), open.source);
-                if self.version.includes(&open.state.1) {
+                if self.log.version().includes(&open.state.1) {
                     self.has_everything_of(open.source);
                 }
                 self.merge_rows(&open.state.1);
@@ -219,7 +219,8 @@ impl Leaderless {
         // Later pieces are requested with the version that the replica had at first.
         let is_first = fetch.sequence == 0;
         // A replica without any data gets all rows. Any other one has what is stable, unless its disk has lost it.
-        let mut is_outdated = is_first && !fetch.version.is_empty() && !fetch.version.includes(&self.stable);
+        let mut is_outdated =
+            is_first && !fetch.version.is_empty() && !fetch.version.includes(self.stability.version());
         bug!(OutdatedStateKept, is_outdated = false);
         if is_outdated {
             return self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
@@ -228,7 +229,7 @@ impl Leaderless {
             // The rows lack tombstones of these updates, so the receiver must also recognize who needs them.
             self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }
-        let missing = || self.recent.missing_in(&fetch.version, self.config.max_message_bytes);
+        let missing = || self.log.recent().missing_in(&fetch.version, self.config.max_message_bytes);
         match is_first.then(missing).flatten() {
             Some(updates) => {
                 self.send(from, Body::Updates { request: Some(fetch.request), updates }, out);

@@ -11,11 +11,11 @@
 //! **Invariant:** no dot is used twice, and a replica has every update that is stable on another one, or replaces its
 //! state.
 
-use crate::Leaderless;
 use crate::input::Effect;
 use crate::marks;
-use crate::message::{Acknowledgment, Record, RequestId};
+use crate::message::{Acknowledgment, RequestId};
 use crate::reads::Waiter;
+use crate::{Data, Leaderless};
 use quorate_types::{NodeId, ReplicaId, VersionVector, bug};
 
 /// The incarnation in which `node` starts, and the one that it may have to begin instead. See [`Recovered`] for the
@@ -49,7 +49,7 @@ impl Leaderless {
 
     /// Asks the others what they know of this incarnation.
     pub(crate) fn confirm_incarnation(&mut self, out: &mut Vec<Effect>) {
-        if self.is_starting() && !self.reads.values().any(|read| read.waiter == Waiter::Start) {
+        if self.is_starting() && self.reads.query_for(&Waiter::Start).is_none() {
             self.start_read(Waiter::Start, out);
         }
     }
@@ -58,8 +58,8 @@ impl Leaderless {
     /// time.
     pub(crate) fn choose_incarnation(&mut self) {
         let Some(next) = self.next_incarnation else { return };
-        let Some(read) = self.reads.values().find(|read| read.waiter == Waiter::Start) else { return };
-        let mut is_confirmed = self.is_answered(read) && self.version.includes(&read.version);
+        let Some(read) = self.reads.query_for(&Waiter::Start) else { return };
+        let mut is_confirmed = self.is_answered(read) && self.log.version().includes(&read.version);
         bug!(IncarnationUnconfirmed, is_confirmed = true);
         if is_confirmed {
             self.end_start();
@@ -70,15 +70,13 @@ impl Leaderless {
 
     fn end_start(&mut self) {
         self.next_incarnation = None;
-        self.reads.retain(|_, read| read.waiter != Waiter::Start);
+        self.reads.cancel(&Waiter::Start);
     }
 
     fn begin_incarnation(&mut self, next: ReplicaId) {
         self.end_start();
         (self.replica, self.replicated) = (next, 0);
-        self.version.raise(next, 0);
-        self.journal.stage(Record::Incarnation(next));
-        self.silent_until = self.journal.next();
+        self.log.begin(next);
     }
 
     /// What to do if `version` contains updates of this incarnation that are not here, or a later incarnation: the disk
@@ -106,23 +104,23 @@ impl Leaderless {
     /// its state must be replaced before it serves clients again.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        self.is_outdated
+        self.data == Data::Outdated
     }
 
     /// Tells a replica that lacks stable updates which ones there are, instead of sending what it lacks.
     pub(crate) fn stable_here(&self, request: RequestId) -> Acknowledgment {
-        let (version, durable) = (self.stable.clone(), self.stable.clone());
+        let (version, durable) = (self.stability.version().clone(), self.stability.version().clone());
         Acknowledgment { request: Some(request), version, durable, unix_ms: i64::MIN }
     }
 
     /// The response to a request for what is missing here: these updates are stable.
     pub(crate) fn on_stable_elsewhere(&mut self, stable: &VersionVector) {
-        if !self.version.includes(stable) {
+        if !self.log.version().includes(stable) {
             marks::STATE_OUTDATED.reach();
             if let Some(next) = self.next_incarnation {
                 self.begin_incarnation(next);
             }
-            (self.is_outdated, self.has_data) = (true, false);
+            self.data = Data::Outdated;
         }
     }
 }

@@ -22,6 +22,9 @@ pub(crate) struct Journal {
     staged: Vec<Record>,
     last: LogIndex,
     persisted: LogIndex,
+    /// The position of the record of this incarnation or of the newest epoch. No message is sent before that is
+    /// durable.
+    silent_until: LogIndex,
     in_flight: VecDeque<Write>,
     /// The sum of `in_flight`.
     unsynced_bytes: usize,
@@ -32,7 +35,7 @@ impl Journal {
     /// A log that ends at `last`, where `durable` is on disk.
     pub(crate) fn new(last: LogIndex, durable: VersionVector) -> Self {
         let (staged, in_flight) = (Vec::new(), VecDeque::new());
-        Journal { staged, last, persisted: last, in_flight, unsynced_bytes: 0, durable }
+        Journal { staged, last, persisted: last, silent_until: last, in_flight, unsynced_bytes: 0, durable }
     }
 
     /// The last position that was handed out.
@@ -40,13 +43,9 @@ impl Journal {
         self.last
     }
 
-    /// The position after everything that is staged.
-    pub(crate) fn next(&self) -> LogIndex {
-        LogIndex(self.last.0 + self.staged.len() as u64)
-    }
-
-    pub(crate) fn persisted(&self) -> LogIndex {
-        self.persisted
+    /// Whether a crash could still make this replica forget its incarnation or the newest epoch.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.persisted < self.silent_until
     }
 
     pub(crate) fn durable(&self) -> &VersionVector {
@@ -65,6 +64,12 @@ impl Journal {
 
     pub(crate) fn stage(&mut self, record: Record) {
         self.staged.push(record);
+    }
+
+    /// Stages a record that must be durable before any further message is sent.
+    pub(crate) fn stage_silently(&mut self, record: Record) {
+        self.stage(record);
+        self.silent_until = LogIndex(self.last.0 + self.staged.len() as u64);
     }
 
     /// Hands out what is staged, and its first position. With it, `version` becomes durable.

@@ -44,60 +44,50 @@ pub use marks::MARKS;
 pub use message::{Acknowledgment, Body, Fetch, Message, Record, RequestId, Rows, Update};
 pub use replicas::{Epoch, Members, Placement, Replicas};
 
-use copies::{Common, MAX_LAG_TIMEOUTS, Peer, RecentWrites};
-use delivery::Waiting;
+use copies::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, Stability};
+use delivery::CausalLog;
 use fetch::Fetcher;
-use journal::Journal;
-use membership::has_data;
+use membership::{Arrival, has_data};
 use quorate_types::{Dot, LogIndex, NodeId, ReplicaId, Rng, Time, VersionVector, bug};
-use reads::Read;
-use recent::Recent;
+use reads::Reads;
 use std::collections::BTreeMap;
 
 /// One replica of one set of data.
 pub struct Leaderless {
     config: Config,
     replicas: Replicas,
-    /// When this replica learned of them.
-    replicas_since: Time,
-    /// When it last reported its arrival among them.
-    arrived_at: Option<Time>,
+    arrival: Arrival,
     /// This node with its current incarnation.
     replica: ReplicaId,
     /// The incarnation that this replica begins unless the others confirm the current one.
     next_incarnation: Option<ReplicaId>,
-    /// The log position of the record of this incarnation or of the newest epoch. No message is sent before that is
-    /// durable.
-    silent_until: LogIndex,
     /// The latest time that was passed to a step.
     now: Time,
     unix_ms: i64,
-    version: VersionVector,
-    /// `version` as of this replica's last update.
-    written: VersionVector,
+    log: CausalLog,
     /// Updates of this replica up to here have enough copies.
     replicated: u64,
     recent_writes: RecentWrites,
-    /// What will be stable once everything is here that the others had.
-    common: Option<Common>,
-    /// What was reported as stable, even before a restart.
-    stable: VersionVector,
-    journal: Journal,
-    recent: Recent,
-    waiting: Waiting,
+    stability: Stability,
     /// The other replicas.
     peers: BTreeMap<NodeId, Peer>,
     fetcher: Fetcher,
-    reads: BTreeMap<RequestId, Read>,
-    /// Reads that wait for the next query.
-    next_reads: Vec<(ReadId, usize)>,
+    reads: Reads,
     last_request: RequestId,
     announce_at: Time,
-    /// False on a replica that must copy the data of another one first, because it is new or outdated.
-    has_data: bool,
-    is_outdated: bool,
+    data: Data,
     /// The disk has failed, or this node is no longer a replica.
     is_stopped: bool,
+}
+
+/// Whether a replica has the data. If not, it must copy that of another one first.
+#[derive(PartialEq)]
+enum Data {
+    Present,
+    /// The replica is new.
+    Missing,
+    /// See [`Leaderless::is_outdated`].
+    Outdated,
 }
 
 impl Leaderless {
@@ -108,59 +98,40 @@ impl Leaderless {
     #[must_use]
     pub fn new(config: Config, recovered: Recovered, now: Time, seed: u64) -> Self {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
-        let Recovered { mut version, position, mut replicas, stable, records, may_lack_records, start } =
+        let Recovered { version, position, mut replicas, stable, records, may_lack_records, start } =
             recovered;
-        let last = LogIndex(position.0 + records.len() as u64);
-        let mut recent = Recent::new(config.max_recent_bytes, version.clone());
-        for record in records {
-            match record {
-                Record::Update(update) if !version.contains(update.dot) => {
-                    version.raise(update.dot.replica, update.dot.sequence);
-                    recent.push(update);
-                }
-                Record::Incarnation(replica) => drop(version.raise(replica, 0)),
-                Record::Replicas(newer) => replicas = newer,
-                // The rows have them: the driver has checked it.
-                Record::Update(_) | Record::RowsMerged(_) => {}
+        for record in &records {
+            if let Record::Replicas(newer) = record {
+                replicas = newer.clone();
             }
         }
-        let mut journal = Journal::new(last, version.clone());
+        let mut log = CausalLog::recover(version, position, records, &config);
         let node = config.node;
-        let has_data = has_data(&replicas, &version, node);
-        let (replica, next_incarnation) = incarnation::at_start(node, &version, may_lack_records, start);
+        let data = if has_data(&replicas, log.version(), node) { Data::Present } else { Data::Missing };
+        let (replica, next_incarnation) = incarnation::at_start(node, log.version(), may_lack_records, start);
         if next_incarnation.is_none() {
-            version.raise(replica, 0);
-            journal.stage(Record::Incarnation(replica));
+            log.begin(replica);
         }
         let others = replicas.nodes().filter(|other| *other != node);
         Leaderless {
             peers: others.map(|other| (other, Peer::new(now))).collect(),
-            silent_until: journal.next(),
-            replicated: version.get(replica).unwrap_or(0),
+            replicated: log.version().get(replica).unwrap_or(0),
             last_request: RequestId(first_request(seed)),
             recent_writes: RecentWrites::default(),
-            common: None,
-            stable,
-            written: VersionVector::new(),
+            stability: Stability::new(stable),
             unix_ms: i64::MIN,
-            waiting: Waiting::default(),
             fetcher: Fetcher::default(),
-            reads: BTreeMap::new(),
-            next_reads: Vec::new(),
+            reads: Reads::default(),
             announce_at: now,
             is_stopped: false,
-            has_data,
-            is_outdated: false,
+            arrival: Arrival::new(now),
+            data,
             config,
             replicas,
-            replicas_since: now,
-            arrived_at: None,
             replica,
             next_incarnation,
             now,
-            version,
-            journal,
-            recent,
+            log,
         }
     }
 
@@ -172,11 +143,11 @@ impl Leaderless {
         self.now = self.now.max(now);
         self.recent_writes.on_time(self.now, MAX_LAG_TIMEOUTS * self.config.response_timeout);
         match input {
-            Input::Read { id, copies } => self.next_reads.push((id, copies)),
+            Input::Read { id, copies } => self.reads.push(id, copies),
             _ if self.is_stopped => return,
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Write { updates } => self.on_write(updates, out),
-            Input::Persisted { position } => self.journal.on_persisted(position),
+            Input::Persisted { position } => self.log.journal.on_persisted(position),
             Input::DiskFailed => self.is_stopped = true,
             Input::Replicas(replicas) => self.on_replicas(replicas),
             Input::RowsRead { to, rows } => self.send(to, Body::Rows(rows), out),
@@ -195,7 +166,7 @@ impl Leaderless {
     /// When to send the next [`Input::Tick`]; `None` if the replica has stopped.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let read = self.reads.values().map(|read| read.deadline).min();
+        let read = self.reads.deadline();
         let next = [Some(self.announce_at), self.fetcher.deadline(), read].into_iter().flatten().min();
         next.filter(|_| !self.is_stopped)
     }
@@ -212,7 +183,7 @@ impl Leaderless {
         if !self.admits(from, epoch, &body) {
             return marks::EPOCH_REFUSED.reach();
         }
-        let mut is_earlier = self.version.newest_incarnation(from) > Some(incarnation);
+        let mut is_earlier = self.log.version().newest_incarnation(from) > Some(incarnation);
         bug!(EarlierIncarnationHeard, is_earlier = false);
         if is_earlier {
             return marks::EARLIER_INCARNATION_REFUSED.reach();
@@ -220,12 +191,12 @@ impl Leaderless {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.heard_at = self.now;
         }
-        if !self.has_data {
+        if !self.has_data() {
             // It needs the rows of another replica first, and has nothing to say to others.
             match body {
                 Body::Rows(rows) => self.on_rows(rows, out),
                 Body::Acknowledge(has) if self.fetcher.is_open(has.request) => {
-                    self.stable.merge(&has.version);
+                    self.stability.raise(&has.version);
                 }
                 _ => {}
             }
@@ -236,7 +207,7 @@ impl Leaderless {
             Body::Updates { request, updates } => self.on_updates(from, request, updates),
             Body::Acknowledge(has) => self.on_acknowledge(from, epoch, &has, out),
             Body::Query { request } => {
-                self.waiting.forget(from);
+                self.log.drop_waiting_of(from);
                 self.acknowledge(from, Some(request), out);
             }
             Body::Fetch(fetch) => self.on_fetch(from, fetch, out),
@@ -251,7 +222,7 @@ impl Leaderless {
     /// Sends a message, unless a crash could still make this replica forget its incarnation or the newest epoch.
     /// After such a crash it would use dots twice.
     fn send(&self, to: NodeId, body: Body, out: &mut Vec<Effect>) {
-        let mut may_send = self.journal.persisted() >= self.silent_until;
+        let mut may_send = !self.log.journal.is_silent();
         bug!(IncarnationUnsynced, may_send = true);
         if may_send {
             out.push(Effect::Send { to, message: self.message(body) });
@@ -269,7 +240,7 @@ impl Leaderless {
 
     /// How many updates this incarnation has made.
     fn own_sequence(&self) -> u64 {
-        self.version.get(self.replica).unwrap_or(0)
+        self.log.version().get(self.replica).unwrap_or(0)
     }
 }
 
@@ -297,31 +268,31 @@ impl Leaderless {
     /// The delivered updates and the known incarnations. The driver stores this with the rows: see [`Recovered`].
     #[must_use]
     pub fn version(&self) -> &VersionVector {
-        &self.version
+        self.log.version()
     }
 
     /// The updates that were reported as stable. The driver stores this with the rows: see [`Recovered`].
     #[must_use]
     pub fn stable(&self) -> &VersionVector {
-        &self.stable
+        self.stability.version()
     }
 
     /// The part of [`Leaderless::version`] that is on disk.
     #[must_use]
     pub fn durable_version(&self) -> &VersionVector {
-        self.journal.durable()
+        self.log.journal.durable()
     }
 
     /// The last position of the log. The driver stores this with the rows, and can then delete the log up to here.
     #[must_use]
     pub fn position(&self) -> LogIndex {
-        self.journal.last()
+        self.log.journal.last()
     }
 
     /// Whether this replica can serve clients. A new one cannot until it has copied the data of another.
     #[must_use]
     pub fn has_data(&self) -> bool {
-        self.has_data
+        self.data == Data::Present
     }
 
     /// The newest set of replicas that this one knows. The driver stores it with the rows.
@@ -338,13 +309,9 @@ impl Leaderless {
         if self.is_stopped {
             return;
         }
-        self.journal.check_invariants(&self.version);
-        self.recent.check_invariants(&self.version);
-        self.waiting.check_invariants(&self.version, self.config.max_waiting_bytes);
+        self.log.check_invariants(self.config.max_waiting_bytes);
+        self.reads.check_invariants();
         self.check_overdue();
-        assert!(self.reads.len() <= 3, "one query serves all reads");
-        assert!(self.next_reads.is_empty() || !self.reads.is_empty(), "reads wait for an earlier query");
         assert!(self.replicated <= self.own_sequence(), "only what exists is replicated");
-        assert!(self.version.includes(&self.written), "a version never shrinks");
     }
 }

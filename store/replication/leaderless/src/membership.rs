@@ -9,20 +9,37 @@
 //!
 //! **Invariant:** any two quorums have a replica in common, even if one of them does not know the newest set.
 
-use crate::Leaderless;
 use crate::copies::Peer;
-use crate::delivery::Waiting;
 use crate::input::Effect;
 use crate::message::{Body, Record};
 use crate::reads::Waiter;
 use crate::replicas::{Epoch, Replicas};
-use quorate_types::{NodeId, VersionVector, bug};
+use crate::{Data, Leaderless};
+use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// So many response timeouts, a removed replica has time to hand over its updates.
 const REMOVED_TIMEOUTS: u32 = 3;
 /// After so many, a report of an arrival may be lost. Each one is an entry in the log that all members share.
 const REPORT_TIMEOUTS: u32 = 5;
+
+/// The way of this replica into the newest set.
+pub(crate) struct Arrival {
+    /// When it learned of the set.
+    since: Time,
+    /// When it last reported its arrival.
+    reported_at: Option<Time>,
+}
+
+impl Arrival {
+    pub(crate) fn new(now: Time) -> Self {
+        Arrival { since: now, reported_at: None }
+    }
+
+    pub(crate) fn on_reported(&mut self, now: Time) {
+        self.reported_at = Some(now);
+    }
+}
 
 impl Leaderless {
     pub(crate) fn on_replicas(&mut self, replicas: Replicas) {
@@ -46,21 +63,21 @@ impl Leaderless {
             peers.insert(node, known.unwrap_or_else(|| Peer::new(self.now)));
         }
         self.peers = peers;
-        self.common = None;
+        self.stability.restart();
         // Some of these may come from nodes that are no longer replicas. The rest will be fetched again.
-        self.waiting = Waiting::default();
+        self.log.drop_waiting();
         let mut logged = replicas.clone();
         bug!(EpochUnlogged, {
             if is_known {
                 logged = self.replicas.clone();
             }
         });
-        self.journal.stage(Record::Replicas(logged));
-        self.silent_until = self.journal.next();
-        (self.replicas, self.replicas_since, self.arrived_at) = (replicas, self.now, None);
-        let has_data = has_data(&self.replicas, &self.version, self.replica.node);
-        self.has_data = self.has_data || has_data && !self.is_outdated;
-        self.restart_reads();
+        self.log.journal.stage_silently(Record::Replicas(logged));
+        (self.replicas, self.arrival) = (replicas, Arrival::new(self.now));
+        if self.data == Data::Missing && has_data(&self.replicas, self.log.version(), self.replica.node) {
+            self.data = Data::Present;
+        }
+        self.reads.restart();
         self.announce_soon();
     }
 
@@ -81,8 +98,9 @@ impl Leaderless {
     /// there are only fewer replicas.
     pub(crate) fn check_arrival(&mut self, out: &mut Vec<Effect>) {
         let is_due = |at| self.now.since(at) >= REPORT_TIMEOUTS * self.config.response_timeout;
-        let must_report = self.replicas.must_report(self.replica.node) && self.arrived_at.is_none_or(is_due);
-        if must_report && !self.reads.values().any(|read| read.waiter == Waiter::Arrival) {
+        let must_report =
+            self.replicas.must_report(self.replica.node) && self.arrival.reported_at.is_none_or(is_due);
+        if must_report && self.reads.query_for(&Waiter::Arrival).is_none() {
             self.start_read(Waiter::Arrival, out);
         }
     }
@@ -101,7 +119,7 @@ impl Leaderless {
         let count = heard.iter().filter(|node| current.contains_key(node)).count();
         bug!(ArrivedFromOne, return count > 0);
         let has_waited =
-            self.now.since(self.replicas_since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
+            self.now.since(self.arrival.since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
         let is_gone = |node: &NodeId| has_waited || !self.is_heard(*node);
         let needed = (old + 1 - smallest_quorum.min(old)).min(old - removed.len());
         count >= needed && removed.iter().all(|node| heard.contains(node) || is_gone(node))

@@ -14,7 +14,7 @@ use crate::input::{Effect, ReadId};
 use crate::marks;
 use crate::message::{Body, RequestId};
 use quorate_types::{NodeId, Time, VersionVector, bug};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What waits for responses.
 #[derive(PartialEq)]
@@ -29,12 +29,52 @@ pub(crate) enum Waiter {
 
 /// A query to the other replicas. There is at most one for each kind of waiter.
 pub(crate) struct Read {
-    pub(crate) waiter: Waiter,
+    waiter: Waiter,
     /// Who has responded, including this replica.
     heard: BTreeSet<NodeId>,
     /// What they have.
     pub(crate) version: VersionVector,
     pub(crate) deadline: Time,
+}
+
+/// The open queries, and the reads that wait for the next one.
+#[derive(Default)]
+pub(crate) struct Reads {
+    open: BTreeMap<RequestId, Read>,
+    next: Vec<(ReadId, usize)>,
+}
+
+impl Reads {
+    pub(crate) fn push(&mut self, id: ReadId, copies: usize) {
+        self.next.push((id, copies));
+    }
+
+    pub(crate) fn query_for(&self, waiter: &Waiter) -> Option<&Read> {
+        self.open.values().find(|read| read.waiter == *waiter)
+    }
+
+    pub(crate) fn cancel(&mut self, waiter: &Waiter) {
+        self.open.retain(|_, read| read.waiter != *waiter);
+    }
+
+    /// When the first open query times out; `None` if there is none.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.open.values().map(|read| read.deadline).min()
+    }
+
+    /// Drops all queries, because the set of replicas has changed. Their reads wait for the next one.
+    pub(crate) fn restart(&mut self) {
+        for read in std::mem::take(&mut self.open).into_values() {
+            if let Waiter::Clients(reads) = read.waiter {
+                self.next.splice(0..0, reads);
+            }
+        }
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.open.len() <= 3, "one query serves all reads");
+        assert!(self.next.is_empty() || !self.open.is_empty(), "reads wait for an earlier query");
+    }
 }
 
 impl Leaderless {
@@ -46,17 +86,17 @@ impl Leaderless {
             self.query(request, &read, out);
             self.announce_soon();
         }
-        self.reads.insert(request, read);
+        self.reads.open.insert(request, read);
     }
 
     /// Starts a query for the reads that wait for one, unless an earlier one is still open: its responses may be older
     /// than these reads.
     fn start_next_reads(&mut self, out: &mut Vec<Effect>) {
-        let is_open = self.reads.values().any(|read| matches!(read.waiter, Waiter::Clients(_)));
-        if is_open || self.next_reads.is_empty() {
+        let is_open = self.reads.open.values().any(|read| matches!(read.waiter, Waiter::Clients(_)));
+        if is_open || self.reads.next.is_empty() {
             return;
         }
-        let reads = std::mem::take(&mut self.next_reads);
+        let reads = std::mem::take(&mut self.reads.next);
         // A replica that is cut off says so at once. Its clients need not wait for responses that will not come.
         let is_possible =
             |(_, copies): &(ReadId, usize)| self.replicas.has_quorum(|_| *copies, |node| self.is_heard(node));
@@ -75,17 +115,8 @@ impl Leaderless {
 
     /// Repeats the queries that have no response yet.
     pub(crate) fn repeat_queries(&self, out: &mut Vec<Effect>) {
-        for (request, read) in self.reads.iter().filter(|(_, read)| !self.is_answered(read)) {
+        for (request, read) in self.reads.open.iter().filter(|(_, read)| !self.is_answered(read)) {
             self.query(*request, read, out);
-        }
-    }
-
-    /// Drops all queries, because the set of replicas has changed. Their reads wait for the next one.
-    pub(crate) fn restart_reads(&mut self) {
-        for read in std::mem::take(&mut self.reads).into_values() {
-            if let Waiter::Clients(reads) = read.waiter {
-                self.next_reads.splice(0..0, reads);
-            }
         }
     }
 
@@ -103,23 +134,24 @@ impl Leaderless {
 
     /// `from` had `version` after the request was made.
     pub(crate) fn on_answer(&mut self, from: NodeId, request: RequestId, version: &VersionVector) {
-        let Some(mut read) = self.reads.remove(&request) else { return };
+        let Some(mut read) = self.reads.open.remove(&request) else { return };
         if !self.is_answered(&read) {
             read.heard.insert(from);
             read.version.merge(version);
         }
-        self.reads.insert(request, read);
+        self.reads.open.insert(request, read);
     }
 
     /// Completes reads that have everything they need, and reads that have timed out. Then the next ones start.
     pub(crate) fn finish_reads(&mut self, out: &mut Vec<Effect>) {
-        if self.is_stopped || !self.has_data {
-            self.restart_reads();
-            return out.extend(self.next_reads.drain(..).map(|(id, _)| Effect::ReadUnavailable { id }));
+        if self.is_stopped || !self.has_data() {
+            self.reads.restart();
+            return out.extend(self.reads.next.drain(..).map(|(id, _)| Effect::ReadUnavailable { id }));
         }
         self.start_next_reads(out);
-        for (request, mut read) in std::mem::take(&mut self.reads) {
-            let here = if read.waiter == Waiter::Arrival { self.journal.durable() } else { &self.version };
+        for (request, mut read) in std::mem::take(&mut self.reads.open) {
+            let here =
+                if read.waiter == Waiter::Arrival { self.log.journal.durable() } else { self.log.version() };
             let mut is_here = here.includes(&read.version);
             bug!(ReadWithoutFetching, is_here = true);
             if let Waiter::Clients(reads) = &mut read.waiter
@@ -130,14 +162,14 @@ impl Leaderless {
             }
             let is_done = is_here && self.is_answered(&read);
             match read.waiter {
-                Waiter::Start => drop(self.reads.insert(request, read)),
-                _ if !is_done && read.deadline > self.now => drop(self.reads.insert(request, read)),
+                Waiter::Start => drop(self.reads.open.insert(request, read)),
+                _ if !is_done && read.deadline > self.now => drop(self.reads.open.insert(request, read)),
                 Waiter::Clients(reads) if !reads.is_empty() => {
                     marks::READ_TIMED_OUT.reach();
                     out.extend(reads.into_iter().map(|(id, _)| Effect::ReadUnavailable { id }));
                 }
                 Waiter::Arrival if is_done => {
-                    self.arrived_at = Some(self.now);
+                    self.arrival.on_reported(self.now);
                     out.push(Effect::Arrived { epoch: self.replicas.epoch });
                 }
                 Waiter::Clients(_) | Waiter::Arrival => {}

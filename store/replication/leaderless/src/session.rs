@@ -23,7 +23,8 @@ impl Leaderless {
         let is_everywhere = |(replica, sequence): &(ReplicaId, u64)| {
             self.peers.values().all(|peer| peer.durable.get(*replica).unwrap_or(0) >= *sequence)
         };
-        let mut version: VersionVector = self.version.iter().filter(|entry| !is_everywhere(entry)).collect();
+        let mut version: VersionVector =
+            self.log.version().iter().filter(|entry| !is_everywhere(entry)).collect();
         // Before the first change, nobody has left.
         if self.replicas.epoch.0 > 0 {
             version.raise(EPOCH, self.replicas.epoch.0);
@@ -40,7 +41,7 @@ impl Leaderless {
                 let is_replica = self.replicas.since(self.replica.node).is_some();
                 return is_replica && self.replicas.epoch.0 >= sequence;
             }
-            let here = self.version.get(replica).unwrap_or(0);
+            let here = self.log.version().get(replica).unwrap_or(0);
             sequence <= here || self.is_gone(replica, here)
         };
         seen.iter().all(covers)
@@ -59,6 +60,6 @@ impl Leaderless {
                 && is_over(&peer.version)
                 && peer.version.get(replica).unwrap_or(0) <= sequence
         };
-        is_over(&self.version) && !self.replicas.is_moving() && self.peers.values().all(lacks_more)
+        is_over(self.log.version()) && !self.replicas.is_moving() && self.peers.values().all(lacks_more)
     }
 }
