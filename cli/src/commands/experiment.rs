@@ -5,7 +5,7 @@ mod probe;
 use crate::failure::Failure;
 use crate::output::print_json;
 use crate::serving::{self, StopSignals};
-use quorate_experiment::{Experiment, Journal, Run, Status, TEMPLATES, run};
+use quorate_chaos::experiment::{Experiment, Journal, Run, Status, TEMPLATES, run};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 

@@ -100,7 +100,7 @@ fn name(action: &Action) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Action, Actions, experiment};
-    use quorate_experiment::Experiment;
+    use quorate_chaos::experiment::Experiment;
 
     #[test]
     fn a_run_becomes_an_experiment_that_ends_with_a_check() {

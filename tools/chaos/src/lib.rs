@@ -6,11 +6,14 @@
 //! tell whether its fault was injected at all.
 //!
 //! **Source.** The API and the names are those of Toxiproxy 2.12.
+//!
+//! The module [`experiment`] checks whether a system survives such faults.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod connection;
+pub mod experiment;
 mod link;
 mod matcher;
 mod packets;

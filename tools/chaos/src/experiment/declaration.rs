@@ -1,6 +1,6 @@
 //! An experiment as its file declares it.
 
-use crate::syntax::{self, SyntaxError};
+use super::syntax::{self, SyntaxError};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@
 //! fault. And `quorate chaos` counts what each toxic has done, so the experiment asks it about every toxic that its
 //! method has created.
 
-use crate::declaration::{Activity, HttpRequest, Provider};
-use crate::provider;
+use super::declaration::{Activity, HttpRequest, Provider};
+use super::provider;
 use serde_json::Value;
 
 /// Why an action with this output did nothing, if that is so.
@@ -51,7 +51,7 @@ fn created_toxic(activity: &Activity) -> Option<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::created_toxic;
-    use crate::declaration::Activity;
+    use crate::experiment::declaration::Activity;
     use serde_json::json;
 
     #[test]

@@ -5,8 +5,6 @@
 //! **Invariants.** The repair runs whenever something was broken. An experiment whose fault reached nobody does not
 //! pass.
 
-#![forbid(unsafe_code)]
-
 mod declaration;
 mod effects;
 mod json_path;

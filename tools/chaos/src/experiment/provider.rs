@@ -1,6 +1,6 @@
 //! Does what an activity says: an HTTP request, or a program.
 
-use crate::declaration::{HttpRequest, Provider, timeout};
+use super::declaration::{HttpRequest, Provider, timeout};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

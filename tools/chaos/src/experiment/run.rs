@@ -3,8 +3,8 @@
 //! **Invariants.** If the method has begun, the rollbacks run, even after an error or an interruption. A fault that
 //! reached no connection is no success.
 
-use crate::declaration::{Activity, Experiment, Hypothesis};
-use crate::{effects, provider, tolerance};
+use super::declaration::{Activity, Experiment, Hypothesis};
+use super::{effects, provider, tolerance};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::pin::pin;
@@ -254,7 +254,7 @@ async fn perform(activity: &Activity, start: Instant) -> Run {
 #[cfg(test)]
 mod tests {
     use super::{Journal, Status, run};
-    use crate::declaration::Experiment;
+    use crate::experiment::declaration::Experiment;
     use serde_json::{Value, json};
 
     /// `probe` and `rollback` are arguments of a shell.

@@ -1,6 +1,6 @@
 //! Whether the output of a probe is as expected.
 
-use crate::json_path;
+use super::json_path;
 use regex_lite::Regex;
 use serde_json::Value;
 
