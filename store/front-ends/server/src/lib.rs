@@ -22,6 +22,7 @@ mod budget;
 mod call;
 mod client;
 mod connections;
+pub mod console;
 mod counters;
 mod error;
 mod etcd;

@@ -1,6 +1,6 @@
 //! The overview of the cluster, which all readers share.
 
-use quorate_console::Overview;
+use crate::console::Overview;
 use quorate_driver::Handle;
 use quorate_types::{Bytes, Lock};
 use std::sync::Mutex;

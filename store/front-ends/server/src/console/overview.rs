@@ -1,8 +1,8 @@
 //! The overview of a cluster: what is wrong, what clients got, and what each level means at the moment.
 
-use crate::facts::{Facts, KeyspaceFacts};
-use crate::timeline::{self, Lane, Role, Served};
-use crate::words::{Heading, Now, heading, now};
+use super::facts::{Facts, KeyspaceFacts};
+use super::timeline::{self, Lane, Role, Served};
+use super::words::{Heading, Now, heading, now};
 use quorate_driver::{Handle, KeyspaceSample};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -143,7 +143,7 @@ fn keyspace_row(facts: &Facts, of: &KeyspaceFacts) -> KeyspaceRow {
 
 fn node_rows(facts: &Facts) -> Vec<NodeRow> {
     let own = facts.newest(facts.me);
-    let row = |member: &crate::facts::MemberFacts| {
+    let row = |member: &super::facts::MemberFacts| {
         let sample = facts.newest(member.id);
         let round_trips = own.into_iter().flat_map(|own| &own.round_trips);
         let round_trip =
@@ -191,7 +191,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
                         leads.iter().filter(|name| !led.contains(name)).map(String::as_str).collect();
                     match new[..] {
                         [] => continue,
-                        _ => format!("{} leads {}", lane.name, crate::words::list(&new)),
+                        _ => format!("{} leads {}", lane.name, super::words::list(&new)),
                     }
                 }
                 (Role::Follower, Some(Role::Down)) => format!("{} responds again", lane.name),
@@ -219,7 +219,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
 #[cfg(test)]
 mod tests {
     use super::{Event, Overview};
-    use crate::facts::tests::{facts, keyspace, sample};
+    use crate::console::facts::tests::{facts, keyspace, sample};
     use quorate_driver::KeyspaceSample;
     use std::time::Duration;
 

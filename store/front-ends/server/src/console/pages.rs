@@ -19,7 +19,7 @@ macro_rules! pages {
         pub fn page(path: &str) -> Option<Page> {
             match path {
                 "style.css" => Some(Page { content_type: CSS, text: quorate_page::STYLE }),
-                $($path => Some(Page { content_type: $content_type, text: include_str!(concat!("../pages/", $file)) }),)*
+                $($path => Some(Page { content_type: $content_type, text: include_str!(concat!("../../console/", $file)) }),)*
                 _ => None,
             }
         }

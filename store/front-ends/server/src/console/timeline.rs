@@ -1,6 +1,6 @@
 //! The lanes of the timeline: what each node did, and what clients got from each keyspace.
 
-use crate::facts::Facts;
+use super::facts::Facts;
 use quorate_driver::{Availability, KeyspaceSample, Sample};
 use quorate_types::NodeId;
 use serde::Serialize;
@@ -76,7 +76,7 @@ pub(crate) fn nodes(facts: &Facts) -> Vec<Lane<Role>> {
             silent.entry(*id).or_default().insert(sample.unix_s, Role::Down);
         }
     }
-    let lane = |member: &crate::facts::MemberFacts| {
+    let lane = |member: &super::facts::MemberFacts| {
         // What the node itself has recorded is more exact than what others believed.
         let mut seconds = silent.remove(&member.id).unwrap_or_default();
         let own = facts.history.get(&member.id).into_iter().flatten();
@@ -131,7 +131,7 @@ fn served(samples: &[&KeyspaceSample]) -> Served {
 #[cfg(test)]
 mod tests {
     use super::{Role, Served, Span, keyspaces, nodes, spans};
-    use crate::facts::tests::{facts, keyspace, sample};
+    use crate::console::facts::tests::{facts, keyspace, sample};
     use quorate_driver::{Availability, KeyspaceSample};
     use quorate_types::NodeId;
 

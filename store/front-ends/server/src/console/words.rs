@@ -1,6 +1,6 @@
 //! Sentences: whether anything is wrong, and what a keyspace guarantees at the moment.
 
-use crate::facts::{Facts, KeyspaceFacts};
+use super::facts::{Facts, KeyspaceFacts};
 use quorate_driver::{Availability, KeyspaceSample};
 use quorate_node::declaration::Level;
 use serde::Serialize;
@@ -166,7 +166,7 @@ pub(crate) fn heading(facts: &Facts, keyspaces: &[(&str, &Now)]) -> Heading {
 #[cfg(test)]
 mod tests {
     use super::{Heading, Now, Severity, heading, list, now, time};
-    use crate::facts::tests::{facts, keyspace, sample};
+    use crate::console::facts::tests::{facts, keyspace, sample};
     use quorate_driver::{Availability, KeyspaceSample};
     use quorate_node::declaration::Level;
     use std::time::Duration;

@@ -42,7 +42,7 @@ pub(super) fn redirect() -> Response<Bytes> {
 
 /// A file of the console.
 pub(super) fn file(path: &str) -> Response<Bytes> {
-    let Some(file) = path.strip_prefix(PREFIX).and_then(quorate_console::page) else {
+    let Some(file) = path.strip_prefix(PREFIX).and_then(crate::console::page) else {
         return text_response(StatusCode::NOT_FOUND, "404 page not found\n");
     };
     let mut response = response(StatusCode::OK, file.content_type, file.text);
