@@ -3,7 +3,6 @@
 use crate::trace::Trace;
 use crate::violation::Violation;
 use quorate_check::history::History;
-use quorate_types::Time;
 use std::collections::BTreeMap;
 
 pub struct Outcome {
@@ -67,10 +66,5 @@ impl Counts {
     #[must_use]
     pub fn fault_count(&self) -> u64 {
         self.faults.values().sum()
-    }
-
-    #[must_use]
-    pub fn simulated(&self) -> Time {
-        Time(self.simulated_ns)
     }
 }

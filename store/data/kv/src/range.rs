@@ -9,21 +9,20 @@ use quorate_table::{Direction, TableError};
 use quorate_types::Bytes;
 
 /// Whether the pair matches the filters of the request.
+impl RangeRequest {
+    /// Whether it has a bound for the revisions of pairs.
+    #[must_use]
+    pub fn has_filter(&self) -> bool {
+        [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
+            != [0; 4]
+    }
+}
+
 fn passes(request: &RangeRequest, pair: &KeyValue) -> bool {
     let inside =
         |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);
     inside(pair.mod_revision.0, request.min_mod_revision, request.max_mod_revision)
         && inside(pair.create_revision.0, request.min_create_revision, request.max_create_revision)
-}
-
-fn has_filter(request: &RangeRequest) -> bool {
-    let bounds = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    bounds.iter().any(|bound| *bound != 0)
 }
 
 /// Executes `request`. `at` is its revision, which was already checked.
@@ -37,7 +36,7 @@ pub(crate) fn range(
         return Ok(RangeResponse { count, ..RangeResponse::default() });
     }
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let by_key = request.sort_target == SortTarget::Key && !has_filter(request);
+    let by_key = request.sort_target == SortTarget::Key && !request.has_filter();
     let mut response = match (by_key, request.sort_order, at) {
         (true, SortOrder::None | SortOrder::Ascend, _) => {
             in_key_order(state, request, at, state.pairs(&request.range, at)?, limit)?

@@ -3,7 +3,7 @@
 //! Applying cannot fail, because everything that an effect needs existed when it was created, and the log keeps the
 //! order. If an effect finds a value of another type, the states differ. This is a bug and stops the node.
 
-use crate::change::{add_members, change_value, fresh, value_key};
+use crate::change::{add_members, change_value, fresh};
 use crate::database::Database;
 use crate::dataset::Dataset;
 use crate::effect::{Applied, Change, Effect, Expiry};
@@ -96,7 +96,7 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
             Applied { changed: true, count: scores.len() }
         }
         change => database.change(
-            value_key(change),
+            change.key().expect("only a flush has no key"),
             || fresh(change),
             undo_log,
             |value, undo_log| change_value(value, change, undo_log),

@@ -9,29 +9,6 @@ use crate::undo_log::ValueUndoLog;
 use crate::value::{Before, End, Form, Hash, List, Set, SortedSet, Stream, Text, Value};
 use bytes::Bytes;
 
-/// The key of a change to a part of a value.
-pub(crate) fn value_key(change: &Change) -> &Bytes {
-    match change {
-        Change::Overwrite { key, .. }
-        | Change::PutFields { key, .. }
-        | Change::RemoveFields { key, .. }
-        | Change::AddMembers { key, .. }
-        | Change::RemoveMembers { key, .. }
-        | Change::Push { key, .. }
-        | Change::Pop { key, .. }
-        | Change::SetAt { key, .. }
-        | Change::Insert { key, .. }
-        | Change::RemoveAt { key, .. }
-        | Change::Keep { key, .. }
-        | Change::PutScore { key, .. }
-        | Change::PutScores { key, .. }
-        | Change::RemoveScores { key, .. }
-        | Change::RemoveBetween { key, .. }
-        | Change::Stream { key, .. } => key,
-        other => unreachable!("{other:?} changes whole values"),
-    }
-}
-
 /// The initial value if the key does not exist.
 pub(crate) fn fresh(change: &Change) -> Option<Value> {
     match change {

@@ -149,6 +149,11 @@ pub(crate) fn kind(value: &Value) -> &'static str {
     }
 }
 
+/// Raises an error with the code `ERR`.
+pub(crate) fn raise<T>(text: &str) -> Result<T, Raised> {
+    Err(Raised::Reply(format!("ERR {text}").into_bytes()))
+}
+
 /// Why a function raises an error.
 pub(crate) enum Raised {
     /// An error reply, with its code.

@@ -2,7 +2,7 @@
 
 use crate::Host;
 use crate::budget::Budget;
-use crate::native::{Argument, Arguments, Raised, Results, add, one, unlimited};
+use crate::native::{Argument, Arguments, Raised, Results, add, one, raise, unlimited};
 use crate::reply::{coded, error_table, to_lua};
 use bytes::Bytes;
 use mlua::{Lua, Table, Value, Variadic};
@@ -133,11 +133,6 @@ fn is_short(reply: &Reply) -> bool {
         Reply::Array(items) => items.len() <= SHORT_LEN && items.iter().all(is_text),
         other => is_text(other),
     }
-}
-
-/// Raises an error with the code `ERR`.
-fn raise<T>(text: &str) -> Result<T, Raised> {
-    Err(Raised::Reply(format!("ERR {text}").into_bytes()))
 }
 
 /// The arguments of a command.

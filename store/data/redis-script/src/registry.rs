@@ -1,7 +1,7 @@
 //! The functions that a library registers while it is loaded.
 
 use crate::budget::Budget;
-use crate::native::{Argument, Arguments, Raised, Results, add};
+use crate::native::{Argument, Arguments, Raised, Results, add, raise};
 use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value, Variadic};
 use quorate_types::Lock;
@@ -65,10 +65,6 @@ impl Registry {
             None => raise("redis.register_function can only be called on FUNCTION LOAD command"),
         })
     }
-}
-
-fn raise<T>(text: &str) -> Result<T, Raised> {
-    Err(Raised::Reply(format!("ERR {text}").into_bytes()))
 }
 
 /// A text, or a number as text.

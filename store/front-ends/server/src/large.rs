@@ -41,13 +41,7 @@ pub(crate) fn large_rows_deleted(view: &View, deletion: &DeleteRequest) -> Optio
 
 /// Whether the read stops at its limit.
 fn stops_at_limit(request: &RangeRequest) -> bool {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    request.sort_target == SortTarget::Key && filters.iter().all(|bound| *bound == 0)
+    request.sort_target == SortTarget::Key && !request.has_filter()
 }
 
 fn count(view: &View, range: &KeyRange) -> u64 {

@@ -1,6 +1,7 @@
 //! A leaderboard, or many of them by key.
 
 use super::ordered::Ordered;
+use super::set::truth;
 use super::{Interner, Misfit, Model};
 use crate::history::{Op, Outcome, Value};
 use std::sync::Arc;
@@ -90,13 +91,6 @@ fn scored(op: &Op) -> Result<(Member, i64), Misfit> {
     match op.input.as_pair() {
         Some((name, Value::Int(score))) => Ok((member(name), *score)),
         _ => Err(Misfit::value::<Leaderboard>(op, "[member number]", &op.input)),
-    }
-}
-
-fn truth(op: &Op) -> Option<bool> {
-    match op.output {
-        Value::Bool(truth) if !matches!(op.input, Value::Bool(_)) => Some(truth),
-        _ => None,
     }
 }
 

@@ -45,13 +45,6 @@ struct Content {
 
 const FUNCTIONS: &str = "add, remove, contains and read";
 
-fn truth(op: &Op) -> Option<bool> {
-    match op.output {
-        Value::Bool(truth) if !matches!(op.input, Value::Bool(_)) => Some(truth),
-        _ => None,
-    }
-}
-
 impl Set {
     fn content(&mut self, op: &Op) -> Result<Content, Misfit> {
         let given: &[Value] = match &op.output {
@@ -66,6 +59,13 @@ impl Set {
         let is_set = elements.windows(2).all(|pair| pair[0] != pair[1]);
         let set = is_set.then(|| elements.iter().map(|element| (*element, ())).collect());
         Ok(Content { elements: elements.into(), set })
+    }
+}
+
+pub(super) fn truth(op: &Op) -> Option<bool> {
+    match op.output {
+        Value::Bool(truth) if !matches!(op.input, Value::Bool(_)) => Some(truth),
+        _ => None,
     }
 }
 

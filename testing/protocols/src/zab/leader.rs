@@ -6,14 +6,16 @@ use crate::{Bug, Command, Config, Effect, Effects};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Phase {
+    #[default]
     Discovery,
     Synchronization,
     Broadcast,
 }
 
 /// The state of a leader.
+#[derive(Default)]
 pub struct Leadership {
     pub(super) phase: Phase,
     /// 0 until a quorum follows.
@@ -170,17 +172,7 @@ impl Zab {
 
 impl Leadership {
     pub(super) fn new(since: Time) -> Self {
-        Leadership {
-            phase: Phase::Discovery,
-            epoch: 0,
-            accepted: BTreeMap::new(),
-            promises: BTreeMap::new(),
-            joined: BTreeSet::new(),
-            synchronized: BTreeSet::new(),
-            stored: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            since,
-        }
+        Leadership { since, ..Leadership::default() }
     }
 
     /// The connection with this member has ended. Its promise remains, because it is on its disk.

@@ -142,15 +142,6 @@ fn words(event: &Event, events: &[Event], sent: &BTreeMap<u64, usize>) -> String
                 leader.map_or_else(|| "no known leader".to_owned(), |id| format!("leader node {id}"));
             format!("is {role:?} in term {term}, {leader}")
         }
-        EventKind::Persisted { last } => format!("has synced its log up to {last}"),
-        EventKind::Applied { index, term } => format!("applied up to {index} of term {term}"),
-        EventKind::Installed { index } => format!("installed a snapshot at {index}"),
-        EventKind::Started { words } => format!("starts: {words}"),
-        EventKind::Crashed { how } => format!("crashes: {how}"),
-        EventKind::Refused { words } => format!("refuses to start: {words}"),
-        EventKind::FaultBegan { fault, words } => format!("fault {fault} begins: {words}"),
-        EventKind::FaultEnded { fault } => format!("fault {fault} ends"),
-        EventKind::Invoked { operation, words } => format!("calls {operation}: {words}"),
         EventKind::Returned { operation, outcome, words } => {
             let how = match outcome {
                 CallOutcome::Done => "succeeded",
@@ -159,7 +150,7 @@ fn words(event: &Event, events: &[Event], sent: &BTreeMap<u64, usize>) -> String
             };
             format!("call {operation} {how}: {words}")
         }
-        EventKind::Note { words } => words.clone(),
+        other => other.to_string(),
     }
 }
 

@@ -40,15 +40,9 @@ pub(super) async fn range_stream(call: Rpc, mut messages: Messages<Incoming>) ->
 }
 
 fn is_in_key_order(request: &RangeRequest) -> bool {
-    let filters = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
     request.sort_target == SortTarget::Key
         && request.sort_order != SortOrder::Descend
-        && filters.iter().all(|bound| *bound == 0)
+        && !request.has_filter()
 }
 
 struct Paging {

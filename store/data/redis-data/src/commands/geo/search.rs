@@ -24,6 +24,7 @@ enum Form {
 }
 
 /// What to look for, and what to do with it.
+#[derive(Default)]
 struct Query<'a> {
     set: Option<&'a SortedSet>,
     center: Option<Position>,
@@ -52,20 +53,7 @@ struct Found {
 
 impl<'a> Query<'a> {
     fn new(set: Option<&'a SortedSet>) -> Query<'a> {
-        Query {
-            set,
-            center: None,
-            shape: None,
-            meters: 1.0,
-            has_distance: false,
-            has_hash: false,
-            has_position: false,
-            count: None,
-            takes_any: false,
-            is_descending: None,
-            store: None,
-            stores_distance: false,
-        }
+        Query { set, meters: 1.0, ..Query::default() }
     }
 
     fn circle(&mut self, radius: &Bytes, word: &Bytes) -> Result<(), Failure> {

@@ -48,6 +48,7 @@ pub(super) fn effect(database: u16, responses: &[(RedisRequest, Response)]) -> E
 }
 
 /// The responses in applied entries.
+#[derive(Default)]
 pub(super) struct KeptResponses {
     me: NodeId,
     /// Whether requests of other nodes count, too: some have no copy of the log.
@@ -68,17 +69,7 @@ pub(super) struct KeptResponses {
 
 impl KeptResponses {
     pub fn new(me: NodeId, keeps_all: bool) -> KeptResponses {
-        KeptResponses {
-            me,
-            keeps_all,
-            term: Term(0),
-            has_whole_term: false,
-            responses: VecDeque::new(),
-            len_bytes: 0,
-            dropped: BTreeMap::new(),
-            has_missed_some: false,
-            has_led: false,
-        }
+        KeptResponses { me, keeps_all, ..KeptResponses::default() }
     }
 
     /// An entry with these effects is applied. Removes the one with the responses.
