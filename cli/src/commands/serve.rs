@@ -85,8 +85,8 @@ struct Options {
     #[command(flatten)]
     #[serde(flatten)]
     redis: RedisArgs,
-    /// URL that clients use to reach this node [default: http:// or https:// and the listening address, or the peer host
-    /// if it listens on all interfaces]
+    /// URL that clients use to reach this node [default: http:// or https:// and the listening address, or the peer
+    /// host if it listens on all interfaces]
     #[arg(long, value_name = "URL")]
     advertise_client: Option<String>,
     /// Addresses to listen on for peers, comma-separated [default: this node's address in --cluster]

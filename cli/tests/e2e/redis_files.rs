@@ -126,7 +126,8 @@ fn redis_data_comes_and_goes_by_files() {
     assert_eq!(ask(&mut ours_live, "LB.RANK game ann"), rank);
 }
 
-/// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis clients.
+/// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis
+/// clients.
 fn start_carts(dir: &Path, name: &str, level: &str) -> (Process, String, String) {
     let [clients, peers, redis_clients] = [free_address(), free_address(), free_address()];
     let path = |suffix: &str| dir.join([name, suffix].concat()).to_str().unwrap().to_owned();

@@ -160,7 +160,6 @@ const HUNTS: &[Hunt] = &[
     across_parts(Bug::ChangesUnwatched, 400),
     across_parts(Bug::LocksNotLoaded, 400),
     across_parts(Bug::FinishUnconfirmed, 400),
-    Hunt { workloads: &[W::CompareAndSet], ..on_redis(Bug::WatchOutlivesLeader, 3200) },
     across_parts(Bug::PromiseInMemory, 100),
     across_parts(Bug::DecisionInMemory, 100),
     across_parts(Bug::FinishInMemory, 100),

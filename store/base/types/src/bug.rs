@@ -132,12 +132,11 @@ bugs! {
     ChangesUnwatched, "changes-unwatched", "A script across parts overwrites what others have changed since it read the keys.";
     LocksNotLoaded, "locks-not-loaded", "A replica forgets its promises and decisions when it loads its rows or a snapshot.";
     FinishUnconfirmed, "finish-unconfirmed", "A part that has finished a transaction does not confirm that a second time.";
-    WatchOutlivesLeader, "watch-outlives-leader", "A transaction compares versions of keys that different leaders have counted.";
     PromiseInMemory, "promise-in-memory", "With durability in memory, a promise to another part does not wait for the disks.";
     DecisionInMemory, "decision-in-memory", "With durability in memory, the decision of a transaction does not wait for the disks.";
     FinishInMemory, "finish-in-memory", "With durability in memory, the end of a transaction does not wait for the disks.";
     NewTermInMemory, "new-term-in-memory", "With durability in memory, the first entry of a leader does not wait for the disks.";
-    BackupUnconfirmed, "backup-unconfirmed", "A backup counts although a part continued to write before the others had paused.";
+    BackupUnconfirmed, "backup-unconfirmed", "A backup counts although parts continued to write before the others had reached their cuts.";
     BackupIgnoresPromises, "backup-ignores-promises", "A backup lacks the effects that a part had promised for a committed transaction.";
     DeletedCopyServed, "deleted-copy-served", "A node serves Redis reads from a copy that it has deleted.";
     EntriesWithoutData, "entries-without-data", "A node that has deleted its copy of a group applies entries again without a snapshot.";

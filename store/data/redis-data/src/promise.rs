@@ -158,8 +158,9 @@ impl Dataset {
         effects
     }
 
-    /// Ends all promises of a part in a backup, so that it contains exactly the committed transactions. `decided` collects
-    /// the decisions. Call this for all parts at one moment, the last part first, because the last one decides.
+    /// Ends all promises of a part in a backup, so that it contains exactly the committed transactions. `decided`
+    /// collects the decisions. Call this for all parts at one moment, the last part first, because the last one
+    /// decides.
     pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
         decided.extend(self.promises.decisions().keys());
         bug!(BackupIgnoresPromises, return);

@@ -20,8 +20,8 @@ const BUFFER_LEN_BYTES: usize = 1 << 20;
 const KEYS_PER_LOOK: usize = 1024;
 
 /// Writes the Redis data of a keyspace with one leader to a file in the directory `scratch`, without keys that have
-/// expired at `now`. The wall clock is ahead of the time that keys expire by; `ahead_ms` corrects that. It stops early if
-/// `is_wanted` returns false.
+/// expired at `now`. The wall clock is ahead of the time that keys expire by; `ahead_ms` corrects that. It stops early
+/// if `is_wanted` returns false.
 ///
 /// # Errors
 /// [`ExportError`].

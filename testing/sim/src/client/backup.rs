@@ -1,8 +1,6 @@
 //! Reads keys from a backup of all parts. So the checks of histories prove that a backup shows one moment.
 
 use super::course::{End, Knowledge, Next, Request, Why};
-use super::redis::{ACCOUNTS, account, words};
-use crate::scenario::ApiCall;
 use quorate_node::Parts;
 use quorate_node::declaration::SELECT_END;
 use quorate_redis_data::{Command, CutRequest, Dataset, Request as RedisRequest, Response, UnixMs};
@@ -35,16 +33,10 @@ pub(super) struct Backup {
 }
 
 impl Backup {
-    /// Begins a backup for some of the calls that only read several parts.
-    pub(super) fn instead_of(call: &ApiCall, knows: &Knowledge) -> Option<(Backup, Next)> {
+    /// Begins a backup for some of the calls that only read several parts. `reads` are their commands.
+    pub(super) fn instead_of(reads: &[Command], knows: &Knowledge) -> Option<(Backup, Next)> {
         let count = knows.parts.filter(|_| knows.position.0 % BACKUP_ONE_OF == 1)?;
-        let reads = match call {
-            ApiCall::Balances => (1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect(),
-            ApiCall::Transact { reads, appends } if appends.is_empty() => {
-                reads.iter().map(|list| words(&["LRANGE", &format!("list/{list}"), "0", "-1"])).collect()
-            }
-            _ => return None,
-        };
+        let reads = reads.to_vec();
         let backup = knows.position.0;
         let next = Next::Send(Request::Part(0, RedisRequest::Cut(CutRequest::Begin { backup })));
         Some((Backup { reads, backup, count, responses: 0, cuts: Vec::new(), parts: Vec::new() }, next))

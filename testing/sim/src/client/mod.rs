@@ -18,12 +18,13 @@ mod numbered;
 mod process;
 mod recording;
 mod redis;
+mod replies;
 mod request;
 mod watching;
 mod words;
 
 pub(crate) use command::member;
-pub(crate) use redis::delivered;
+pub(crate) use replies::delivered;
 
 pub use marks::MARKS;
 

@@ -6,7 +6,8 @@
 
 use super::backup::Backup;
 use super::command::{self, SeenList};
-use super::course::{End, Knowledge, Next, Request, Why, mops, number, value_of};
+use super::course::{End, Knowledge, Next, Request, Why, mops, number};
+use super::replies::{delivered, is_crossing, standing, value};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_node::{Optimistic, Parts, Progress, RedisResponse};
@@ -70,7 +71,7 @@ fn count(reply: &Reply) -> i64 {
     }
 }
 
-pub(super) fn words(words: &[&str]) -> Command {
+fn words(words: &[&str]) -> Command {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
     Command::parse(words.collect(), 0).expect("all of these are valid commands")
 }
@@ -96,11 +97,11 @@ fn take_entry(wait_ms: Option<u64>) -> Command {
 const DECLARED: u64 = 2;
 
 /// The accounts are in different parts, if the keyspace has several.
-pub(super) const ACCOUNTS: u64 = 4;
+const ACCOUNTS: u64 = 4;
 /// How much money an account can owe.
 const CREDIT: i64 = 10;
 
-pub(super) fn account(account: u64) -> String {
+fn account(account: u64) -> String {
     format!("account/{account}")
 }
 
@@ -169,6 +170,23 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     }
 }
 
+/// The commands that read some lists, and append to some.
+fn transaction(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
+    let list = |list: &u64| format!("list/{list}");
+    let reads = reads.iter().map(|of| words(&["LRANGE", &list(of), "0", "-1"]));
+    let appends = appends.iter().map(|(of, element)| words(&["RPUSH", &list(of), &element.to_string()]));
+    reads.chain(appends).collect()
+}
+
+/// A command for each key, if the call only reads several keys.
+fn reads(call: &ApiCall) -> Option<Vec<Command>> {
+    match call {
+        ApiCall::Balances => Some((1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect()),
+        ApiCall::Transact { reads, appends } if appends.is_empty() => Some(transaction(reads, &[])),
+        _ => None,
+    }
+}
+
 /// The first request of a call.
 pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     let one = |command| (Step::Only, send(RedisRequest::Commands(vec![command])));
@@ -176,7 +194,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
         return together(commands);
     }
-    if let Some((backup, next)) = Backup::instead_of(call, knows) {
+    if let Some((backup, next)) = reads(call).and_then(|reads| Backup::instead_of(&reads, knows)) {
         return (Step::Backup(backup), next);
     }
     match call {
@@ -197,11 +215,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
             one(words(&all))
         }
         ApiCall::Transact { reads, appends } => {
-            let list = |list: &u64| format!("list/{list}");
-            let reads = reads.iter().map(|of| words(&["LRANGE", &list(of), "0", "-1"]));
-            let appends =
-                appends.iter().map(|(of, element)| words(&["RPUSH", &list(of), &element.to_string()]));
-            let commands = reads.chain(appends).collect();
+            let commands = transaction(reads, appends);
             (Step::Only, send(RedisRequest::Transaction { watched: Vec::new(), commands }))
         }
         // With a leader, a script increments the other counter.
@@ -315,6 +329,10 @@ impl Step {
             };
             body = Response::Replies(replies);
         }
+        self.continue_call(call, body, knows)
+    }
+
+    fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &Knowledge) -> Next {
         match (&mut *self, call, body) {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
                 Next::End(End::failed(Why::Said("the keys are in several parts")))
@@ -367,7 +385,7 @@ impl Step {
                 other => panic!("{call:?} got the response {other:?}"),
             }),
             (Step::Only, _, Response::Replies(replies)) => Next::End(end(call, &replies)),
-            (step, _, told) => panic!("{call:?} got the response {told:?} in step {step:?}"),
+            (step, _, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),
         }
     }
 }
@@ -386,30 +404,6 @@ fn transferred(replies: &[Reply], knows: &Knowledge) -> End {
         }
         other => panic!("a transfer got the response {other:?}"),
     }
-}
-
-/// Whether the request was refused because its keys are in several parts.
-fn is_crossing(replies: &[Reply]) -> bool {
-    matches!(replies, [Reply::Error(text)] if text.starts_with(b"CROSSSLOT"))
-}
-
-/// The value of a key in the format of histories.
-fn value(reply: &Reply) -> Value {
-    match reply {
-        Reply::Null => Value::Nil,
-        Reply::Bulk(text) => value_of(&String::from_utf8_lossy(text)),
-        other => panic!("{other:?} is not a value"),
-    }
-}
-
-/// The element in a reply to `XREADGROUP`, if there is one.
-pub(crate) fn delivered(reply: &Reply) -> Option<Bytes> {
-    let Reply::Table(streams) = reply else { return None };
-    let [(_, Reply::Array(entries))] = &streams[..] else { return None };
-    let [Reply::Array(entry)] = &entries[..] else { return None };
-    let [_, Reply::Array(fields)] = &entry[..] else { return None };
-    let [_, Reply::Bulk(element)] = &fields[..] else { return None };
-    Some(element.clone())
 }
 
 /// The result of a call with a single request.
@@ -459,39 +453,5 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             End::done(mops(reads, appends, Some(&lists.collect::<BTreeMap<_, _>>())))
         }
         (call, replies) => panic!("{call:?} got the replies {replies:?}"),
-    }
-}
-
-/// The result of a call about a ranking, in the format of histories.
-fn standing(call: &ApiCall, reply: &Reply) -> Value {
-    let whole = |score: &Reply| match score {
-        Reply::Double(score) => Value::Int(*score as i64),
-        other => panic!("{other:?} is not a score"),
-    };
-    match (call, reply) {
-        // The leaderboard has not been declared yet.
-        (ApiCall::Rank { .. } | ApiCall::Top { .. }, Reply::Error(_) | Reply::Null | Reply::NullArray) => {
-            Value::Nil
-        }
-        // The reply contains the score, but not whether the player is new.
-        (ApiCall::Score { .. }, Reply::Array(_)) => Value::Nil,
-        (ApiCall::Score { .. } | ApiCall::Retire { .. }, Reply::Integer(count)) => Value::Bool(*count > 0),
-        (ApiCall::Gain { .. }, score) => whole(score),
-        (ApiCall::Rank { .. }, Reply::Integer(ahead)) => Value::Int(*ahead),
-        (ApiCall::Rank { .. }, Reply::Array(told)) => match told[0] {
-            Reply::Integer(rank) => Value::Int(rank - 1),
-            ref other => panic!("{other:?} is not a rank"),
-        },
-        (ApiCall::Top { .. }, Reply::Pairs(rows)) => {
-            Value::list(rows.iter().map(|(player, score)| Value::list([value(player), whole(score)])))
-        }
-        (ApiCall::Top { .. }, Reply::Array(rows)) => {
-            let row = |row: &Reply| match row {
-                Reply::Array(row) => Value::list([value(&row[1]), whole(&row[2])]),
-                other => panic!("{other:?} is not a row"),
-            };
-            Value::list(rows.iter().map(row))
-        }
-        (call, reply) => panic!("{call:?} got the reply {reply:?}"),
     }
 }

@@ -133,8 +133,8 @@ impl RedisData {
         self.states.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other parts may rely on
-    /// it: it adds a promise or a decision, ends a promise, or begins a term.
+    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other parts may rely
+    /// on it: it adds a promise or a decision, ends a promise, or begins a term.
     pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
             return Ok(false);

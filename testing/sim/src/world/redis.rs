@@ -160,8 +160,9 @@ impl World {
     pub(super) fn probe_redis(&mut self, node: NodeId, group: GroupId, requests: [RequestId; 2]) {
         let parts = self.keyspaces.parts(Keyspace::Redis);
         let is_here = |key: &&str| self.keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
-        let others: Vec<String> = (0..PROBE_KEYS).map(|number| format!("probe/{number}")).collect();
-        let mut others = others.iter().map(String::as_str).filter(is_here);
+        let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
+        let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
+        let mut others = others.iter().map(String::as_str);
         let mut other = || others.next().expect("each part has some of so many keys");
         let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
         let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);

@@ -7,8 +7,8 @@
 //! ones, unless the log is too slow.
 //!
 //! **Invariant:** terms, votes, members, snapshots and the steps of transactions across parts are on disk before they,
-//! or anything after them, are acknowledged. So is the first entry of each leader. Otherwise, a power failure could bring
-//! back a decision of an earlier leader, after this one has told other parts that there is none.
+//! or anything after them, are acknowledged. So is the first entry of each leader. Otherwise, a power failure could
+//! bring back a decision of an earlier leader, after this one has told other parts that there is none.
 
 use crate::machine::redis::RedisEntry;
 use quorate_consensus::raft::{Entry, LogWrite, Payload, WriteId};

@@ -69,8 +69,9 @@ impl Election {
         self.leaderless_since
     }
 
-    /// The factor for the election timeout. A second election is normal, after a split vote. More of them may mean that an
-    /// election takes longer than the timeout: the votes of many groups wait for one disk, and each attempt adds to that.
+    /// The factor for the election timeout. A second election is normal, after a split vote. More of them may mean that
+    /// an election takes longer than the timeout: the votes of many groups wait for one disk, and each attempt adds to
+    /// that.
     fn backoff(&self) -> u64 {
         bug!(ElectionsWithoutBackoff, return 1);
         self.terms_without_leader.saturating_sub(1).clamp(1, BACKOFF_MAX)

@@ -1,7 +1,7 @@
 //! Keeps the rows of a part as they were at the cut of a backup, and sends them to the node that writes the backup.
 //!
-//! Kept rows take space on disk, because the tables cannot drop what has changed since. So the end of a backup is in the
-//! log, too. If its node dies before that, the rows are dropped after an hour.
+//! Kept rows take space on disk, because the tables cannot drop what has changed since. So the end of a backup is in
+//! the log, too. If its node dies before that, the rows are dropped after an hour.
 
 use crate::input::{PieceRequest, SnapshotPiece};
 use crate::machine::snapshot::SnapshotReader;

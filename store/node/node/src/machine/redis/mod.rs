@@ -213,8 +213,8 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings. Returns
-    /// the backup of the cut.
+    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings.
+    /// Returns the backup of the cut.
     fn on_apply(
         &mut self,
         now: Time,

@@ -4,8 +4,8 @@
 //! one, or half of a transaction.
 //!
 //! **Idea:** two rounds. First, each leader logs a *cut*, and pauses. All replicas keep their rows as they are at this
-//! entry (`backups`). When all parts have done that, each leader confirms that it has logged nothing since, and resumes. So
-//! all parts had exactly these rows at the moment between the rounds (ADR 0031).
+//! entry (`backups`). When all parts have done that, each leader confirms that it has logged nothing since, and
+//! resumes. So all parts had exactly these rows at the moment between the rounds (ADR 0031).
 //!
 //! **Invariant:** only the confirmation decides whether a cut counts. The pause makes it likely, and ends by itself.
 
@@ -52,6 +52,7 @@ impl SpeculativeReplica {
 
     /// An entry of this kind was proposed.
     pub(super) fn pause_after(&mut self, now: Time, kind: EntryKind) {
+        bug!(BackupUnconfirmed, return);
         if matches!(kind, EntryKind::Cut(_)) {
             self.queue.pause_until(now + PAUSE_MAX);
         }

@@ -10,7 +10,7 @@ use quorate_redis_data::{
     TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, Rng, Time, bug};
+use quorate_types::{Bytes, Rng, Time};
 
 /// The maximum size of what a dry run would change, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
@@ -186,9 +186,7 @@ impl Execution<'_> {
         room: &Room,
     ) -> Reply {
         // Versions of another leader cannot be compared: the keys may have changed since.
-        let mut is_of_other = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
-        bug!(WatchOutlivesLeader, is_of_other = false);
-        if is_of_other {
+        if watched.iter().any(|watched| watched.epoch != self.batch.epoch) {
             return Reply::NullArray;
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
