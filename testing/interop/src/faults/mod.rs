@@ -10,6 +10,7 @@
 
 mod cell;
 mod clock;
+mod connection;
 mod disk;
 mod fault;
 mod judge;

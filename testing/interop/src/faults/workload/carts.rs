@@ -5,17 +5,16 @@
 //! same: each acknowledged element, and all acknowledged visits, plus at most those with an unknown outcome.
 
 use super::join;
+use crate::faults::connection::{Connection, number};
 use crate::faults::scene::Scene;
 use quorate_check::history::Value;
-use quorate_resp::{Reply, ReplyLimits, ReplyParser, put_request};
+use quorate_resp::Reply;
 use quorate_types::Lock;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The declarations for the members.
 pub const DECLARATIONS: &str =
@@ -75,7 +74,7 @@ async fn shop(scene: &Scene, at: usize, visits: &Visits, elements: &Mutex<BTreeS
         }
         let connected = match connection.take() {
             Some(connected) => Ok(connected),
-            None => Connection::open(&scene.redis_address(at)).await,
+            None => connect(&scene.redis_address(at)).await,
         };
         let Ok(mut connected) = connected else {
             // The member is down, so it cannot respond.
@@ -144,11 +143,7 @@ async fn agreement(scene: &Scene) -> Result<Shown, String> {
 }
 
 async fn shown(address: &str) -> Result<Shown, String> {
-    let mut connection = Connection::open(address).await?;
-    let number = |reply: &Reply| match reply {
-        Reply::Bulk(text) => std::str::from_utf8(text).ok()?.parse::<i64>().ok(),
-        _ => None,
-    };
+    let mut connection = connect(address).await?;
     let mut elements = BTreeSet::new();
     for cart in 0..CARTS {
         match connection.ask(&format!("SMEMBERS cart:{cart}")).await? {
@@ -160,46 +155,8 @@ async fn shown(address: &str) -> Result<Shown, String> {
     Ok(Shown { elements, visits })
 }
 
-/// A Redis client's connection to one member.
-struct Connection {
-    stream: TcpStream,
-    parser: ReplyParser,
-}
-
-impl Connection {
-    async fn open(address: &str) -> Result<Connection, String> {
-        let opened = timeout(CALL_TIMEOUT, TcpStream::connect(address)).await;
-        let stream = opened.map_err(|_| "no connection in time")?.map_err(|error| error.to_string())?;
-        let mut connection = Connection { stream, parser: ReplyParser::new(ReplyLimits::default()) };
-        connection.ask(SELECT).await?;
-        Ok(connection)
-    }
-
-    /// Sends one command.
-    ///
-    /// # Errors
-    /// The outcome is unknown, and the connection must not be used again.
-    async fn ask(&mut self, command: &str) -> Result<Reply, String> {
-        let words: Vec<&str> = command.split(' ').collect();
-        let mut request = Vec::new();
-        put_request(&mut request, &words);
-        let answer = async {
-            self.stream.write_all(&request).await.map_err(|error| error.to_string())?;
-            let mut piece = [0; 64 << 10];
-            loop {
-                if let Some(reply) = self.parser.next_reply().map_err(|error| format!("{error:?}"))? {
-                    return Ok(reply);
-                }
-                match self.stream.read(&mut piece).await.map_err(|error| error.to_string())? {
-                    0 => return Err("the connection was closed".to_owned()),
-                    len => self.parser.feed(&piece[..len]),
-                }
-            }
-        };
-        match timeout(CALL_TIMEOUT, answer).await {
-            Ok(Ok(Reply::Error(text))) => Err(String::from_utf8_lossy(&text).into_owned()),
-            Ok(answer) => answer,
-            Err(_) => Err("no answer in time".to_owned()),
-        }
-    }
+async fn connect(address: &str) -> Result<Connection, String> {
+    let mut connection = Connection::open(address, CALL_TIMEOUT).await?;
+    connection.ask(SELECT).await?;
+    Ok(connection)
 }
