@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 16] = [
+pub const INTEROP_TESTS: [Trial; 17] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -63,6 +63,10 @@ pub const INTEROP_TESTS: [Trial; 16] = [
     Trial {
         name: "redis-partition",
         about: "let Redis client libraries write to both sides of a partition, and compare all members afterwards",
+    },
+    Trial {
+        name: "scaling",
+        about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with parts",
     },
     Trial {
         name: "upgrade",

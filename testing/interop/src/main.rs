@@ -35,7 +35,7 @@ use std::process::ExitCode;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 16] = [
+const COMMANDS: [(&str, Run); 17] = [
     ("chaos-clients", chaos_clients::run),
     ("compare", compare::run),
     ("console", console::run),
@@ -50,6 +50,7 @@ const COMMANDS: [(&str, Run); 16] = [
     ("redis-speed", redis_speed::run),
     ("faults", faults::run),
     ("redis-partition", faults::redis_clients::run),
+    ("scaling", faults::scaling::run),
     ("upgrade", upgrade::run),
     ("doc-commands", doc_commands::run),
 ];

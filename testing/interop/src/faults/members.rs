@@ -5,6 +5,7 @@ use super::network::{address, within};
 use super::system::Programs;
 use crate::cluster;
 use crate::etcd::System;
+use crate::process::output;
 use quorate_client::{Client, Config};
 use quorate_processes::Process;
 use std::fs;
@@ -29,6 +30,8 @@ pub struct Members {
     dir: PathBuf,
     clock: Option<Library>,
     processes: Vec<Option<Process>>,
+    /// The number of initial members. The others have joined later.
+    initial: usize,
 }
 
 impl Members {
@@ -44,10 +47,42 @@ impl Members {
         clock: Option<Library>,
     ) -> Result<Members, String> {
         let processes = (0..count).map(|_| None).collect();
-        let mut members =
-            Members { system, programs: programs.clone(), dir: dir.to_owned(), clock, processes };
+        let mut members = Members {
+            system,
+            programs: programs.clone(),
+            dir: dir.to_owned(),
+            clock,
+            processes,
+            initial: count,
+        };
         (0..count).try_for_each(|at| members.restart(at))?;
         Ok(members)
+    }
+
+    /// Adds a member to a cluster of Quorate, and starts it.
+    ///
+    /// # Errors
+    /// If the cluster refuses it, or the process could not be started.
+    pub fn add(&mut self) -> Result<(), String> {
+        let at = self.count();
+        self.run(&["member", "add", &format!("http://{}", peer(at))])?;
+        self.processes.push(None);
+        self.restart(at)
+    }
+
+    /// Runs a command of `quorate` with the running members as its endpoints, and returns what it prints.
+    ///
+    /// # Errors
+    /// If it failed.
+    pub fn run(&self, arguments: &[&str]) -> Result<String, String> {
+        let running = self.running().into_iter().map(|at| format!("{}:{CLIENT_PORT}", address(at)));
+        let endpoints = running.collect::<Vec<_>>().join(",");
+        output(Command::new(&self.programs.quorate).args(arguments).args(["--endpoints", &endpoints]))
+    }
+
+    /// The members that were not killed.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.count()).filter(|at| self.pid(*at).is_some()).collect()
     }
 
     /// The number of members, running or not.
@@ -155,11 +190,16 @@ impl Members {
     }
 
     fn quorate(&self, command: &mut Command, at: usize) {
-        let (client, peer) =
-            (format!("{}:{CLIENT_PORT}", address(at)), format!("{}:{PEER_PORT}", address(at)));
-        command.arg(&self.programs.quorate).args(["serve", "--name", &format!("n{}", at + 1)]);
-        command.args(["--listen-client", &client, "--listen-peer", &peer]);
-        command.args(["--cluster-token", "faults", "--cluster", &self.cluster(""), "--trust-peer-network"]);
+        let (name, client) = (format!("n{}", at + 1), format!("{}:{CLIENT_PORT}", address(at)));
+        command.arg(&self.programs.quorate).args(["serve", "--name", &name]);
+        command.args(["--listen-client", &client, "--listen-peer", &peer(at)]);
+        command.args(["--cluster-token", "faults", "--trust-peer-network"]);
+        if at < self.initial {
+            command.args(["--cluster", &self.cluster("")]);
+        } else {
+            let others = (0..self.initial).map(peer).collect::<Vec<_>>().join(",");
+            command.args(["--cluster", &format!("{name}={}", peer(at)), "--join", &others]);
+        }
         command.arg("--data").arg(self.data_dir(at).join("data"));
         let declarations = self.dir.join(DECLARATIONS);
         if declarations.exists() {
@@ -170,9 +210,14 @@ impl Members {
 
     /// `n1=PEER,n2=PEER,…`
     fn cluster(&self, scheme: &str) -> String {
-        let named = (0..self.count()).map(|at| format!("n{}={scheme}{}:{PEER_PORT}", at + 1, address(at)));
+        let named = (0..self.initial).map(|at| format!("n{}={scheme}{}", at + 1, peer(at)));
         named.collect::<Vec<_>>().join(",")
     }
+}
+
+/// The peer address of a member.
+fn peer(at: usize) -> String {
+    format!("{}:{PEER_PORT}", address(at))
 }
 
 /// Creates an empty directory for each member.

@@ -19,8 +19,10 @@ mod network;
 mod options;
 pub mod redis_clients;
 mod report;
+pub mod scaling;
 mod scene;
 mod system;
+mod transfers;
 mod workload;
 
 use crate::compare;

@@ -1,0 +1,140 @@
+//! `cargo xtask scaling`: a cluster of twelve nodes grows, shrinks and loses nodes while clients work.
+//!
+//! **Problem.** The simulator moves parts between a few nodes. It does not show how long real clients wait in a large
+//! cluster. **Idea.** The nodes run in network namespaces, with a linearizable keyspace whose parts have three copies.
+//! Three nodes are added, two are removed, and then each one is killed and restarted. A step ends when all parts have a
+//! leader and none is moving. The clients check their replies all the time, and measure how long they wait.
+
+use super::members::{DECLARATIONS, Members, make_dirs};
+use super::network;
+use super::system::Programs;
+use super::transfers::{self, Load};
+use crate::cluster::{WITH_PARTS, empty_dir};
+use crate::enclosure::{self, INSIDE};
+use crate::etcd::System;
+use serde_json::Value;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use xtask::binary;
+use xtask::interop::EXIT_SKIPPED;
+
+/// The name in [`WITH_PARTS`].
+const KEYSPACE: &str = "divided";
+/// All nodes share the cores of one machine. With the default timeouts, the elections of their parts can take so much
+/// processor time that no vote arrives in time.
+const TIMING: &str = "heartbeat-ms = 250\nelection-ms = 1000\n";
+const INITIAL: usize = 12;
+const ADDED: usize = 3;
+const REMOVED: [usize; 2] = [0, INITIAL - 1];
+/// How long a killed node stays down.
+const DOWNTIME: Duration = Duration::from_secs(2);
+/// How long the clients work before the first change.
+const UNDISTURBED: Duration = Duration::from_secs(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_secs(1);
+
+/// Runs the test.
+///
+/// # Errors
+/// If a client got a wrong reply, or a step did not end. Exits with [`EXIT_SKIPPED`] if this machine does not support
+/// it.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let quorate = match arguments {
+        [inside, binary] if inside == INSIDE => return test(&root.join("target/scaling"), binary.into()),
+        [option, binary] if option == "--binary" => PathBuf::from(binary),
+        [] => binary::build(root)?,
+        _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
+    };
+    if let Some(reason) = enclosure::obstacle() {
+        eprintln!("skipped: {reason}");
+        std::process::exit(EXIT_SKIPPED);
+    }
+    match enclosure::enter("scaling", &[OsString::from(quorate)])? {
+        0 => Ok(()),
+        _ => Err("the test failed; the logs of the nodes are in target/scaling".to_owned()),
+    }
+}
+
+fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
+    enclosure::furnish()?;
+    network::build(INITIAL + ADDED)?;
+    empty_dir(dir)?;
+    make_dirs(dir, INITIAL + ADDED)?;
+    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_PARTS].concat());
+    written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
+    let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
+    let mut members = Members::start(System::Quorate, &programs, dir, INITIAL, None)?;
+    settle(&members)?;
+
+    let load = Load::start(INITIAL + ADDED)?;
+    println!("{}", transfers::HEADER);
+    let mut step = |title: &str, change: &dyn Fn(&mut Members) -> Result<(), String>| {
+        change(&mut members).and_then(|()| settle(&members)).and(load.report(title))
+    };
+    step("no change", &|_| {
+        sleep(UNDISTURBED);
+        Ok(())
+    })?;
+    for at in INITIAL..INITIAL + ADDED {
+        step(&format!("add n{}", at + 1), &Members::add)?;
+    }
+    for at in REMOVED {
+        step(&format!("remove n{}", at + 1), &|members| remove(members, at))?;
+    }
+    for at in (0..INITIAL + ADDED).filter(|at| !REMOVED.contains(at)) {
+        step(&format!("kill n{}", at + 1), &|members| {
+            members.kill(at);
+            sleep(DOWNTIME);
+            members.restart(at)
+        })?;
+    }
+    load.finish()?;
+    println!("\nNo acknowledged write was lost or applied twice, and the sum of the accounts never changed.");
+    Ok(())
+}
+
+/// Removes a member, and waits until its node has stopped by itself.
+fn remove(members: &mut Members, at: usize) -> Result<(), String> {
+    let name = format!("n{}", at + 1);
+    members.run(&["member", "remove", &name])?;
+    wait(|| if members.lost().contains(&name) { Ok(()) } else { Err(format!("{name} still runs")) })?;
+    members.kill(at);
+    Ok(())
+}
+
+/// Waits until all nodes report that each of them keeps parts, that all parts have a leader, and that none is moving.
+fn settle(members: &Members) -> Result<(), String> {
+    let count = members.running().len();
+    let check = |node: &Value| {
+        let mut keyspaces = node["status"]["keyspaces"].as_array().into_iter().flatten();
+        let keyspace = keyspaces.find(|keyspace| keyspace["name"] == KEYSPACE);
+        let placement = &keyspace.ok_or_else(|| node.to_string())?["placement"];
+        let shares = placement["parts"].as_object().into_iter().flatten();
+        let is_placed = shares.filter(|(_, parts)| **parts != 0).count() == count;
+        match is_placed && placement["moving"] == 0 && placement["without_leader"] == 0 {
+            true => Ok(()),
+            false => Err(format!("{} reports {placement}", node["endpoint"])),
+        }
+    };
+    wait(|| {
+        let nodes = serde_json::from_str::<Vec<Value>>(&members.run(&["status", "--json"])?);
+        nodes.map_err(|error| error.to_string())?.iter().try_for_each(check)
+    })
+}
+
+fn wait(mut check: impl FnMut() -> Result<(), String>) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        sleep(POLL);
+        match check() {
+            Err(reason) if begun.elapsed() > STEP_TIMEOUT => {
+                return Err(format!("a step did not end within {STEP_TIMEOUT:?}: {reason}"));
+            }
+            Err(_) => {}
+            Ok(()) => return Ok(()),
+        }
+    }
+}
