@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Command;
 use xtask::binary;
 
-const PYTHON: [&str; 16] = [
+const PYTHON: [&str; 15] = [
     "redis==8.2.1",
     "limits==5.8.0",
     "throttled-py==3.5.0",
@@ -25,12 +25,13 @@ const PYTHON: [&str; 16] = [
     "rq==3.1.0",
     "celery==5.7.0",
     "saq==0.26.4",
-    "arq==0.28.0",
     "aiocache==0.12.3",
     "flask-caching==2.5.1",
     "apscheduler==3.11.3",
     "django-redis==7.0.0",
 ];
+/// arq asks for redis-py 5, but works with the version above. pip would refuse to install both.
+const ARQ: [&str; 2] = ["--no-deps", "arq==0.28.0"];
 const JAVASCRIPT: [&str; 19] = [
     "ioredis@6.2.0",
     "redis@6.4.0",
@@ -95,6 +96,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         return libraries.run_python(&programs.join("packages.py"), &arguments);
     }
     let libraries = Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?;
+    Libraries::install(&dir, &ARQ, &[])?;
     let cluster = Cluster::start(&binary, &dir.join("data"))?;
     libraries.run(&programs.join("packages.py"), &programs.join("packages.js"), &cluster.ports)
 }
