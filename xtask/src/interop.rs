@@ -49,7 +49,7 @@ pub const INTEROP_TESTS: [Trial; 17] = [
     },
     Trial {
         name: "redis-packages",
-        about: "run libraries that use Redis, unmodified, on three nodes; `--smoke` runs two of them",
+        about: "run libraries that use Redis, unmodified, on three nodes; `--smoke` runs two of them, `--parts` uses a keyspace with parts",
     },
     Trial {
         name: "redis-suite",

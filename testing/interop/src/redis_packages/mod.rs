@@ -2,16 +2,18 @@
 //!
 //! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
 //! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.
-//! `docs/redis-compatibility.md` lists the results.
+//! With `--parts`, they run on six nodes with a keyspace with parts, after the clients of Redis Cluster in `cluster.py`
+//! and `cluster.js`. `docs/redis-compatibility.md` lists the results.
 
 mod jobs;
 
-use crate::cluster::empty_dir;
+use crate::cluster::{WITH_PARTS, empty_dir};
 use crate::libraries::Libraries;
 use quorate_processes::{Process, free_address};
+use std::fs;
 use std::path::Path;
 use std::process::Command;
-use xtask::binary;
+use xtask::{binary, packages};
 
 const PYTHON: [&str; 15] = [
     "redis==8.2.1",
@@ -55,11 +57,14 @@ const JAVASCRIPT: [&str; 19] = [
 ];
 /// The functions in `packages.py` that run with `--smoke`, and what they need.
 const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
+/// All nodes share the cores of one machine, so they get fewer parts than by default.
+const FEW_PARTS: &str = "parts = 32\n";
 /// What the cluster prints when it is ready.
 const READY: &str = "redis-cli";
 
 const USAGE: &str = "options:
   --binary FILE   test this binary instead of building one
+  --parts         use a keyspace with parts on six nodes, also with clients of Redis Cluster
   --smoke         run only two libraries
   --speed         measure BullMQ beside Redis instead";
 
@@ -69,7 +74,9 @@ const USAGE: &str = "options:
 /// If something could not be prepared, or a library did not do its job.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (mode, arguments) = match arguments {
-        [rest @ .., last] if last == "--smoke" || last == "--speed" => (last.as_str(), rest),
+        [rest @ .., last] if ["--parts", "--smoke", "--speed"].contains(&last.as_str()) => {
+            (last.as_str(), rest)
+        }
         all => ("", all),
     };
     let binary = match arguments {
@@ -97,11 +104,25 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     let libraries = Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?;
     Libraries::install(&dir, &ARQ, &[])?;
-    let cluster = Cluster::start(&binary, &dir.join("data"))?;
-    libraries.run(&programs.join("packages.py"), &programs.join("packages.js"), &cluster.ports)
+    let run = |name: &str, options: &[&str]| {
+        let cluster = Cluster::start_with(&binary, &dir.join(name), options)?;
+        let option = (!mode.is_empty()).then(|| mode.to_owned());
+        let arguments: Vec<_> = cluster.ports.iter().cloned().chain(option).collect();
+        libraries.run(&programs.join(format!("{name}.py")), &programs.join(format!("{name}.js")), &arguments)
+    };
+    if mode.is_empty() {
+        return run("packages", &[]);
+    }
+    packages::need(&["redis-tools"])?;
+    let config = dir.join("keyspaces.toml").display().to_string();
+    fs::write(&config, [WITH_PARTS, FEW_PARTS].concat())
+        .map_err(|source| format!("cannot write {config}: {source}"))?;
+    let options = ["--nodes", "6", "--config", &config];
+    run("cluster", &[&options[..], &["--redis-followers", "redirect"]].concat())?;
+    run("packages", &options)
 }
 
-/// Three nodes in processes of their own, so that one can be killed; they are stopped when this is dropped.
+/// Nodes in processes of their own, so that one can be killed; they are stopped when this is dropped.
 pub struct Cluster {
     _process: Process,
     /// For Redis clients, one for each node.
@@ -109,16 +130,21 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the nodes with empty data.
+    /// Starts three nodes with empty data.
     ///
     /// # Errors
     /// If the directory cannot be emptied.
     pub fn start(binary: &Path, data: &Path) -> Result<Cluster, String> {
+        Cluster::start_with(binary, data, &[])
+    }
+
+    /// Starts `quorate up` with more options.
+    fn start_with(binary: &Path, data: &Path, options: &[&str]) -> Result<Cluster, String> {
         empty_dir(data)?;
         let address = free_address();
         let port = address.rsplit(':').next().unwrap_or_default();
         let mut command = Command::new(binary);
-        command.args(["up", "--processes", "--redis-port", port, "--data"]).arg(data);
+        command.args(["up", "--processes", "--redis-port", port, "--data"]).arg(data).args(options);
         let mut process = Process::start(&mut command, &data.with_extension("log"));
         let greeting = process.wait_for(READY);
         let addresses =

@@ -1,11 +1,14 @@
 // Each function lets a library do its main job: once in peace, and once while the leader is killed. Arguments: the ports
-// of the nodes for Redis clients.
+// of the nodes for Redis clients, and `--parts` if the keyspace has parts, so that there are several leaders.
 
 const assert = require('node:assert');
 const { default: Redis } = require('ioredis');
 
-const ports = process.argv.slice(1).map(Number);
+const ports = process.argv.slice(1).map(Number).filter(Boolean);
+const hasParts = process.argv.includes('--parts');
 const client = (node = 0) => new Redis({ port: ports[node % ports.length] }).on('error', () => {});
+// With parts, the prefix becomes a hash tag, which keeps all keys of a queue in one part.
+const tag = (prefix) => (hasParts ? `{${prefix}}` : prefix);
 
 // Asks a node with a connection of its own.
 const ask = async (port, ...command) => {
@@ -19,9 +22,9 @@ const ask = async (port, ...command) => {
 };
 const isLeader = async (port) => (await ask(port, 'ROLE'))[0] === 'master';
 
-// Kills the leader's process, which is restarted after a few seconds.
+// Kills the process of the last node that leads, which is restarted after a few seconds.
 const killLeader = async () => {
-  for (const port of ports) {
+  for (const port of [...ports].reverse()) {
     if (await isLeader(port)) {
       const info = await ask(port, 'INFO', 'server');
       process.kill(Number(/process_id:(\d+)/.exec(info)[1]), 'SIGKILL');
@@ -82,7 +85,8 @@ const jobs = {
 
   async bull() {
     const Bull = require('bull');
-    const queue = new Bull('bull', { redis: { port: ports[0] }, settings: { lockDuration: 4000, stalledInterval: 2000 } });
+    const settings = { lockDuration: 4000, stalledInterval: 2000 };
+    const queue = new Bull('bull', { redis: { port: ports[0] }, prefix: tag('bull'), settings });
     queue.on('error', () => {});
     queue.process(async (job) => job.data.number * 2);
     const jobs = await Promise.all([1, 2, 3].map((number) => queue.add({ number })));
@@ -91,7 +95,7 @@ const jobs = {
 
   async 'bee-queue'() {
     const Bee = require('bee-queue');
-    const queue = new Bee('bee', { redis: { port: ports[0] } });
+    const queue = new Bee('bee', { redis: { port: ports[0] }, prefix: tag('bq') });
     queue.process(async (job) => job.data.number * 2);
     const result = new Promise((resolve) => queue.on('job succeeded', (_, value) => resolve(value)));
     await queue.createJob({ number: 4 }).save();
@@ -168,15 +172,16 @@ const jobs = {
     const { Queue, QueueEvents, Worker } = require('bullmq');
     const port = (await isLeader(ports[0])) ? ports[1] : ports[0];
     const connection = { port, maxRetriesPerRequest: null };
-    const queue = new Queue('bullmq', { connection });
-    const events = new QueueEvents('bullmq', { connection });
+    const prefix = tag('bull');
+    const queue = new Queue('bullmq', { connection, prefix });
+    const events = new QueueEvents('bullmq', { connection, prefix });
     await events.waitUntilReady();
     const work = async (job) => {
       await new Promise((resolve) => setTimeout(resolve, 20));
       return job.data.number * 2;
     };
     // A job whose worker loses its response is done again.
-    const worker = new Worker('bullmq', work, { connection, lockDuration: 4000, stalledInterval: 2000 });
+    const worker = new Worker('bullmq', work, { connection, prefix, lockDuration: 4000, stalledInterval: 2000 });
     [queue, events, worker].forEach((part) => part.on('error', () => {}));
     // With the same id, a job is added once, however often it is repeated.
     const options = (number) => ({ jobId: `job-${number}`, attempts: 5 });
@@ -190,6 +195,9 @@ const jobs = {
     assert.deepEqual(await Promise.all(results), Array.from({ length: 100 }, (_, number) => number * 2));
   },
 };
+
+// It passes times as keys to its scripts, so it does not work with Redis Cluster either.
+if (hasParts) delete jobs.rsmq;
 
 // So often is a job tried while the leader is killed, as an application would do it.
 const ATTEMPTS = 5;

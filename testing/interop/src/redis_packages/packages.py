@@ -1,6 +1,7 @@
 """Each function lets a library do its main job: once in peace, and once while the leader is killed.
 
 Arguments: the ports of the nodes for Redis clients. If names of functions follow, only these run, and only in peace.
+`--parts` says that the keyspace has parts, so that there are several leaders.
 """
 
 import logging
@@ -15,7 +16,8 @@ import redis
 # Libraries report each lost connection.
 logging.disable(logging.CRITICAL)
 PORTS = [int(port) for port in sys.argv[1:] if port.isdigit()]
-NAMES = [name for name in sys.argv[1:] if not name.isdigit()]
+NAMES = [name for name in sys.argv[1:] if name.isidentifier()]
+HAS_PARTS = "--parts" in sys.argv
 URL = f"redis://127.0.0.1:{PORTS[0]}/0"
 
 
@@ -23,9 +25,14 @@ def client(node):
     return redis.Redis(port=PORTS[node % len(PORTS)])
 
 
+def tag(name):
+    """With parts, the name becomes a hash tag, which keeps all keys that contain it in one part."""
+    return f"{{{name}}}" if HAS_PARTS else name
+
+
 def kill_leader():
-    """Kills the leader's process, which is restarted after a few seconds."""
-    for node in range(len(PORTS)):
+    """Kills the process of the last node that leads, which is restarted after a few seconds."""
+    for node in reversed(range(len(PORTS))):
         if client(node).role()[0] == b"master":
             os.kill(client(node).info("server")["process_id"], signal.SIGKILL)
             return
@@ -33,8 +40,8 @@ def kill_leader():
 
 
 def follower():
-    """The port of a node that does not lead."""
-    return next(port for node, port in enumerate(PORTS) if client(node).role()[0] != b"master")
+    """The port of a node that `kill_leader` spares."""
+    return PORTS[0] if HAS_PARTS or client(0).role()[0] != b"master" else PORTS[1]
 
 
 def redis_py():
@@ -93,7 +100,7 @@ def dramatiq():
     import dramatiq as library
     from dramatiq.brokers.redis import RedisBroker
 
-    broker, done = RedisBroker(port=PORTS[0]), []
+    broker, done = RedisBroker(port=PORTS[0], namespace=tag("dramatiq")), []
     library.set_broker(broker)
     job = library.actor(lambda number: done.append(number), actor_name="job")
     worker = library.Worker(broker, worker_timeout=100)
@@ -131,6 +138,8 @@ def celery():
     from celery.contrib.testing.worker import start_worker
 
     app = Celery("celery", broker=URL, backend=URL)
+    if HAS_PARTS:
+        app.conf.broker_transport_options = {"global_keyprefix": tag("celery")}
 
     @app.task
     def add(a, b):
@@ -149,7 +158,7 @@ def saq():
         return number * 2
 
     async def main():
-        queue = Queue.from_url(URL, name="saq")
+        queue = Queue.from_url(URL, name=tag("saq"))
         await queue.connect()
         worker = Worker(queue, functions=[("double", double)], concurrency=2)
         running = asyncio.create_task(worker.start())
