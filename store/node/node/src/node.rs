@@ -5,7 +5,7 @@ use crate::input::{Effect, Input};
 use crate::replica::Replica;
 use crate::shard::Shard;
 use quorate_membership::GroupNeeds;
-use quorate_types::{GroupId, Time};
+use quorate_types::{GroupId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The replication side of a node, or of those shards that share an executor.
@@ -79,8 +79,7 @@ impl Node {
     #[must_use]
     pub fn needs(&self) -> GroupNeeds {
         let mut needs = GroupNeeds { members: Some(BTreeSet::new()), is_led: false };
-        let here = self.groups().filter(|group| !group.is_elsewhere());
-        here.for_each(|group| add_needs(group, &mut needs));
+        self.groups().for_each(|group| add_needs(group, &mut needs));
         // A removed member can have updates that no other node has, until the others have confirmed their new set.
         if let Some(members) = &mut needs.members {
             let replicas = self.replicas().map(|replica| replica.core().replicas());
@@ -109,8 +108,15 @@ impl Node {
 
 /// Adds the members and the leader that `group` needs.
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
-    let (leader, members) = (group.raft.leader(), group.raft.possible_members());
-    needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
+    let (leader, members) = if group.is_elsewhere() {
+        bug!(UnneededElsewhere, return);
+        // This node forwards requests to them. And they may have been removed without learning of it.
+        (group.leader().1, group.members().members().collect())
+    } else {
+        let (leader, members) = (group.raft.leader(), group.raft.possible_members());
+        needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
+        (leader, members)
+    };
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => all.extend(members.into_iter().chain([leader])),
         // Without members or a leader, the next leader may be a node that has joined since.

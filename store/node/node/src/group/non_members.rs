@@ -94,7 +94,7 @@ impl Group {
     }
 
     /// The newest members that this node knows; none if it has no copy, and no leader has told it.
-    pub(super) fn members(&self) -> Configuration {
+    pub(crate) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
         match &self.non_members.hint {
             _ if self.non_members.nodes.is_empty() || own.contains(self.me) => own.clone(),

@@ -132,13 +132,17 @@ impl Raft {
         Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_answered(id) && self.hears(id))
     }
 
-    /// Whether a learner has almost all committed entries.
+    /// Whether a learner has almost all committed entries, and the newest configuration. Without that, it may believe
+    /// that it is no member, and delete its data.
     #[must_use]
     pub fn has_caught_up(&self, id: NodeId) -> bool {
         let Some(leadership) = &self.leadership else { return false };
         let progress = leadership.progress.get(&id);
+        let mut configured_at = self.log.configuration_index();
+        bug!(VoteBeforeMembership, configured_at = LogIndex(0));
         progress.is_some_and(|progress| {
             progress.state() == ProgressState::Replicate
+                && progress.matched() >= configured_at
                 && progress.matched().0 + CAUGHT_UP_ENTRIES >= self.commit.0
                 && self.hears(id)
         })
