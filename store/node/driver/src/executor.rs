@@ -458,11 +458,7 @@ impl Executor {
             }
             self.node.shared.fail(NodeFailure::Removed);
         }
-        if self.node.roster.known(|known| known.is_leaving()) {
-            // The other members no longer respond to this node. So its clients should use another one now, and not wait
-            // for a timeout.
-            self.node.shared.waiters.close();
-        }
+        self.node.shared.set_leaving(self.node.roster.known(|known| known.is_leaving()));
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.node.group(shard.id()) {
                 shard.replica().into_iter().for_each(|replica| shared.look_at_replica(replica));

@@ -154,7 +154,13 @@ impl Keyspace {
     }
 
     pub(crate) fn check_serving(&self) -> Result<(), RequestFailure> {
-        if self.shard().group.diverged().is_some() { Err(RequestFailure::Corrupt) } else { Ok(()) }
+        if self.shard().group.diverged().is_some() {
+            Err(RequestFailure::Corrupt)
+        } else if self.node.shared.is_leaving() {
+            Err(RequestFailure::NoLeader)
+        } else {
+            Ok(())
+        }
     }
 
     /// Executes a command once, and waits for the outcome. The command must have passed [`quorate_kv::validate`]. The

@@ -266,6 +266,7 @@ pub struct NodeShared {
     pub waiters: Waiters,
     /// Why the node stopped serving requests, if it has.
     pub failure: watch::Sender<Option<NodeFailure>>,
+    is_leaving: AtomicBool,
     /// Bytes appended to the write-ahead log since the start.
     pub log_len_bytes: AtomicU64,
     /// Syncs of the write-ahead log since the start.
@@ -283,11 +284,26 @@ pub struct NodeShared {
 }
 
 impl NodeShared {
+    /// Whether this node was removed. Then it refuses requests.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    /// The other members no longer respond to a removed node. So its clients should use another one now, and not wait
+    /// for a timeout.
+    pub fn set_leaving(&self, is_leaving: bool) {
+        self.is_leaving.store(is_leaving, Ordering::Relaxed);
+        if is_leaving {
+            self.waiters.close();
+        }
+    }
+
     /// `seeds` must differ at each start of a node.
     pub fn new(config: &NodeConfig, me: NodeId, clock: Clock, seeds: &mut Rng) -> NodeShared {
         NodeShared {
             waiters: Waiters::new(seeds.next_u64()),
             failure: watch::Sender::new(None),
+            is_leaving: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
             log_syncs: AtomicU64::new(0),
             disk_space: DiskSpace::new(config.data_dir.as_deref(), config.disk_reserve_len_bytes),
