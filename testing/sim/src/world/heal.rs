@@ -176,7 +176,12 @@ impl World {
     fn is_handing_over(&self, core: &[NodeId]) -> bool {
         self.raft_groups().into_iter().any(|group| {
             let mut known = core.iter().filter_map(|id| {
-                let raft = self.hosts[id].running.as_ref()?.group(group)?.raft();
+                let raft = self.hosts[id]
+                    .running
+                    .as_ref()?
+                    .group(group)
+                    .filter(|group| !group.is_elsewhere())?
+                    .raft();
                 Some((raft.term(), raft.leader()))
             });
             let first = known.next();
