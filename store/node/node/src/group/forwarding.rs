@@ -64,12 +64,16 @@ struct Sent {
     /// When to give up: at its deadline, sooner once another member leads and this is a read, or later while the leader
     /// runs this script.
     until: Time,
+    /// Whether the log cannot show what became of it. Only its leader can still respond.
+    is_untraceable: bool,
 }
 
 impl Sent {
     /// Whether the log will show what became of it, although its leader is lost.
     fn awaits_outcome(&self, now: Time) -> bool {
-        !self.request.body.can_repeat() && now < self.request.deadline.min(self.until + OUTCOME_MAX)
+        !self.request.body.can_repeat()
+            && !self.is_untraceable
+            && now < self.request.deadline.min(self.until + OUTCOME_MAX)
     }
 }
 
@@ -88,6 +92,8 @@ pub(crate) struct Forwarding {
     forward: ForwardId,
     /// The number of the last request.
     last: u64,
+    /// The last request whose entry may have come with a snapshot. Its response is not in the log of this node.
+    last_in_snapshot: u64,
     waiting: Vec<RedisRequest>,
     sent: BTreeMap<u64, Sent>,
     /// The messages that this leader got in a term.
@@ -118,6 +124,7 @@ impl Forwarding {
         Forwarding {
             forward: ForwardId { life: rng.next_u64(), number: 0 },
             last: rng.next_u64() >> 1,
+            last_in_snapshot: 0,
             waiting: Vec::new(),
             sent: BTreeMap::new(),
             seen: Default::default(),
@@ -197,7 +204,7 @@ impl Forwarding {
             let timeout_ms = timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
             forwarded.push(ForwardedRequest { body: request.body.clone(), timeout_ms, seen: request.seen });
             self.last += 1;
-            self.sent.insert(self.last, Sent { request, term, until });
+            self.sent.insert(self.last, Sent { request, term, until, is_untraceable: false });
         }
         RequestBatch { term, forward: self.forward, first, quorum: Quorum::default(), requests: forwarded }
     }
@@ -212,8 +219,13 @@ impl Forwarding {
     ) {
         let RequestBatch { term, forward, first, requests, .. } = batch;
         if term != context.term || context.leader != Some(context.me) {
-            // An earlier copy may have been accepted in that term. The sender learns that there is another leader, and
-            // decides.
+            // Only the node that has led that term knows that no earlier copy was accepted. Otherwise, the sender
+            // learns that there is another leader, and decides.
+            if self.seen.0 == term && self.seen.1.entry(from).or_default().insert(forward) {
+                for number in (first..).take(requests.len()) {
+                    fail(context.group, Origin::Member(from, number), RequestFailure::NoLeader, out);
+                }
+            }
             return;
         }
         if self.seen.0 != term {
@@ -284,6 +296,11 @@ impl Forwarding {
         }
     }
 
+    /// A piece of a snapshot has arrived. It was made before all later requests.
+    pub fn on_snapshot(&mut self) {
+        self.last_in_snapshot = self.last;
+    }
+
     /// The first entry of `term` is applied. So all requests to earlier leaders have an outcome, whose log position is
     /// given. It is unknown for those from before `since`.
     pub fn on_outcomes(
@@ -294,10 +311,11 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         bug!(DuplicateCommandExecuted, outcomes = Outcomes::default());
-        let earlier = self.sent.iter().filter(|(_, sent)| sent.term < term).map(|(number, _)| *number);
-        for number in earlier.collect::<Vec<u64>>() {
+        let earlier = self.sent.iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
+        let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);
+        for number in earlier.map(|(number, _)| *number).collect::<Vec<u64>>() {
             let Sent { term, request, .. } = &self.sent[&number];
-            let is_lost = number > outcomes.unknown_upto && *term >= since || request.body.can_repeat();
+            let is_lost = number > unknown_upto && *term >= since || request.body.can_repeat();
             match outcomes.responses.remove(&number) {
                 Some(Some(body)) => {
                     marks::RESPONSE_FROM_LOG.reach();
@@ -309,8 +327,9 @@ impl Forwarding {
                     self.repeat(context.group, request, out);
                 }
                 _ => {
-                    marks::FORWARDED_OUTCOME_UNKNOWN.reach();
-                    self.on_response(context, number, Err(RequestFailure::TimedOut), out);
+                    // After a handover, the former leader still responds.
+                    let sent = self.sent.get_mut(&number).expect("it was there a moment ago");
+                    (sent.is_untraceable, sent.until) = (true, sent.until.min(context.now + LATE_RESPONSE));
                 }
             }
         }
@@ -525,6 +544,53 @@ mod tests {
         check(&["EVAL_RO", "return 1", "0"], false);
         check(&["GET", "a"], true);
         check(&["BLPOP", "a", "0"], true);
+    }
+
+    #[test]
+    fn a_former_leader_returns_requests_that_it_has_not_accepted() {
+        let (me, other, mut forwarding) = (NodeId(1), NodeId(2), Forwarding::new(1, SoleLeader::default()));
+        let mut is_returned = |now_term, term, number| {
+            let leader = Some(if now_term == 2 { me } else { other });
+            let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
+            let request =
+                ForwardedRequest { body: command(&["INCR", "a"]), timeout_ms: 9, seen: LogIndex(0) };
+            let (forward, quorum, mut out) = (ForwardId { life: 1, number }, Quorum::default(), Vec::new());
+            let batch =
+                RequestBatch { term: Term(term), forward, first: number, quorum, requests: vec![request] };
+            forwarding.on_requests(context, (other, Time(0)), batch, &mut out);
+            matches!(out[..], [Effect::Send { .. }])
+        };
+        assert!(!is_returned(2, 2, 1), "it is accepted");
+        assert!(!is_returned(3, 2, 1), "it may have been executed");
+        assert!(is_returned(3, 2, 2));
+        assert!(!is_returned(3, 1, 3), "it may have been accepted before a restart");
+    }
+
+    #[test]
+    fn only_requests_from_before_a_snapshot_have_an_unknown_outcome() {
+        let context = |ms, term| Context {
+            now: Time::from_millis(ms),
+            me: NodeId(1),
+            group: GroupId(1),
+            term: Term(term),
+            leader: Some(NodeId(term + 1)),
+        };
+        let (mut forwarding, mut out) = (Forwarding::new(1, SoleLeader::default()), Vec::new());
+        let request =
+            |client| RedisRequest::new(Origin::Here(client), command(&["INCR", "a"]), Time(u64::MAX));
+        forwarding.forward(context(0, 1), vec![request(1)], &mut out);
+        forwarding.on_snapshot();
+        forwarding.forward(context(0, 1), vec![request(2)], &mut out);
+        forwarding.on_outcomes(
+            context(0, 2),
+            (Term(0), Term(2)),
+            (LogIndex(9), Outcomes::default()),
+            &mut out,
+        );
+        assert!(forwarding.sent.values().map(|sent| sent.term.0).eq([1, 2]), "the second one is sent again");
+        out.clear();
+        forwarding.check(context(300, 2), &mut out);
+        assert_eq!(out, [Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut }]);
     }
 
     #[test]

@@ -324,10 +324,9 @@ impl Group {
                 out.push(Effect::ReadSnapshot { group, request });
             }
             raft::Effect::StoreSnapshot { meta, sequence, data, last } => {
-                out.push(Effect::StoreSnapshot {
-                    group,
-                    piece: SnapshotPiece { meta, sequence, data, last },
-                });
+                self.forwarding.iter_mut().for_each(Forwarding::on_snapshot);
+                let piece = SnapshotPiece { meta, sequence, data, last };
+                out.push(Effect::StoreSnapshot { group, piece });
             }
             raft::Effect::Contradicted { from, what } => self.on_contradiction(from, what, out),
             raft::Effect::Became { role, term, leader } => {

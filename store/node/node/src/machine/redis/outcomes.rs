@@ -94,8 +94,13 @@ impl KeptResponses {
         self.has_led = true;
     }
 
+    /// A snapshot has replaced entries of this term. The group knows which of its own requests they may contain.
+    pub fn skip_entries(&mut self) {
+        self.has_whole_term = false;
+    }
+
     /// Any request until now may have been executed without a response here.
-    pub fn miss_some(&mut self) {
+    fn miss_some(&mut self) {
         self.has_missed_some = true;
     }
 

@@ -379,10 +379,10 @@ impl SpeculativeReplica {
         self.clock.follow(now, moment.at, at.term);
         self.leadership.apply((at.index, at.term));
         self.rows = Rows::new(is_deleted);
-        self.kept_responses.miss_some();
+        self.kept_responses.skip_entries();
         self.report_outcomes(out);
         // The snapshot also contains entries of the current term, whose requests have no outcome yet.
-        self.kept_responses.miss_some();
+        self.kept_responses.skip_entries();
         self.in_flight.replace(last, self.dataset.state_hash());
         for request in self.held.take_all() {
             // The snapshot may contain its effects.
@@ -500,9 +500,11 @@ mod tests {
         let mut replica = SpeculativeReplica::of(&tables);
         let mut position = Position::read(&tables).unwrap();
         (position.at.index, position.at.term) = (LogIndex(4), Term(2));
+        replica.kept_responses = super::KeptResponses::new(quorate_types::NodeId(1), true);
+        replica.kept_responses.enter(Term(1));
         replica.reload(Time(5), &tables, position, &mut Vec::new()).unwrap();
-        let (outcomes, _) = replica.kept_responses.enter(Term(3)).unwrap();
-        assert_eq!(outcomes.unknown_upto, u64::MAX, "term 2 had entries before the snapshot, too");
+        let (_, of_others) = replica.kept_responses.enter(Term(3)).unwrap();
+        assert_eq!(of_others.unwrap().since, Term(3), "term 2 had entries before the snapshot, too");
     }
 
     #[test]
