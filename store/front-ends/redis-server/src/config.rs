@@ -40,7 +40,7 @@ impl Default for Config {
             keepalive: Some(Duration::from_secs(300)),
             limits: RequestLimits::default(),
             redirects: false,
-            threads: std::thread::available_parallelism().map_or(1, usize::from),
+            threads: std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
             before_sleep: || (),
             tls: None,
             shutdown_grace: Duration::from_secs(2),
