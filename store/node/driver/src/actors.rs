@@ -32,11 +32,13 @@ const PAUSE_FACTOR: u32 = 16;
 pub enum Help {
     /// Only what never waits, and takes no longer than a heartbeat can wait.
     Short,
+    /// Also state machines, as long as they are [quick](Guests). They do not wait for the log.
+    Data,
     /// All actors, as long as they are [quick](Guests).
     All,
 }
 
-/// Whether other threads can run an actor with [`Help::All`].
+/// Whether other threads can run an actor with more than [`Help::Short`].
 #[derive(Default)]
 pub struct Guests {
     not_before: Time,
@@ -99,11 +101,11 @@ pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
 }
 
 /// Runs the actors that have got work from this thread. The event loops that serve clients call this whenever they are
-/// about to sleep. With a single request, nothing else can be done meanwhile. Several requests are worth a wake-up:
-/// then the loop can take the next ones while others work.
+/// about to sleep. With a single request, nothing else can be done meanwhile. Several requests are worth waking the log
+/// thread: then the loop can take the next ones during the sync.
 pub fn help_before_sleep() {
     let requests = NOTIFIED.with_borrow(|notified| notified.as_ref().map_or(0, |notified| notified.requests));
-    run_notified(if requests <= 1 { Help::All } else { Help::Short });
+    run_notified(if requests <= 1 { Help::All } else { Help::Data });
 }
 
 /// Runs the actors that have got work from this thread. From the first call on, the thread must call this or
@@ -177,7 +179,11 @@ mod tests {
 
     impl Actor for Noted {
         fn try_run(&self, help: Help) -> bool {
-            self.events.lock().unwrap().push(if help == Help::All { "runs" } else { "runs shortly" });
+            self.events.lock().unwrap().push(match help {
+                Help::Short => "runs shortly",
+                Help::Data => "runs without the log",
+                Help::All => "runs",
+            });
             self.next.iter().for_each(|next| notify(next, 1));
             !self.is_busy
         }
@@ -207,8 +213,8 @@ mod tests {
         assert_noted(&last, &["runs"]);
         (0..2).for_each(|_| notify(&actor, 1));
         help_before_sleep();
-        assert_noted(&first, &["runs shortly"]);
-        assert_noted(&last, &["runs shortly"]);
+        assert_noted(&first, &["runs without the log"]);
+        assert_noted(&last, &["runs without the log"]);
         notify(&actor, 1);
         wake_notified();
         assert_noted(&first, &["is woken"]);

@@ -131,7 +131,7 @@ impl Actor for SharedMachine {
         let Ok(mut applier) = self.applier.try_lock() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
         let begun_at = applier.clock.now();
-        if help == Help::All && !applier.guests.may_run(begun_at) {
+        if help != Help::Short && !applier.guests.may_run(begun_at) {
             return false;
         }
         // Whoever adds more jobs meanwhile wakes the machine's own thread.
@@ -149,7 +149,7 @@ impl Actor for SharedMachine {
                 }
             }
         }
-        if help == Help::All && count > 0 {
+        if help != Help::Short && count > 0 {
             applier.guests.note(begun_at, applier.clock.now());
         }
         is_done && applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
@@ -199,7 +199,7 @@ impl Applier {
                 MachineInput::StoreSnapshot { .. }
                 | MachineInput::Redis { message: ToMachine::DeleteData, .. },
             ) => false,
-            (Help::All, _) => !machine.has_long_script(),
+            (Help::Data | Help::All, _) => !machine.has_long_script(),
         };
         is_short && machine.next_deadline().is_none_or(|deadline| deadline > now)
     }

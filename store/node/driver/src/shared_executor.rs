@@ -76,7 +76,7 @@ impl Actor for SharedExecutor {
         };
         let Some(Running { executor, wakes_at, clock, guests }) = running.as_mut() else { return false };
         let begun_at = clock.now();
-        if guests.as_ref().is_some_and(|guests| help == Help::Short || !guests.may_run(begun_at)) {
+        if guests.as_ref().is_some_and(|guests| help != Help::All || !guests.may_run(begun_at)) {
             return false;
         }
         let is_done = executor.run_waiting() && executor.is_idle() && executor.next_deadline() >= *wakes_at;
