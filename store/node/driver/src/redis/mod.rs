@@ -21,7 +21,7 @@ use quorate_node::{
 use quorate_redis_data::{Command, DatabaseSize, Request, Response};
 use quorate_resp::Reply;
 use quorate_table::Snapshot;
-use quorate_types::{Bytes, LogIndex, RequestFailure, Time, VersionVector};
+use quorate_types::{LogIndex, RequestFailure, Time, VersionVector};
 use std::ops::Add;
 use std::sync::Arc;
 use std::time::Duration;
@@ -272,10 +272,8 @@ impl Keyspace {
 
     /// A log index that includes everything that was acknowledged before this call.
     async fn redis_position(&self) -> Result<LogIndex, RequestFailure> {
-        let size =
-            Command::parse(vec![Bytes::from_static(b"DBSIZE")], 0).expect("a command without arguments");
         // The leader executes every transaction, whatever level the keyspace has.
-        let request = Request::Transaction { watched: Vec::new(), commands: vec![size] };
+        let request = Request::Transaction { watched: Vec::new(), commands: Vec::new() };
         let RedisResponse { body, seen } = self.execute_once(request, RedisOptions::default()).await?;
         // Otherwise, the leader is busy with a script.
         let is_executed =

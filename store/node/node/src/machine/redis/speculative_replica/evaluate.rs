@@ -473,6 +473,25 @@ mod tests {
     }
 
     #[test]
+    fn a_read_of_all_keys_waits_for_promises_and_delays_only_new_ones() {
+        let (mut leader, now, other) = (Leader::new(), Time(1), Origin::Member(NodeId(2), 9));
+        let id = |number| TransactionId { decider: 1, term: Term(1), number };
+        let prepare = |leader: &mut Leader, number, key| {
+            let commands = vec![command(&[b"SET", key, b"1"])];
+            let prepare =
+                PartRequest::Prepare { id: id(number), waits: false, watched: Vec::new(), commands };
+            leader.send(now, other, Request::Part(prepare));
+            leader.work(now)
+        };
+        assert_eq!(prepare(&mut leader, 1, b"a"), [(9, Reply::Array(vec![Reply::OK]))]);
+        assert_eq!(leader.request(now, 1, &[b"DBSIZE"]), []);
+        assert_eq!(leader.request(now, 2, &[b"SET", b"b", b"1"]), [(2, Reply::OK)]);
+        assert_eq!(prepare(&mut leader, 2, b"c"), [(9, Reply::Null)]);
+        leader.send(now, other, Request::Part(PartRequest::Finish { id: id(1), commits: true }));
+        assert_eq!(leader.work(now), [(9, Reply::OK), (1, Reply::Integer(2))]);
+    }
+
+    #[test]
     fn effects_too_large_for_an_entry_are_rejected_although_a_client_waits_for_them() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         assert_eq!(leader.request(now, 1, &[b"BLPOP", b"l", b"0"]), []);

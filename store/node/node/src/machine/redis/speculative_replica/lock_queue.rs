@@ -15,6 +15,8 @@ pub(super) struct LockQueue {
     keys: BTreeSet<Bytes>,
     /// Whether one of them needs all keys.
     needs_all: bool,
+    /// Whether one of them has a command such as `DBSIZE`, which waits until no promise writes.
+    needs_no_promises: bool,
 }
 
 impl LockQueue {
@@ -31,7 +33,12 @@ impl LockQueue {
         self.needs_all || self.keys.contains(key)
     }
 
-    /// Adds a request with its keys. Without any, it needs all.
+    /// Whether new promises must wait, because a request would never get its turn otherwise.
+    pub fn holds_back_promises(&self) -> bool {
+        self.needs_no_promises
+    }
+
+    /// Adds a request with its keys. Without any, it needs all, unless it only reads.
     ///
     /// # Errors
     /// Its origin, if too many wait.
@@ -39,7 +46,8 @@ impl LockQueue {
         if self.requests.len() >= REQUESTS_MAX {
             return Err(request.origin);
         }
-        self.needs_all |= keys.is_empty();
+        self.needs_all |= keys.is_empty() && !request.body.is_read();
+        self.needs_no_promises |= request.commands().iter().any(|command| command.keys().next().is_none());
         self.keys.extend(keys);
         self.requests.push_back(request);
         Ok(())

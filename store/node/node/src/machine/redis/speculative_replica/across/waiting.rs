@@ -71,7 +71,9 @@ impl SpeculativeReplica {
         let keys: Vec<Bytes> = watched.iter().map(|(_, key)| *key).chain(named).cloned().collect();
         let is_blocked = watched.iter().any(|key| self.dataset.is_locked(*key, false, at))
             || commands.iter().any(|command| self.dataset.is_blocked(command, at))
-            || keys.iter().any(|key| self.across.lock_queue.needs(key));
+            || keys.iter().any(|key| self.across.lock_queue.needs(key))
+            || matches!(request.body, Request::Part(PartRequest::Prepare { .. }))
+                && self.across.lock_queue.holds_back_promises();
         is_blocked.then_some(keys)
     }
 
