@@ -108,15 +108,13 @@ impl Node {
 
 /// Adds the members and the leader that `group` needs.
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
-    let (leader, members) = if group.is_elsewhere() {
+    if group.is_elsewhere() {
         bug!(UnneededElsewhere, return);
         // This node forwards requests to them. And they may have been removed without learning of it.
-        (group.leader().1, group.members().members().collect())
-    } else {
-        let (leader, members) = (group.raft.leader(), group.raft.possible_members());
-        needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
-        (leader, members)
-    };
+        return needs.members.iter_mut().for_each(|all| all.extend(group.last_known_members()));
+    }
+    let (leader, members) = (group.raft.leader(), group.raft.possible_members());
+    needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => all.extend(members.into_iter().chain([leader])),
         // Without members or a leader, the next leader may be a node that has joined since.

@@ -32,6 +32,8 @@ pub(crate) struct NonMembers {
     /// When this leader announces itself next.
     announce_at: Option<Time>,
     hint: Option<LeaderHint>,
+    /// The leader and the members of the last hint, even if that is old.
+    last_known: Vec<NodeId>,
     /// The term in which this leader has tried to hand over because it should have no copy.
     handed_over: Option<Term>,
 }
@@ -72,6 +74,11 @@ impl Group {
         self.non_members.is_one && !self.raft.possible_members().contains(&self.me)
     }
 
+    /// The nodes that kept the group when a leader last announced itself here.
+    pub(crate) fn last_known_members(&self) -> &[NodeId] {
+        &self.non_members.last_known
+    }
+
     /// Deletes the copy of this node if other nodes keep the group now, and no quorum needs this one.
     pub(super) fn delete_data(&mut self, now: Time, out: &mut Vec<Effect>) {
         let raft = &self.raft;
@@ -94,7 +101,7 @@ impl Group {
     }
 
     /// The newest members that this node knows; none if it has no copy, and no leader has told it.
-    pub(crate) fn members(&self) -> Configuration {
+    pub(super) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
         match &self.non_members.hint {
             _ if self.non_members.nodes.is_empty() || own.contains(self.me) => own.clone(),
@@ -179,6 +186,7 @@ impl Group {
         if term < hint {
             return;
         }
+        self.non_members.last_known = members.members().chain([from]).collect();
         self.non_members.hint = Some(LeaderHint { term, leader: from, members, at: now });
         if self.leader() != before {
             self.check_forwarded(now, out);
