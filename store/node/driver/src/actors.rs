@@ -104,8 +104,13 @@ pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
 /// about to sleep. With a single request, nothing else can be done meanwhile. Several requests are worth waking the log
 /// thread: then the loop can take the next ones during the sync.
 pub fn help_before_sleep() {
-    let requests = NOTIFIED.with_borrow(|notified| notified.as_ref().map_or(0, |notified| notified.requests));
-    run_notified(if requests <= 1 { Help::All } else { Help::Data });
+    let counts = |notified: &Notified| (notified.requests, notified.actors.len());
+    run_notified(match NOTIFIED.with_borrow(|notified| notified.as_ref().map_or((0, 0), counts)) {
+        (0 | 1, _) => Help::All,
+        (_, 1) => Help::Data,
+        // One of them could be slow, and delay the others.
+        _ => Help::Short,
+    });
 }
 
 /// Runs the actors that have got work from this thread. From the first call on, the thread must call this or
