@@ -39,7 +39,7 @@ pub const BEYOND: [&str; 11] = [
 ];
 
 /// Marks that fewer than 1 in 100 seeds reach. Only long campaigns require them.
-pub const RARE: [&str; 21] = [
+pub const RARE: [&str; 23] = [
     "leaderless: a replica lacked updates that were on every disk",
     "sim: leaderless replicas started from an old copy of their disk",
     "node: a forwarded request arrived so late that it was not executed",
@@ -59,6 +59,8 @@ pub const RARE: [&str; 21] = [
     "node: a transaction across parts began again because a key was locked",
     "node: keys in several parts were read at one moment",
     "node: a part asked what became of a transaction that it had promised",
+    "node: a backup read the rows of a part as they were at its cut",
+    "node: a part had continued before the others reached the moment of a backup",
     "wal: recovery cut off a torn tail",
     "members: a learner was removed",
 ];
