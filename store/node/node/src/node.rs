@@ -111,7 +111,7 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     if group.is_elsewhere() {
         bug!(UnneededElsewhere, return);
         // This node forwards requests to them. And they may have been removed without learning of it.
-        return needs.members.iter_mut().for_each(|all| all.extend(group.last_known_members()));
+        return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
     }
     let (leader, members) = (group.raft.leader(), group.raft.possible_members());
     needs.is_led |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);

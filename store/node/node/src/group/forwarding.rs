@@ -699,6 +699,8 @@ mod tests {
             forwarding.on_outcomes(context(2_001, 2, 3), terms, (LogIndex(9), outcomes), &mut out);
             let answered = RedisResponse { body: response, seen: LogIndex(9) };
             assert_eq!(out.remove(0), Effect::Respond { sequence: 1, response: answered });
+            // The former leader does not respond either.
+            forwarding.check(context(2_301, 2, 3), &mut out);
             for (sequence, failure) in (2..).zip(expect) {
                 let is_failed =
                     failure.is_some_and(|failure| out.contains(&Effect::Fail { sequence, failure }));

@@ -32,8 +32,8 @@ pub(crate) struct NonMembers {
     /// When this leader announces itself next.
     announce_at: Option<Time>,
     hint: Option<LeaderHint>,
-    /// The leader and the members of the last hint, even if that is old.
-    last_known: Vec<NodeId>,
+    /// The nodes that were removed from the cluster.
+    removed: Vec<NodeId>,
     /// The term in which this leader has tried to hand over because it should have no copy.
     handed_over: Option<Term>,
 }
@@ -64,6 +64,7 @@ impl Group {
         let ids = list.present.keys().filter(|_| placement.is_some());
         let heard = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());
         self.non_members.nodes = ids.map(heard).collect();
+        self.non_members.removed = list.removed.keys().copied().filter(|_| placement.is_some()).collect();
         self.non_members.is_one = placement.is_some_and(|placement| !placement.nodes.contains(&self.me));
         self.non_members.announce_at = (!self.non_members.nodes.is_empty()).then_some(now);
     }
@@ -74,9 +75,13 @@ impl Group {
         self.non_members.is_one && !self.raft.possible_members().contains(&self.me)
     }
 
-    /// The nodes that kept the group when a leader last announced itself here.
-    pub(crate) fn last_known_members(&self) -> &[NodeId] {
-        &self.non_members.last_known
+    /// The nodes that this one must reach although it has no copy: the members that the leader has announced. Without a
+    /// leader, any removed node may still keep the group.
+    pub(crate) fn needed_elsewhere(&self) -> Vec<NodeId> {
+        match &self.non_members.hint {
+            Some(hint) => hint.members.members().chain([hint.leader]).collect(),
+            None => self.non_members.removed.clone(),
+        }
     }
 
     /// Deletes the copy of this node if other nodes keep the group now, and no quorum needs this one.
@@ -186,7 +191,6 @@ impl Group {
         if term < hint {
             return;
         }
-        self.non_members.last_known = members.members().chain([from]).collect();
         self.non_members.hint = Some(LeaderHint { term, leader: from, members, at: now });
         if self.leader() != before {
             self.check_forwarded(now, out);
