@@ -168,7 +168,6 @@ const HUNTS: &[Hunt] = &[
     across_parts(Bug::BackupIgnoresPromises, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
     on_placed_groups(Bug::EntriesWithoutData, 400),
-    on_placed_groups(Bug::EarlierOutcomeAssumed, 3200),
     on_replicas(Bug::SequenceReused, 100),
     on_replicas(Bug::OutdatedStateKept, 200),
     on_replicas(Bug::DeliveredBeforeCauses, 20),
@@ -202,6 +201,8 @@ const TOO_RARE: [Bug; 7] = [
     Bug::RestoredGroupUnrecorded,
     Bug::FormerMemberIgnored,
 ];
+/// No seed is known that finds these: 3,200 were searched. Only a unit test of `KeptResponses` checks the rule.
+const NOT_FOUND: [Bug; 1] = [Bug::EarlierOutcomeAssumed];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next ones by
 /// `quorate-leaderless`, and from `LateResponseSaved` on by the services.
@@ -368,7 +369,10 @@ fn for_each_hunt<T: Send>(work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
 #[test]
 fn every_known_bug_is_hunted() {
     let is_hunted = |bug: &Bug| {
-        HUNTS.iter().any(|hunt| hunt.bug == *bug) || TOO_RARE.contains(bug) || ELSEWHERE.contains(bug)
+        HUNTS.iter().any(|hunt| hunt.bug == *bug)
+            || TOO_RARE.contains(bug)
+            || NOT_FOUND.contains(bug)
+            || ELSEWHERE.contains(bug)
     };
     assert!(Bug::ALL.iter().all(is_hunted));
 }
