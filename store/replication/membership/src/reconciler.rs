@@ -5,7 +5,7 @@
 //!
 //! A leader does this only once it has applied an entry of its own term. In the group of the list itself it has then
 //! seen every earlier change. In other groups, a leader whose copy of the list is old may take a step back. A newer
-//! list corrects that.
+//! list corrects that. A list that does not contain the group yet gives it no target.
 
 use crate::list::Members;
 use crate::marks;

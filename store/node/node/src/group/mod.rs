@@ -13,6 +13,7 @@ mod redis;
 pub(crate) mod restore;
 mod unsynced;
 
+use crate::declaration::DEFAULT_GROUP;
 use crate::forwarded::batch_count;
 use crate::group::checkpoint::Checkpoints;
 use crate::group::forwarding::Forwarding;
@@ -200,7 +201,10 @@ impl Group {
             preferred.set_members(list, self.id);
         }
         self.set_redis_version(list.version);
-        if let Some(target) = list.configuration(self.id) {
+        // After a crash, the list can be older than the group. It does not say yet which nodes keep the group then.
+        let mut is_listed = self.id == DEFAULT_GROUP || list.groups.contains_key(&self.id);
+        bug!(UnlistedGroupSpread, is_listed = true);
+        if is_listed && let Some(target) = list.configuration(self.id) {
             self.reconciler.set_target(now, target);
             self.reconcile_members(now, out);
         }
