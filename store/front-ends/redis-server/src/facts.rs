@@ -20,8 +20,8 @@ pub struct Facts {
     pub term: u64,
     /// All known nodes that serve Redis clients, including this one.
     pub nodes: Vec<Node>,
-    /// The slots of each part of the keyspace, in order, and the id of its leader.
-    pub parts: Vec<(RangeInclusive<u16>, Option<u64>)>,
+    /// The parts of the keyspace, in order.
+    pub parts: Vec<PartFacts>,
     /// Databases with keys, by number.
     pub databases: Vec<DatabaseFacts>,
     /// How many keys reads have found on this node, and how many were missing.
@@ -38,6 +38,23 @@ pub struct Facts {
     pub patterns: usize,
     /// Which changes of keys are published.
     pub notifications: Notifications,
+}
+
+/// A part of a keyspace, which Redis Cluster calls a shard.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartFacts {
+    /// The hash slots of its keys.
+    pub slots: RangeInclusive<u16>,
+    /// The id of its leader, if one is known.
+    pub leader: Option<u64>,
+    /// The ids of the nodes with a copy. If this is empty, all nodes count as its replicas.
+    pub copies: Vec<u64>,
+}
+
+impl PartFacts {
+    pub(crate) fn is_on(&self, node: &Node) -> bool {
+        self.copies.is_empty() || self.copies.contains(&node.id) || self.leader == Some(node.id)
+    }
 }
 
 impl Facts {

@@ -40,7 +40,7 @@ mod wire;
 
 pub use commands::sentinel::MASTER_NAME;
 pub use config::Config;
-pub use facts::{Address, DatabaseFacts, Facts, Node, Synced};
+pub use facts::{Address, DatabaseFacts, Facts, Node, PartFacts, Synced};
 pub use failure::CommandFailure;
 pub use listener::{ServeError, serve};
 pub use memory::Memory;

@@ -1,11 +1,11 @@
 //! `CLUSTER` and related commands, for clients that connect to the leader directly.
 //!
 //! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with one shard for each
-//! part of the keyspace: its slots belong to the leader, and the other nodes are its replicas. So they can find the
+//! part of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they can find the
 //! leader through any node, and save a hop for each command.
 
 use super::server::position;
-use crate::facts::{Facts, Node};
+use crate::facts::{Facts, Node, PartFacts};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::{SLOTS, slot};
@@ -46,12 +46,14 @@ pub(crate) fn myid(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
     facts.nodes.iter().find(|node| node.is_me).map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
 }
 
-/// The nodes that serve clients, this leader first. If it is unknown, this node is first, because it can report the
+/// The nodes that serve a part, its leader first. If that is unknown, this node is first, because it can report the
 /// next leader.
-fn serving(facts: &Facts, leader: Option<u64>) -> Vec<&Node> {
+fn serving<'a>(facts: &'a Facts, part: &PartFacts) -> Vec<&'a Node> {
     let mut nodes: Vec<&Node> = facts.nodes.iter().filter(|node| node.is_connected).collect();
-    let has_leader = nodes.iter().any(|node| leader == Some(node.id));
-    nodes.sort_by_key(|node| (if has_leader { leader != Some(node.id) } else { !node.is_me }, node.id));
+    let has_leader = nodes.iter().any(|node| part.leader == Some(node.id));
+    let is_first = |node: &Node| if has_leader { part.leader == Some(node.id) } else { node.is_me };
+    nodes.retain(|node| is_first(node) || part.is_on(node));
+    nodes.sort_by_key(|node| (!is_first(node), node.id));
     nodes
 }
 
@@ -68,11 +70,11 @@ pub(crate) fn slots(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
             Reply::Map(Vec::new()),
         ])
     };
-    let part = |(slots, leader): &(RangeInclusive<u16>, Option<u64>)| {
-        let nodes = serving(facts, *leader);
+    let part = |part: &PartFacts| {
+        let nodes = serving(facts, part);
         let has_nodes = !nodes.is_empty();
         has_nodes.then(|| {
-            Reply::Array(first_and_last(slots).into_iter().chain(nodes.into_iter().map(node)).collect())
+            Reply::Array(first_and_last(&part.slots).into_iter().chain(nodes.into_iter().map(node)).collect())
         })
     };
     Reply::Array(facts.parts.iter().filter_map(part).collect())
@@ -93,10 +95,11 @@ pub(crate) fn shards(state: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Rep
         fields.push(("health", text(if node.is_connected { "online" } else { "fail" })));
         Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
     };
-    let part = |(slots, leader): &(RangeInclusive<u16>, Option<u64>)| {
+    let part = |part: &PartFacts| {
+        let nodes = facts.nodes.iter().filter(|node| part.is_on(node));
         Reply::Map(vec![
-            (text("slots"), Reply::Array(first_and_last(slots).into())),
-            (text("nodes"), Reply::Array(facts.nodes.iter().map(|of| node(of, *leader)).collect())),
+            (text("slots"), Reply::Array(first_and_last(&part.slots).into())),
+            (text("nodes"), Reply::Array(nodes.map(|of| node(of, part.leader)).collect())),
         ])
     };
     Reply::Array(facts.parts.iter().map(part).collect())
@@ -106,8 +109,8 @@ pub(crate) fn shards(state: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Rep
 fn line(facts: &Facts, node: &Node) -> String {
     let leader = facts.nodes.iter().find(|node| node.is_leader).map_or("-".to_owned(), name);
     let (role, above) = if node.is_leader { ("master", "-".to_owned()) } else { ("slave", leader) };
-    let own = facts.parts.iter().filter(|(_, leader)| *leader == Some(node.id));
-    let slots: String = own.map(|(slots, _)| format!(" {}-{}", slots.start(), slots.end())).collect();
+    let own = facts.parts.iter().filter(|part| part.leader == Some(node.id));
+    let slots: String = own.map(|part| format!(" {}-{}", part.slots.start(), part.slots.end())).collect();
     let me = if node.is_me { "myself," } else { "" };
     let link = if node.is_connected { "connected" } else { "disconnected" };
     let (name, address, term) = (name(node), &node.address, facts.term);
@@ -132,8 +135,8 @@ pub(crate) fn replicas(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) 
 }
 
 pub(crate) fn info(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    let led = facts.parts.iter().filter(|(_, leader)| leader.is_some());
-    let served: u16 = led.map(|(slots, _)| slots.end() - slots.start() + 1).sum();
+    let led = facts.parts.iter().filter(|part| part.leader.is_some());
+    let served: u16 = led.map(|part| part.slots.end() - part.slots.start() + 1).sum();
     let leaders = facts.nodes.iter().filter(|node| node.is_leader).count().max(1);
     let fields = [
         ("cluster_state", if served == SLOTS { "ok" } else { "fail" }.to_owned()),
@@ -148,4 +151,31 @@ pub(crate) fn info(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
     ];
     let text: String = fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect();
     Reply::Verbatim { kind: *b"txt", text: text.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::serving;
+    use crate::facts::{Address, Facts, Node, PartFacts};
+
+    #[test]
+    fn a_part_lists_only_the_nodes_with_a_copy() {
+        let node = |id| Node {
+            id,
+            address: Address { host: "localhost".to_owned(), port: 6379 },
+            is_me: id == 1,
+            is_leader: false,
+            is_connected: id != 5,
+            position: None,
+        };
+        let facts = Facts { nodes: (1..=5).map(node).collect(), ..Facts::default() };
+        let check = |leader, copies: &[u64], expect: &[u64]| {
+            let part = PartFacts { slots: 0..=9, leader, copies: copies.to_vec() };
+            assert_eq!(serving(&facts, &part).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
+        };
+        check(Some(4), &[2, 3, 4], &[4, 2, 3]);
+        check(Some(4), &[], &[4, 1, 2, 3]);
+        check(None, &[2, 3, 4], &[1, 2, 3, 4]);
+        check(Some(5), &[3, 4, 5], &[1, 3, 4]);
+    }
 }

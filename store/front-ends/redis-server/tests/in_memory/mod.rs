@@ -9,8 +9,8 @@ use quorate_redis_data::{
     UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, DatabaseFacts, DumpFile, Facts, Login, Node, Quorum,
-    Session, Store,
+    Address, AuthFailure, Client, CommandFailure, DatabaseFacts, DumpFile, Facts, Login, Node, PartFacts,
+    Quorum, Session, Store,
 };
 use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
@@ -420,7 +420,11 @@ impl Store for InMemory {
         Facts {
             node: "in-memory".to_owned(),
             is_leader: leader.is_none(),
-            parts: vec![(0..=SLOTS - 1, leader.as_ref().map(|node| node.id))],
+            parts: vec![PartFacts {
+                slots: 0..=SLOTS - 1,
+                leader: leader.as_ref().map(|node| node.id),
+                copies: Vec::new(),
+            }],
             nodes: leader.into_iter().collect(),
             databases: databases.filter(|one| one.keys > 0).collect(),
             notifications: self.broker(Broker::notifications),

@@ -23,8 +23,8 @@ use quorate_node::{RedisStatus, ShardStatus};
 use quorate_pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, Response};
 use quorate_redis_server::{
-    Address, Client, CommandFailure, Config, DatabaseFacts, DumpFile, Facts, Login, Memory, Node, ServeError,
-    Session, Store, Synced,
+    Address, Client, CommandFailure, Config, DatabaseFacts, DumpFile, Facts, Login, Memory, Node, PartFacts,
+    ServeError, Session, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, NodeId};
@@ -303,7 +303,11 @@ impl Store for RedisStore {
         let count = if keyspace.level().has_leader() { keyspace.shards().count() } else { 1 };
         let parts: Vec<ShardStatus> =
             keyspace.shards().take(count).map(|part| part.status().borrow().clone()).collect();
-        let leader = |status| self.inner.leader(status).map(|id| id.0);
+        let part = |(part, status): (usize, &ShardStatus)| PartFacts {
+            slots: slots(part, count),
+            leader: self.inner.leader(status).map(|id| id.0),
+            copies: status.members.members().filter(|_| count > 1).map(|id| id.0).collect(),
+        };
         let synced = match keyspace.durability() {
             _ if self.inner.handle.data_dir().is_none() => Synced::Never,
             Durability::Disk => Synced::First,
@@ -330,7 +334,7 @@ impl Store for RedisStore {
             position: parts.iter().map(|status| status.applied.0).sum(),
             term: parts.iter().map(|status| status.term.0).max().unwrap_or(0),
             nodes: self.inner.nodes(&parts),
-            parts: (0..).zip(&parts).map(|(part, status)| (slots(part, count), leader(status))).collect(),
+            parts: parts.iter().enumerate().map(part).collect(),
             databases,
             lookups,
             evicted: total(|status| status.evicted),
