@@ -5,9 +5,8 @@
 //! or a few effects applied, all data that they need is read at once. The results of these reads are not used.
 
 use crate::command::Command;
-use crate::dataset::Dataset;
+use crate::database::Database;
 use crate::effect::{Change, Effect};
-use crate::entry::UnixMs;
 use crate::number::parse_score;
 use crate::spec::Group;
 use crate::value::Value;
@@ -75,40 +74,23 @@ impl<'a> Needed<'a> {
     }
 }
 
-impl Dataset {
-    /// Prefetches the data for the next commands, about [`TOGETHER`] at a time. Changes nothing.
-    ///
-    /// # Panics
-    /// If a command's database does not exist.
-    pub fn read_ahead<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
-        self.touch(commands.filter_map(Needed::by_command));
-    }
+pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command>) {
+    touch(databases, commands.filter_map(Needed::by_command));
+}
 
-    /// Applies consecutive effects from the log, which were evaluated at `at`.
-    ///
-    /// # Panics
-    /// As [`Dataset::apply`].
-    pub fn apply_all(&mut self, at: UnixMs, effects: &[Effect]) {
-        self.undo_log.uses.begin(at.0, at.0 as u64);
-        for effects in effects.chunks(TOGETHER) {
-            self.touch(effects.iter().filter_map(Needed::by_effect));
-            for effect in effects {
-                self.apply(effect);
-            }
-        }
-    }
+pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
+    touch(databases, effects.iter().filter_map(Needed::by_effect));
+}
 
-    fn touch<'a>(&self, needed: impl Iterator<Item = Needed<'a>>) {
-        let needed: Vec<_> = needed.collect();
-        let is_alike =
-            |one: &Needed<'_>, next: &Needed<'_>| (one.database, one.key) == (next.database, next.key);
-        for alike in needed.chunk_by(is_alike).filter(|alike| alike.len() > 1) {
-            let entry = self.database(alike[0].database).get(alike[0].key);
-            let Some(Value::SortedSet(set)) = entry.map(|entry| &entry.value) else { continue };
-            if set.len() >= LEN_MIN {
-                let members: Vec<_> = alike.iter().map(|needed| needed.member).collect();
-                set.read_ahead(&members, |at, old| alike[at].next.of(old));
-            }
+fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = Needed<'a>>) {
+    let needed: Vec<_> = needed.collect();
+    let is_alike = |one: &Needed<'_>, next: &Needed<'_>| (one.database, one.key) == (next.database, next.key);
+    for alike in needed.chunk_by(is_alike).filter(|alike| alike.len() > 1) {
+        let entry = databases[usize::from(alike[0].database)].get(alike[0].key);
+        let Some(Value::SortedSet(set)) = entry.map(|entry| &entry.value) else { continue };
+        if set.len() >= LEN_MIN {
+            let members: Vec<_> = alike.iter().map(|needed| needed.member).collect();
+            set.read_ahead(&members, |at, old| alike[at].next.of(old));
         }
     }
 }

@@ -5,47 +5,33 @@
 
 use crate::change::{add_members, change_value, fresh};
 use crate::database::Database;
-use crate::dataset::Dataset;
 use crate::effect::{Applied, Change, Effect, Expiry};
 use crate::undo_log::UndoLog;
 use crate::value::{Set, SortedSet, Text, Value};
 use bytes::Bytes;
 
-impl Dataset {
-    /// Applies an effect.
-    ///
-    /// # Panics
-    /// If the state differs from the one that the effect was created for, or the database does not exist.
-    pub fn apply(&mut self, effect: &Effect) -> Applied {
-        let Dataset { databases, undo_log, .. } = self;
-        let from = usize::from(effect.database);
-        let applied = match &effect.change {
-            Change::Copy { key, to_database, to } => {
-                let copied = databases[from].get(key).cloned();
-                let database = &mut databases[usize::from(*to_database)];
-                copied.map_or(Applied::NOTHING, |mut entry| {
-                    if let Some(parts) = entry.value.parts_mut() {
-                        parts.renew(undo_log.incarnations.begin());
-                    }
-                    put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
-                })
-            }
-            Change::Move { key, to_database } => {
-                let moved = databases[from].lift(key, undo_log);
-                let database = &mut databases[usize::from(*to_database)];
-                moved.map_or(Applied::NOTHING, |entry| {
-                    put_whole(database, key, entry.value, entry.expires_at_ms, undo_log)
-                })
-            }
-            change => apply_within(&mut databases[from], change, undo_log),
-        };
-        if applied.changed {
-            undo_log.end_change();
-            if from + 1 == self.databases.len() {
-                self.promises.follow(&effect.change);
-            }
+/// Applies an effect to the databases that it concerns.
+pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut UndoLog) -> Applied {
+    let from = usize::from(effect.database);
+    match &effect.change {
+        Change::Copy { key, to_database, to } => {
+            let copied = databases[from].get(key).cloned();
+            let database = &mut databases[usize::from(*to_database)];
+            copied.map_or(Applied::NOTHING, |mut entry| {
+                if let Some(parts) = entry.value.parts_mut() {
+                    parts.renew(undo_log.incarnations.begin());
+                }
+                put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
+            })
         }
-        applied
+        Change::Move { key, to_database } => {
+            let moved = databases[from].lift(key, undo_log);
+            let database = &mut databases[usize::from(*to_database)];
+            moved.map_or(Applied::NOTHING, |entry| {
+                put_whole(database, key, entry.value, entry.expires_at_ms, undo_log)
+            })
+        }
+        change => apply_within(&mut databases[from], change, undo_log),
     }
 }
 

@@ -4,7 +4,7 @@
 //! leader's state always corresponds to the recorded effects.
 
 use crate::database::Database;
-use crate::dataset::{Dataset, Lookups};
+use crate::dataset::Dataset;
 use crate::effect::{Applied, Change, Effect};
 use crate::entry::{Entry, UnixMs};
 use crate::failure::Failure;
@@ -40,7 +40,7 @@ impl<'a> View<'a> {
 
     /// The wall-clock time.
     pub(crate) fn calendar(&self) -> UnixMs {
-        UnixMs(self.now.0.saturating_add(self.dataset.ahead_ms))
+        UnixMs(self.now.0.saturating_add(self.dataset.ahead_ms()))
     }
 
     pub(crate) fn keys(&self) -> &'a Database {
@@ -52,7 +52,7 @@ impl<'a> View<'a> {
         if self.counts
             && let Some(entry) = entry
         {
-            self.dataset.undo_log.uses.note(&entry.usage);
+            self.dataset.state().uses().note(&entry.usage);
         }
         entry
     }
@@ -61,9 +61,7 @@ impl<'a> View<'a> {
     pub(crate) fn peek(&self, key: &[u8]) -> Option<&'a Entry> {
         let entry = self.dataset.live(self.database, key, self.now);
         if self.counts {
-            let Lookups { hits, misses } = self.dataset.lookups.get();
-            let is_hit = u64::from(entry.is_some());
-            self.dataset.lookups.set(Lookups { hits: hits + is_hit, misses: misses + 1 - is_hit });
+            self.dataset.state().uses().count_lookup(entry.is_some());
         }
         entry
     }
@@ -148,7 +146,7 @@ impl<'a> Edit<'a> {
         let effect = Effect { database, change };
         let applied = self.dataset.apply(&effect);
         if applied.changed {
-            self.dataset.room.note(&effect);
+            self.dataset.note_logged(&effect);
             self.effects.push(effect);
         }
         applied

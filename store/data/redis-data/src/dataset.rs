@@ -1,24 +1,26 @@
-//! The state: numbered databases.
+//! The data of a keyspace, together with what this replica needs to evaluate commands on it.
+//!
+//! Each field of [`Dataset`] is a part that keeps its own invariants. This file connects them. `inspect` only reads
+//! the state. `evaluate`, `promise` and `dry_run` change it only through effects.
 
 use crate::database::Database;
-use crate::effect::{Change, Effect};
-use crate::entry::{Entry, UnixMs, Version};
+use crate::effect::{Applied, Effect};
+use crate::entry::UnixMs;
 use crate::eviction_policy::Eviction;
-use crate::incarnation::Incarnations;
-use crate::interpreter::{Interpreter, ScriptClock};
-use crate::keys::Keys;
-use crate::locks::Promises;
-use crate::pages::Pages;
+use crate::interpreter::Interpreter;
 use crate::published::Published;
-use crate::room::Room;
+use crate::room::{MemoryMeter, Room};
+use crate::rows::{self, Piece, Stored};
+use crate::scope::KeyScope;
+use crate::state::ReplicatedState;
 use crate::taken_expiries::TakenExpiries;
-use crate::undo_log::UndoLog;
-use crate::value::Value;
+use crate::undo::Mark;
+use crate::usage::Measure;
+use crate::wall_clock::WallClock;
 use bytes::Bytes;
 use quorate_pubsub::{Audience, Message};
-use quorate_redis_script::Supervisor;
-use quorate_types::{RowHash, StateHash};
-use std::cell::Cell;
+use quorate_redis_script::{Libraries, Supervisor};
+use quorate_table::{Batch, Read, TableError};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -26,58 +28,22 @@ use std::sync::Arc;
 /// The default number of databases, as in Redis.
 pub const DATABASES_DEFAULT: u16 = 16;
 
-/// The size of a database.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct DatabaseSize {
-    /// All keys, including expired ones that were not removed yet.
-    pub keys: usize,
-    /// Keys with an expiry.
-    pub expiring: usize,
-}
-
-/// How many keys commands that only read have found, and how many were missing.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Lookups {
-    pub hits: u64,
-    pub misses: u64,
-}
-
-/// The value of a key, to write it elsewhere.
-#[derive(Clone, Copy, Debug)]
-pub struct Held<'a> {
-    pub key: &'a Bytes,
-    pub value: &'a Value,
-    /// Its expiry, in milliseconds since 1970.
-    pub expires_at_ms: Option<i64>,
-}
-
 /// All data of a replicated keyspace.
 ///
 /// Replicas that applied the same effects are equal, whichever of them evaluated the commands. There is no clock
 /// inside. Readers pass in the time, and do not see keys that have expired by then. But only an effect removes a key.
 #[derive(Clone, Debug)]
 pub struct Dataset {
-    pub(crate) databases: Vec<Database>,
-    pub(crate) undo_log: UndoLog,
-    /// What the database of the libraries says about transactions across parts.
-    pub(crate) promises: Promises,
-    /// Where its rows are stored.
-    pub(crate) pages: Pages,
-    /// See [`Dataset::set_wall_clock_ahead`].
-    pub(crate) ahead_ms: i64,
-    /// Not part of the state, either.
-    pub(crate) taken_expiries: TakenExpiries,
-    pub(crate) interpreter: Interpreter,
-    pub(crate) script_clock: ScriptClock,
-    pub(crate) published: Published,
-    pub(crate) eviction: Option<Eviction>,
-    /// See [`Dataset::set_slots`].
-    pub(crate) slots: Option<RangeInclusive<u16>>,
-    /// During a [dry run](Dataset::dry_run), scripts can only use these.
-    pub(crate) named_keys: Option<BTreeSet<(u16, Bytes)>>,
-    pub(crate) room: Room,
-    /// On this replica, since it was started.
-    pub(crate) lookups: Cell<Lookups>,
+    /// The only field that is replicated and stored.
+    state: ReplicatedState,
+    /// What commands may still add to the memory and to the current log entry.
+    room: Room,
+    /// Messages that wait until the effects of their commands are committed.
+    published: Published,
+    interpreter: Interpreter,
+    scope: KeyScope,
+    clock: WallClock,
+    taken_expiries: TakenExpiries,
 }
 
 impl Dataset {
@@ -87,45 +53,226 @@ impl Dataset {
     /// If the number of databases is 0.
     #[must_use]
     pub fn new(databases: u16) -> Dataset {
-        Dataset::of(Vec::new(), databases, Incarnations::default())
+        Dataset::of(ReplicatedState::new(Stored::default(), databases))
     }
 
     /// Takes the place of a dataset that a script owns while it runs. It has no database.
     pub(crate) fn nowhere() -> Dataset {
-        Dataset {
-            databases: Vec::new(),
-            undo_log: UndoLog::default(),
-            promises: Promises::default(),
-            pages: Pages::default(),
-            ahead_ms: 0,
-            taken_expiries: TakenExpiries::default(),
-            interpreter: Interpreter::default(),
-            script_clock: ScriptClock::default(),
-            published: Published::default(),
-            eviction: None,
-            slots: None,
-            named_keys: None,
-            room: Room::default(),
-            lookups: Cell::default(),
-        }
+        Dataset::of(ReplicatedState::default())
     }
 
-    /// Creates a state whose first databases have these keys.
-    pub(crate) fn of(keys: Vec<Keys>, databases: u16, mut incarnations: Incarnations) -> Dataset {
-        assert!(databases > 0, "a dataset has a database");
-        // The last one has the libraries of functions.
-        let missing = (usize::from(databases) + 1).saturating_sub(keys.len());
-        let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
-        let all = (0..).zip(keys.into_iter().chain(more));
-        let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
-        let promises = databases.last().map(Promises::of).unwrap_or_default();
-        Dataset { databases, promises, undo_log: UndoLog::new(incarnations), ..Dataset::nowhere() }
+    fn of(state: ReplicatedState) -> Dataset {
+        let (room, published, interpreter, scope, clock, taken_expiries) = Default::default();
+        Dataset { state, room, published, interpreter, scope, clock, taken_expiries }
+    }
+
+    /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as
+    /// stored, if those are more.
+    ///
+    /// Small collections have the same order as before. The order of keys, and of large hashes and sets, may differ
+    /// from other replicas.
+    ///
+    /// # Errors
+    /// [`TableError`] if the rows cannot be read, or are damaged.
+    ///
+    /// # Panics
+    /// If it is to have no database.
+    pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Piece::WHOLE)?, databases)))
+    }
+
+    /// How many pieces the state should be loaded in, so that each needs little memory.
+    ///
+    /// # Errors
+    /// As [`Dataset::load`].
+    pub fn pieces(tables: &dyn Read) -> Result<u64, TableError> {
+        rows::pieces(tables)
+    }
+
+    /// As [`Dataset::load`], but only loads the piece with this number. Each key is in one of them.
+    ///
+    /// # Errors
+    /// As [`Dataset::load`].
+    pub fn load_piece(tables: &dyn Read, (number, pieces): (u64, u64)) -> Result<Dataset, TableError> {
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Piece { number, pieces })?, 1)))
+    }
+
+    /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current
+    /// state. Commit them together with the index of the last applied log entry, once that entry is committed, and
+    /// before the next call.
+    pub fn stage(&mut self, batch: &mut Batch) {
+        self.state.stage(batch);
+    }
+
+    /// Applies an effect.
+    ///
+    /// # Panics
+    /// If the state differs from the one that the effect was created for, or the database does not exist.
+    pub fn apply(&mut self, effect: &Effect) -> Applied {
+        self.state.apply(effect)
+    }
+
+    /// Starts to record what effects replace. This needs memory until the caller [forgets](Dataset::forget) it.
+    pub fn record(&mut self) {
+        self.state.record(true);
+    }
+
+    /// Stops recording, and forgets everything recorded.
+    pub fn stop_recording(&mut self) {
+        self.state.record(false);
+    }
+
+    /// The current point.
+    ///
+    /// # Panics
+    /// If recording is off.
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        let entry_len_bytes = self.room.entry_len_bytes();
+        Mark { state: self.state.position(), messages: self.published.count(), entry_len_bytes }
+    }
+
+    /// Forgets everything before `upto`, because it is committed.
+    pub fn forget(&mut self, upto: Mark) {
+        self.state.forget(upto.state);
+    }
+
+    /// Undoes all effects since `to`, the newest first.
+    ///
+    /// # Panics
+    /// If some of them are [forgotten](Dataset::forget).
+    pub fn retract(&mut self, to: Mark) {
+        self.state.retract(to.state);
+        self.published.undo(to.messages);
+        self.room.undo(to.entry_len_bytes);
+    }
+
+    /// Does `work`, and undoes all its changes. Nobody has seen them, so watches of these keys still hold.
+    pub(crate) fn tentatively<T>(
+        &mut self,
+        keys: &BTreeSet<(u16, Bytes)>,
+        work: impl FnOnce(&mut Dataset) -> T,
+    ) -> T {
+        let before = self.mark();
+        let counted = keys.iter().map(|(database, key)| self.database(*database).counted(key));
+        let counted: Vec<_> = counted.collect();
+        let done = work(self);
+        self.retract(before);
+        for ((database, key), counted) in keys.iter().zip(counted).rev() {
+            self.state.restore_counted(*database, key, counted);
+        }
+        done
+    }
+
+    /// As [`Dataset::tentatively`], but the limit of a cache does not apply.
+    pub(crate) fn tentatively_without_eviction<T>(
+        &mut self,
+        keys: &BTreeSet<(u16, Bytes)>,
+        work: impl FnOnce(&mut Dataset) -> T,
+    ) -> T {
+        let eviction = self.room.replace_eviction(None);
+        let done = self.tentatively(keys, work);
+        self.room.replace_eviction(eviction);
+        done
+    }
+
+    /// Limits the size of the data. Without this, there is no limit.
+    pub fn set_eviction(&mut self, eviction: Option<Eviction>) {
+        self.room.replace_eviction(eviction);
+        let counts = eviction.is_some_and(|eviction| eviction.policy.counts_uses());
+        self.state.set_measure(if counts { Measure::Frequency } else { Measure::Time });
+    }
+
+    /// See [`Dataset::set_eviction`].
+    #[must_use]
+    pub fn eviction(&self) -> Option<Eviction> {
+        self.room.eviction()
+    }
+
+    /// Whether the data exceeds the limit and keys can be evicted.
+    #[must_use]
+    pub fn must_evict(&self) -> bool {
+        self.eviction().is_some_and(|limit| limit.is_exceeded(&self.state) && limit.can_evict(&self.state))
+    }
+
+    /// Whether the data exceeds the limit and no key can be evicted. Commands that may add data must be refused.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.eviction().is_some_and(|limit| limit.is_exceeded(&self.state) && !limit.can_evict(&self.state))
+    }
+
+    /// Sets what measures the memory. Without it, only [`Dataset::set_eviction`] limits the data.
+    pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.room.set_meter(meter);
+    }
+
+    /// See [`Dataset::set_memory_meter`].
+    #[must_use]
+    pub fn memory_meter(&self) -> Option<&Arc<dyn MemoryMeter>> {
+        self.room.meter()
+    }
+
+    /// The effects from now on become one entry of the log. Commands that exceed its size fail.
+    pub fn begin_entry(&mut self) {
+        self.room.begin_entry(self.state.memory_bytes());
+    }
+
+    /// What the current log entry can still carry.
+    pub(crate) fn entry_len_bytes(&self) -> usize {
+        self.room.entry_len_bytes()
+    }
+
+    /// An effect was added to the current log entry.
+    pub(crate) fn note_logged(&mut self, effect: &Effect) {
+        self.room.note(effect);
+    }
+
+    /// Whether there is memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
+    #[must_use]
+    pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
+        self.room.reserve(&self.state, more, copied)
     }
 
     /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is used to interpret
     /// absolute times from clients, and is not part of the state.
     pub fn set_wall_clock_ahead(&mut self, ahead_ms: i64) {
-        self.ahead_ms = ahead_ms;
+        self.clock.set_ahead(ahead_ms);
+    }
+
+    /// See [`Dataset::set_wall_clock_ahead`].
+    pub(crate) fn ahead_ms(&self) -> i64 {
+        self.clock.ahead_ms()
+    }
+
+    pub(crate) fn script_time_us(&mut self, now: UnixMs) -> i64 {
+        self.clock.read_us(now)
+    }
+
+    /// Sets the slots of its keys, if these are a part of a keyspace. Scripts can use no other keys.
+    pub fn set_slots(&mut self, slots: Option<RangeInclusive<u16>>) {
+        self.scope.set_slots(slots);
+    }
+
+    /// See [`Dataset::set_slots`].
+    #[must_use]
+    pub fn slots(&self) -> Option<&RangeInclusive<u16>> {
+        self.scope.slots()
+    }
+
+    pub(crate) fn scope(&self) -> &KeyScope {
+        &self.scope
+    }
+
+    /// Does `work`, in which scripts can use only these keys.
+    pub(crate) fn with_named_keys<T>(
+        &mut self,
+        keys: BTreeSet<(u16, Bytes)>,
+        work: impl FnOnce(&mut Dataset) -> T,
+    ) -> T {
+        self.scope.set_named_keys(Some(keys));
+        let done = work(self);
+        self.scope.set_named_keys(None);
+        done
     }
 
     /// Sets who can stop scripts. Without a supervisor, only their instructions are limited.
@@ -133,15 +280,42 @@ impl Dataset {
         self.interpreter.set_supervisor(supervisor);
     }
 
+    pub(crate) fn interpreter(&mut self) -> &mut Interpreter {
+        &mut self.interpreter
+    }
+
+    /// The loaded libraries. They are those in the database.
+    pub(crate) fn libraries(&mut self) -> &mut Libraries {
+        self.interpreter.libraries(self.state.library(), self.state.promises().len())
+    }
+
+    /// Notes that a script has met a locked key.
+    pub(crate) fn meet_lock(&mut self) {
+        self.state.meet_lock();
+    }
+
+    /// Whether a script has met a locked key since the last call. Then its effects must be undone.
+    pub fn take_met_lock(&mut self) -> bool {
+        self.state.take_met_lock()
+    }
+
+    pub(crate) fn remember_expiries<'a>(&mut self, database: u16, keys: impl Iterator<Item = &'a Bytes>) {
+        self.taken_expiries.remember(database, self.state.database(database), keys);
+    }
+
+    pub(crate) fn taken_expiry(&self, key: (u16, &[u8])) -> Option<i64> {
+        self.taken_expiries.get(key)
+    }
+
     /// Sets who gets what commands publish. Without it, nothing is published.
     pub fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
-        self.published.audience = audience;
+        self.published.set_audience(audience);
     }
 
     /// See [`Dataset::set_audience`].
     #[must_use]
     pub fn audience(&self) -> Option<&Arc<dyn Audience>> {
-        self.published.audience.as_ref()
+        self.published.audience()
     }
 
     /// Takes the messages since the last call. They may be sent once all effects since then are committed.
@@ -149,108 +323,33 @@ impl Dataset {
         self.published.take()
     }
 
-    /// How many databases clients can select.
-    #[must_use]
-    pub fn databases(&self) -> u16 {
-        let count = self.databases.len().saturating_sub(1);
-        u16::try_from(count).expect("the number of databases came as 16 bits")
+    pub(crate) fn published(&self) -> &Published {
+        &self.published
     }
 
-    /// The size of each database, in order. This is cheap.
-    pub fn sizes(&self) -> impl Iterator<Item = DatabaseSize> {
-        let size =
-            |database: &Database| DatabaseSize { keys: database.len(), expiring: database.keys().expiring() };
-        self.databases[..usize::from(self.databases())].iter().map(size)
+    /// Adds a message, and returns how many clients will get it.
+    pub(crate) fn publish(&mut self, message: Message) -> usize {
+        self.published.add(message)
     }
 
-    /// The lookups on this replica since it was created.
+    /// The keys that these effects change, for [`Dataset::report_changes`]. `None` stands for all keys. Empty if no
+    /// client caches values.
     #[must_use]
-    pub fn lookups(&self) -> Lookups {
-        self.lookups.get()
+    pub fn changed_keys(&self, effects: &[Effect]) -> Vec<Option<Bytes>> {
+        self.published.changed_keys(effects)
+    }
+
+    /// Informs the clients of this node that cache these keys. To be called once the change is committed and visible
+    /// here.
+    pub fn report_changes(&self, changed: &[Option<Bytes>]) {
+        self.published.report_changes(changed);
+    }
+
+    pub(crate) fn state(&self) -> &ReplicatedState {
+        &self.state
     }
 
     pub(crate) fn database(&self, number: u16) -> &Database {
-        &self.databases[usize::from(number)]
-    }
-
-    /// The key's value and expiry, unless it has expired.
-    pub(crate) fn live(&self, database: u16, key: &[u8], now: UnixMs) -> Option<&Entry> {
-        self.database(database).get(key).filter(|entry| !entry.is_expired(now))
-    }
-
-    /// The version for `WATCH`. It is only valid on this replica.
-    #[must_use]
-    pub fn version(&self, database: u16, key: &[u8], now: UnixMs) -> Version {
-        self.database(database).version(key, now)
-    }
-
-    /// Effects that remove up to `limit` expired keys, starting with the oldest in each database. Locked keys stay.
-    /// Only the leader may propose them, after applying them like all its effects.
-    #[must_use]
-    pub fn due(&self, now: UnixMs, limit: usize) -> Vec<Effect> {
-        let in_one = |(number, database): (u16, _)| {
-            let keys = Database::due(database, now).filter(|key| self.promises.lock(key).is_none());
-            keys.map(move |key| Effect { database: number, change: Change::Expire { key: key.clone() } })
-        };
-        (0..).zip(&self.databases).flat_map(in_one).take(limit).collect()
-    }
-
-    /// When the next key expires.
-    #[must_use]
-    pub fn next_expiry(&self) -> Option<UnixMs> {
-        self.databases.iter().filter_map(Database::next_deadline_ms).min().map(UnixMs)
-    }
-
-    /// When the next key expires that is not locked, so that [`Dataset::due`] removes it.
-    #[must_use]
-    pub fn next_removal(&self) -> Option<UnixMs> {
-        self.next_to_expire().map(|(at_ms, ..)| UnixMs(at_ms))
-    }
-
-    /// The expiry, the database and the name of the next key that expires and is not locked.
-    pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
-        let next = (0..).zip(&self.databases).filter_map(|(number, database)| {
-            let (at_ms, key) = database.keys().next_to_expire(|key| self.promises.lock(key).is_some())?;
-            Some((at_ms, number, key))
-        });
-        next.min()
-    }
-
-    /// A hash of everything that replicas must agree on. It is updated with each change, so reading it is cheap.
-    #[must_use]
-    pub fn state_hash(&self) -> StateHash {
-        let mut hash = StateHash::default();
-        for (number, database) in (0u16..).zip(&self.databases).filter(|(_, database)| database.len() > 0) {
-            let of_keys = database.keys().hash().0.to_le_bytes();
-            hash.add(&RowHash::new().part(&number.to_le_bytes()).part(&of_keys));
-        }
-        hash
-    }
-
-    /// Panics if an invariant is violated. For tests and simulations.
-    pub fn check_invariants(&self) {
-        self.databases.iter().for_each(Database::check_invariants);
-        self.undo_log
-            .incarnations
-            .check_invariants(self.databases.iter().flat_map(|database| database.keys().incarnations()));
-    }
-
-    /// The value of a key, even if it has expired.
-    #[must_use]
-    pub fn get(&self, database: u16, key: &[u8]) -> Option<Held<'_>> {
-        let database = self.database(database);
-        let (key, entry) = database.at(database.find(key)?)?;
-        Some(Held { key, value: &entry.value, expires_at_ms: entry.expires_at_ms })
-    }
-
-    /// The entries of a database at `now`, in arbitrary order.
-    pub fn entries(&self, database: u16, now: UnixMs) -> impl Iterator<Item = Held<'_>> {
-        let there = self.database(database).iter().filter(move |(_, entry)| !entry.is_expired(now));
-        there.map(|(key, entry)| Held { key, value: &entry.value, expires_at_ms: entry.expires_at_ms })
-    }
-
-    /// The keys of a database at `now`.
-    pub fn keys(&self, database: u16, now: UnixMs) -> impl Iterator<Item = &Bytes> {
-        self.database(database).iter().filter(move |(_, entry)| !entry.is_expired(now)).map(|(key, _)| key)
+        self.state.database(number)
     }
 }

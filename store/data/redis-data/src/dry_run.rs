@@ -73,19 +73,17 @@ impl Dataset {
         let named = |command: &Command| (command.database, command.arguments[1].clone());
         let keys: BTreeSet<(u16, Bytes)> = state.iter().map(named).collect();
         // The values belong to other parts, which check their own limits when they get the changes.
-        let eviction = self.eviction.take();
-        let response = self.tentatively(&keys, |dataset| {
+        self.tentatively_without_eviction(&keys, |dataset| {
             let put = dataset.evaluate_transaction(now, seed, &of(state));
             if let Some(error) = replies(put.outcome).into_iter().find(Reply::is_error) {
                 return Some(Response::Replies(vec![error]));
             }
             dataset.begin_entry();
-            let published = dataset.published.count();
+            let published = dataset.published().count();
             let expiries: Vec<_> = keys.iter().map(|key| dataset.expiry(key)).collect();
-            dataset.named_keys = Some(keys.clone());
-            let evaluated = dataset.evaluate_short(now, seed, &of(commands), len_max_bytes);
-            dataset.named_keys = None;
-            let evaluated = evaluated?;
+            let evaluate =
+                |dataset: &mut Dataset| dataset.evaluate_short(now, seed, &of(commands), len_max_bytes);
+            let evaluated = dataset.with_named_keys(keys.clone(), evaluate)?;
             let changed = evaluated.effects.iter().flat_map(|effect| {
                 let keys = effect.change.keys();
                 keys.map(|key| (effect.database, key.cloned().unwrap_or_default()))
@@ -96,14 +94,12 @@ impl Dataset {
                             put the same {tag} into the names of all keys";
                 return Some(Response::Replies(vec![Reply::error(text)]));
             }
-            let messages = dataset.published.since(published).to_vec();
+            let messages = dataset.published().since(published).to_vec();
             let changes = keys.iter().zip(expiries).filter(|(key, _)| changed.contains(key));
             let changes = changes.map(|(key, before)| dataset.change_to(now, key, before)).collect();
             let response = Response::DryRun { replies: replies(evaluated.outcome), changes, messages };
             (response.len_bytes() <= len_max_bytes).then_some(response)
-        });
-        self.eviction = eviction;
-        response
+        })
     }
 
     fn expiry(&self, (database, key): &(u16, Bytes)) -> Option<i64> {

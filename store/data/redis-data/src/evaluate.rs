@@ -3,18 +3,22 @@
 //! The evaluation changes the state immediately, before the effects are in any log, so that commands do not wait for
 //! each other. ADR 0012 describes who may see this state, and what happens if the leadership is lost.
 
+use crate::ahead::{self, TOGETHER};
 use crate::command::{Command, Shortage};
 use crate::commands::leaderboard;
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
-use crate::effect::Effect;
+use crate::effect::{Change, Effect};
 use crate::entry::{UnixMs, Version};
 use crate::failure::Failure;
 use crate::functions;
+use crate::notify::notify;
+use crate::put_back::put_back;
 use crate::script;
 use crate::spec::{Answer, Group, Run, Script, Spec, Tried};
 use bytes::Bytes;
 use quorate_resp::Reply;
+use quorate_types::Rng;
 
 /// The result of a command.
 #[derive(Clone, PartialEq, Debug)]
@@ -52,7 +56,7 @@ impl Dataset {
     #[must_use]
     pub fn read(&self, now: UnixMs, seed: u64, command: &Command) -> Reply {
         let Run::Read(read) = command.spec.run else { panic!("`{}` does not only read", command.spec.name) };
-        self.undo_log.uses.begin(now.0, seed);
+        self.state().uses().begin(now.0, seed);
         let (database, arguments) = (command.database, &command.arguments[..]);
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
         answer(&view, command.spec, read).unwrap_or_else(Reply::from)
@@ -98,7 +102,7 @@ impl Dataset {
         if !transaction.watched.iter().all(is_as_seen) {
             return Some(Evaluated { outcome: Outcome::Reply(Reply::NullArray), effects });
         }
-        let mut seeds = quorate_types::Rng::new(seed);
+        let mut seeds = Rng::new(seed);
         let mut len_bytes = 0;
         let replies = transaction.commands.iter().map(|command| {
             let (Tried::Done(reply) | Tried::Empty { otherwise: reply, .. }) =
@@ -110,6 +114,68 @@ impl Dataset {
         Some(Evaluated { outcome: Outcome::Reply(Reply::Array(replies)), effects })
     }
 
+    /// Prefetches the data for the next commands, about [`TOGETHER`] at a time. Changes nothing.
+    ///
+    /// # Panics
+    /// If a command's database does not exist.
+    pub fn read_ahead<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
+        ahead::for_commands(self.state().all(), commands);
+    }
+
+    /// Applies consecutive effects from the log, which were evaluated at `at`.
+    ///
+    /// # Panics
+    /// As [`Dataset::apply`].
+    pub fn apply_all(&mut self, at: UnixMs, effects: &[Effect]) {
+        self.state().uses().begin(at.0, at.0 as u64);
+        for effects in effects.chunks(TOGETHER) {
+            ahead::for_effects(self.state().all(), effects);
+            for effect in effects {
+                self.apply(effect);
+            }
+        }
+    }
+
+    /// Publishes notifications about effects that were just applied: those of a command, or of expired
+    /// and evicted keys.
+    pub fn notify(&mut self, command: Option<&Command>, effects: &[Effect]) {
+        notify(self, command, effects);
+    }
+
+    /// Puts back what `command` took, if `reply` was its reply. Returns 1, or 0 if there was nothing to put back.
+    ///
+    /// # Panics
+    /// If the command's database does not exist.
+    pub fn put_back(&mut self, now: UnixMs, command: &Command, reply: &Reply) -> Evaluated {
+        let mut effects = Vec::new();
+        let (database, arguments) = (command.database, &command.arguments[..]);
+        let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
+        let is_done = put_back(&mut edit, command, reply);
+        Evaluated { outcome: Outcome::Reply(Reply::flag(is_done)), effects }
+    }
+
+    /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may end earlier. Returns
+    /// the effects, which were applied.
+    pub fn evict(&mut self, now: UnixMs, seed: u64, limit: usize) -> Vec<Effect> {
+        let (mut rng, mut effects) = (Rng::new(seed), Vec::new());
+        self.state().uses().begin(now.0, rng.next_u64());
+        for _ in 0..limit {
+            let eviction = self.eviction().filter(|_| self.must_evict());
+            let chosen = eviction.and_then(|eviction| eviction.choose(self.state(), &mut rng));
+            let Some((database, key)) = chosen else { break };
+            let mut edit =
+                Edit { dataset: self, database, now, seed: 0, arguments: &[], effects: &mut effects };
+            // A leaderboard goes with its scores.
+            let mut keys = leaderboard::scores_of(&edit.view(), &key);
+            keys.push(key);
+            if keys.iter().any(|key| edit.dataset.state().promises().lock(key).is_some()) {
+                break;
+            }
+            keys.into_iter().for_each(|key| _ = edit.make(Change::Delete { key }));
+        }
+        effects
+    }
+
     pub(crate) fn run(
         &mut self,
         now: UnixMs,
@@ -119,7 +185,7 @@ impl Dataset {
     ) -> Tried {
         let (database, arguments) = (command.database, &command.arguments[..]);
         let first = effects.len();
-        self.undo_log.uses.begin(now.0, seed);
+        self.state().uses().begin(now.0, seed);
         let is_due = self.database(database).next_deadline_ms().is_some_and(|at_ms| now.0 > at_ms);
         let mut edit = Edit { dataset: self, database, now, seed, arguments, effects };
         if is_due && !command.spec.is_read() {
@@ -145,7 +211,7 @@ impl Dataset {
             Run::Script(Script::Libraries) => functions::manage(&mut edit, shortage).map(Tried::Done),
             Run::Script(kind) => script::evaluate(&mut edit, kind, shortage).map(Tried::Done),
             Run::Wait(attempt) => {
-                edit.dataset.remember_expiries(command);
+                edit.dataset.remember_expiries(database, command.keys());
                 attempt(&mut edit)
             }
         });

@@ -9,7 +9,6 @@ use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::interpreter;
 use crate::locks;
 use crate::room::ENTRY_LEN_MAX_BYTES;
 use crate::script::{self, Rules};
@@ -21,26 +20,6 @@ use quorate_resp::{Reply, glob_matches};
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
-
-impl Dataset {
-    /// The number of the database with the libraries. It follows those that clients can select.
-    #[must_use]
-    pub fn library_database(&self) -> u16 {
-        self.databases()
-    }
-
-    /// The texts of the libraries, ordered by name.
-    #[must_use]
-    pub fn library_codes(&self) -> Vec<&Bytes> {
-        interpreter::codes(self.database(self.library_database()))
-    }
-
-    /// The loaded libraries. They are those in the database.
-    fn libraries(&mut self) -> &mut Libraries {
-        let database = usize::from(self.library_database());
-        self.interpreter.libraries(&self.databases[database], self.promises.len())
-    }
-}
 
 /// `FCALL`, or `FCALL_RO` if it may only read.
 pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<Shortage>) -> Answer {
@@ -134,7 +113,7 @@ fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
     if options.is_empty() && exists {
         return Err(Failure::made(format!("ERR Library '{name}' already exists").into_bytes()));
     }
-    if let Err(error) = edit.dataset.interpreter.load(code) {
+    if let Err(error) = edit.dataset.interpreter().load(code) {
         return Ok(error);
     }
     put(edit, &name, code);

@@ -12,9 +12,6 @@ use quorate_resp::Reply;
 use quorate_types::StateHash;
 use std::sync::Arc;
 
-/// How far the time that scripts read can be ahead of the clock.
-const TIME_LEAD_MAX_US: i64 = 1_000_000;
-
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Interpreter {
     pub(crate) scripts: Scripts,
@@ -73,36 +70,4 @@ pub(crate) fn codes(database: &Database) -> Vec<&Bytes> {
     }
     codes.sort_by_key(|(name, _)| *name);
     codes.into_iter().map(|(_, code)| code).collect()
-}
-
-/// The time for scripts. Those that are executed together would all read the same one. But they use it to make ids, and
-/// members of sorted sets. So each of them reads a later one.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct ScriptClock {
-    /// The earliest time that no script has read yet, in microseconds since 1970.
-    unread_us: i64,
-}
-
-impl ScriptClock {
-    pub(crate) fn read(&mut self, now_us: i64) -> i64 {
-        // If the clock was set back, the time is, too.
-        let is_near = (0..TIME_LEAD_MAX_US).contains(&self.unread_us.saturating_sub(now_us));
-        let time_us = if is_near { self.unread_us } else { now_us };
-        self.unread_us = time_us.saturating_add(1);
-        time_us
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{ScriptClock, TIME_LEAD_MAX_US};
-
-    #[test]
-    fn no_script_reads_the_time_of_another_one() {
-        let mut clock = ScriptClock::default();
-        let now_us = 1_700_000_000_000_000;
-        assert_eq!([now_us, now_us, now_us + 1].map(|now| clock.read(now)), [now_us, now_us + 1, now_us + 2]);
-        let set_back_us = now_us - TIME_LEAD_MAX_US;
-        assert_eq!(clock.read(set_back_us), set_back_us, "a clock that was set back is followed");
-    }
 }

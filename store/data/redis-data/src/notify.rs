@@ -118,63 +118,60 @@ fn may_empty(change: &Change) -> bool {
     )
 }
 
-impl Dataset {
-    /// Publishes notifications about effects that were just applied: those of a command, or of expired
-    /// and evicted keys.
-    pub fn notify(&mut self, command: Option<&Command>, effects: &[Effect]) {
-        let Some(audience) = &self.published.audience else { return };
-        let wanted = audience.notifications();
-        if !(wanted.has(b'K') || wanted.has(b'E')) {
-            return;
+/// Publishes notifications about effects that were just applied.
+pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: &[Effect]) {
+    let Some(audience) = dataset.audience() else { return };
+    let wanted = audience.notifications();
+    if !(wanted.has(b'K') || wanted.has(b'E')) {
+        return;
+    }
+    let mut events: Vec<(Event, u16, Bytes)> = Vec::new();
+    let restored = command.filter(|command| command.spec.name == "restore");
+    let effects = if let Some(Command { database, arguments, .. }) = restored {
+        events.push(((b'g', "restore"), *database, arguments[1].clone()));
+        &[][..]
+    } else {
+        effects
+    };
+    // Redis adds an element to the other list before it removes it from the first one.
+    let is_push = |effect: &&Effect| matches!(effect.change, Change::Push { .. });
+    let (pushes, others): (Vec<_>, Vec<_>) = effects.iter().partition(is_push);
+    for Effect { database, change } in pushes.into_iter().chain(others) {
+        let mut add = |event, database, key: &Bytes| events.push((event, database, key.clone()));
+        match change {
+            Change::Flush => {}
+            Change::Rename { key, to } => {
+                add((b'g', "rename_from"), *database, key);
+                add((b'g', "rename_to"), *database, to);
+            }
+            Change::Copy { to_database, to, .. } => add((b'g', "copy_to"), *to_database, to),
+            Change::Move { key, to_database } => {
+                add((b'g', "move_from"), *database, key);
+                add((b'g', "move_to"), *to_database, key);
+            }
+            _ => {
+                let (Some(key), Some(event)) = (change.key(), event(command, change)) else { continue };
+                add(event, *database, key);
+                if let Change::PutText { expiry: Expiry::At(_), .. } = change {
+                    add((b'g', "expire"), *database, key);
+                }
+                if may_empty(change) && dataset.database(*database).get(key).is_none() {
+                    add(DELETED, *database, key);
+                }
+            }
         }
-        let mut events: Vec<(Event, u16, Bytes)> = Vec::new();
-        let restored = command.filter(|command| command.spec.name == "restore");
-        let effects = if let Some(Command { database, arguments, .. }) = restored {
-            events.push(((b'g', "restore"), *database, arguments[1].clone()));
-            &[][..]
-        } else {
-            effects
+    }
+    for ((_, name), database, key) in events.into_iter().filter(|((class, _), ..)| wanted.has(*class)) {
+        let name = Bytes::from_static(name.as_bytes());
+        let mut publish = |about: &str, subject: &[u8], payload: Bytes| {
+            let channel = [format!("__{about}@{database}__:").as_bytes(), subject].concat().into();
+            dataset.publish(Message { kind: Kind::Channel, channel, payload });
         };
-        // Redis adds an element to the other list before it removes it from the first one.
-        let is_push = |effect: &&Effect| matches!(effect.change, Change::Push { .. });
-        let (pushes, others): (Vec<_>, Vec<_>) = effects.iter().partition(is_push);
-        for Effect { database, change } in pushes.into_iter().chain(others) {
-            let mut add = |event, database, key: &Bytes| events.push((event, database, key.clone()));
-            match change {
-                Change::Flush => {}
-                Change::Rename { key, to } => {
-                    add((b'g', "rename_from"), *database, key);
-                    add((b'g', "rename_to"), *database, to);
-                }
-                Change::Copy { to_database, to, .. } => add((b'g', "copy_to"), *to_database, to),
-                Change::Move { key, to_database } => {
-                    add((b'g', "move_from"), *database, key);
-                    add((b'g', "move_to"), *to_database, key);
-                }
-                _ => {
-                    let (Some(key), Some(event)) = (change.key(), event(command, change)) else { continue };
-                    add(event, *database, key);
-                    if let Change::PutText { expiry: Expiry::At(_), .. } = change {
-                        add((b'g', "expire"), *database, key);
-                    }
-                    if may_empty(change) && self.database(*database).get(key).is_none() {
-                        add(DELETED, *database, key);
-                    }
-                }
-            }
+        if wanted.has(b'K') {
+            publish("keyspace", &key, name.clone());
         }
-        for ((_, name), database, key) in events.into_iter().filter(|((class, _), ..)| wanted.has(*class)) {
-            let name = Bytes::from_static(name.as_bytes());
-            let mut publish = |about: &str, subject: &[u8], payload: Bytes| {
-                let channel = [format!("__{about}@{database}__:").as_bytes(), subject].concat().into();
-                self.published.add(Message { kind: Kind::Channel, channel, payload });
-            };
-            if wanted.has(b'K') {
-                publish("keyspace", &key, name.clone());
-            }
-            if wanted.has(b'E') {
-                publish("keyevent", &name, key);
-            }
+        if wanted.has(b'E') {
+            publish("keyevent", &name, key);
         }
     }
 }

@@ -54,36 +54,37 @@ impl Dataset {
     /// Whether there are promises or decisions.
     #[must_use]
     pub fn has_promises(&self) -> bool {
-        self.promises.len() > 0
+        self.state().promises().len() > 0
     }
 
     /// The promises of this part.
     pub fn promises(&self) -> impl Iterator<Item = TransactionId> {
-        self.promises.promises()
+        self.state().promises().promises()
     }
 
     /// The decisions of this part that others may not have carried out yet, with these parts.
     pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[u16])> {
-        self.promises.decisions().iter().map(|(id, parts)| (*id, &parts[..]))
+        self.state().promises().decisions().iter().map(|(id, parts)| (*id, &parts[..]))
     }
 
     /// Whether this part has decided to commit the transaction, and others may not have finished it.
     #[must_use]
     pub fn has_decided(&self, id: TransactionId) -> bool {
-        self.promises.decisions().contains_key(&id)
+        self.state().promises().decisions().contains_key(&id)
     }
 
     /// Whether a command must wait until a promise is finished, because it uses a locked key.
     #[must_use]
     pub fn is_blocked(&self, command: &Command, now: UnixMs) -> bool {
-        if self.promises.lock_nothing() {
+        if self.state().promises().lock_nothing() {
             return false;
         }
         let (mut keys, writes) = (command.keys().peekable(), !command.spec.only_reads());
         if keys.peek().is_none() {
             // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
             let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");
-            return matches!(command.spec.run, Run::Write(_)) || reads_all && self.promises.write_any();
+            return matches!(command.spec.run, Run::Write(_))
+                || reads_all && self.state().promises().write_any();
         }
         keys.any(|key| self.is_locked((command.database, key), writes, now))
     }
@@ -92,13 +93,8 @@ impl Dataset {
     /// expired comes after everybody who has seen it before. So from then on, readers wait, too.
     #[must_use]
     pub fn is_locked(&self, (database, key): (u16, &Bytes), writes: bool, now: UnixMs) -> bool {
-        let lock = self.promises.lock(key);
+        let lock = self.state().promises().lock(key);
         lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))
-    }
-
-    /// Whether a script has met a locked key since the last call. Then its effects must be undone.
-    pub fn take_met_lock(&mut self) -> bool {
-        self.promises.take_met_lock()
     }
 
     /// Evaluates the commands of a transaction that another part decides. The only effect is a promise: it contains
@@ -121,9 +117,9 @@ impl Dataset {
             .flat_map(|command| command.keys().map(|key| (command.database, key.clone())));
         // If the transaction is tried again, its own watches must still hold.
         let (evaluated, value) = self.tentatively(&named.collect(), |dataset| {
-            let published = dataset.published.count();
+            let published = dataset.published().count();
             let evaluated = dataset.evaluate_short(now, seed, transaction, len_max_bytes)?;
-            let value = content(transaction, &evaluated.effects, dataset.published.since(published));
+            let value = content(transaction, &evaluated.effects, dataset.published().since(published));
             Some((evaluated, value))
         })?;
         if !matches!(evaluated.outcome, Outcome::Reply(Reply::Array(_))) {
@@ -145,14 +141,14 @@ impl Dataset {
             let _ = locked_keys(&mut promise).expect(VALID);
             for effect in decode_effects(&mut promise).expect(VALID) {
                 self.apply(&effect);
-                self.room.note(&effect);
+                self.note_logged(&effect);
                 effects.push(effect);
             }
             let message = |input: &mut Reader| {
                 Ok(Message { kind: Kind::Channel, channel: input.bytes()?, payload: input.bytes()? })
             };
             for message in promise.list(message).expect(VALID) {
-                self.published.add(message);
+                self.publish(message);
             }
         }
         effects
@@ -162,7 +158,7 @@ impl Dataset {
     /// collects the decisions. Call this for all parts at one moment, the last part first, because the last one
     /// decides.
     pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
-        decided.extend(self.promises.decisions().keys());
+        decided.extend(self.state().promises().decisions().keys());
         bug!(BackupIgnoresPromises, return);
         for id in self.promises().collect::<Vec<_>>() {
             self.finish(id, decided.contains(&id));
@@ -172,7 +168,7 @@ impl Dataset {
     /// Whether a promise locks any key.
     #[must_use]
     pub fn has_locks(&self) -> bool {
-        !self.promises.lock_nothing()
+        !self.state().promises().lock_nothing()
     }
 
     /// Records that this part has decided to commit a transaction, whose promises in these other parts take place now.
@@ -192,7 +188,7 @@ impl Dataset {
         let change = Change::PutText { key, value: value.into(), form: Form::Whole, expiry: Expiry::Never };
         let effect = Effect { database: self.library_database(), change };
         self.apply(&effect);
-        self.room.note(&effect);
+        self.note_logged(&effect);
         effect
     }
 

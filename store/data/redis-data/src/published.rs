@@ -2,20 +2,50 @@
 //!
 //! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
 //! caller takes them, and disappear if the effects are undone. They are not part of the state.
+//!
+//! The same audience includes the clients that cache values, so changed keys are reported here, too.
 
-use quorate_pubsub::{Audience, Message};
+use crate::effect::Effect;
+use bytes::Bytes;
+use quorate_pubsub::{Audience, Message, TrackedKeys};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     /// Nothing is published without it.
-    pub(crate) audience: Option<Arc<dyn Audience>>,
+    audience: Option<Arc<dyn Audience>>,
     messages: Vec<Message>,
     /// How many messages were taken.
     taken: u64,
 }
 
 impl Published {
+    pub(crate) fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
+        self.audience = audience;
+    }
+
+    pub(crate) fn audience(&self) -> Option<&Arc<dyn Audience>> {
+        self.audience.as_ref()
+    }
+
+    fn tracked_keys(&self) -> Option<&TrackedKeys> {
+        self.audience()?.tracked_keys().filter(|tracked| tracked.are_there())
+    }
+
+    /// The keys that these effects change. Empty if no client caches values.
+    pub(crate) fn changed_keys(&self, effects: &[Effect]) -> Vec<Option<Bytes>> {
+        if self.tracked_keys().is_none() {
+            return Vec::new();
+        }
+        effects.iter().flat_map(|effect| effect.change.keys().map(Option::<&Bytes>::cloned)).collect()
+    }
+
+    pub(crate) fn report_changes(&self, changed: &[Option<Bytes>]) {
+        if let Some(tracked) = self.tracked_keys().filter(|_| !changed.is_empty()) {
+            tracked.changed(changed.iter().map(Option::as_ref));
+        }
+    }
+
     /// Adds a message, and returns how many clients will get it.
     pub(crate) fn add(&mut self, message: Message) -> usize {
         let count = self.audience.as_ref().map_or(0, |audience| audience.count(&message));

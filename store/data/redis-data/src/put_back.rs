@@ -14,10 +14,7 @@
 use crate::command::Command;
 use crate::commands::{pop, stream};
 use crate::context::Edit;
-use crate::dataset::Dataset;
 use crate::effect::Change;
-use crate::entry::UnixMs;
-use crate::evaluate::{Evaluated, Outcome};
 use crate::failure::Failure;
 use crate::spec::Group;
 use crate::value::{End, List};
@@ -25,46 +22,25 @@ use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
 
-impl Dataset {
-    /// Remembers the expiry of each existing key of a blocking command, which may take its last element.
-    pub(crate) fn remember_expiries(&mut self, command: &Command) {
-        let number = command.database;
-        if self.database(number).next_deadline_ms().is_none() && self.taken_expiries.is_empty() {
-            return;
-        }
-        for key in command.keys() {
-            if let Some(expires_at_ms) = self.database(number).get(key).map(|entry| entry.expires_at_ms) {
-                self.taken_expiries.set((number, key), expires_at_ms);
-            }
-        }
-    }
-
-    /// Puts back what `command` took, if `reply` was its reply. Returns 1, or 0 if there was nothing to put back.
-    ///
-    /// # Panics
-    /// If the command's database does not exist.
-    pub fn put_back(&mut self, now: UnixMs, command: &Command, reply: &Reply) -> Evaluated {
-        let mut effects = Vec::new();
-        let (database, arguments) = (command.database, &command.arguments[..]);
-        let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
-        command.keys().for_each(|key| edit.expire(database, key));
-        // The key has another type now, so the elements cannot be put back.
-        let is_done = match (command.spec.group, reply) {
-            (Group::List, Reply::Bulk(element)) => move_back(&mut edit, command.spec.name, element),
-            (Group::List, Reply::Array(taken)) => push_back(&mut edit, command.spec.name, taken),
-            (Group::SortedSet, Reply::Array(taken)) => add_back(&mut edit, taken),
-            (Group::Stream, Reply::Table(taken)) => return_entries(&mut edit, taken),
-            _ => Ok(false),
-        };
-        Evaluated { outcome: Outcome::Reply(Reply::flag(is_done.unwrap_or(false))), effects }
-    }
+/// Puts back what `command` took, if `reply` was its reply. Returns whether there was anything to put back.
+pub(crate) fn put_back(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> bool {
+    command.keys().for_each(|key| edit.expire(command.database, key));
+    // The key has another type now, so the elements cannot be put back.
+    let is_done = match (command.spec.group, reply) {
+        (Group::List, Reply::Bulk(element)) => move_back(edit, command.spec.name, element),
+        (Group::List, Reply::Array(taken)) => push_back(edit, command.spec.name, taken),
+        (Group::SortedSet, Reply::Array(taken)) => add_back(edit, taken),
+        (Group::Stream, Reply::Table(taken)) => return_entries(edit, taken),
+        _ => Ok(false),
+    };
+    is_done.unwrap_or(false)
 }
 
 /// Adds elements to `key`. If that creates the key, it gets its old expiry. Returns whether anything changed.
 fn add(edit: &mut Edit<'_>, key: &Bytes, change: Change) -> bool {
     let is_new = !edit.view().exists(key);
     let has_changed = edit.make(change).changed;
-    if is_new && let Some(at_ms) = edit.dataset.taken_expiries.get((edit.database, key)) {
+    if is_new && let Some(at_ms) = edit.dataset.taken_expiry((edit.database, key)) {
         edit.make(Change::ExpireAt { key: key.clone(), at_ms });
     }
     has_changed

@@ -8,74 +8,39 @@
 
 use crate::command::Shortage;
 use crate::context::Edit;
-use crate::dataset::Dataset;
 use crate::failure::Failure;
-use crate::room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, VALUE_LEN_MAX_BYTES};
+use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Spec;
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// About how much memory an element of a collection needs beside its content.
 const ELEMENT_LEN_BYTES: usize = 64;
 /// The row of a string of this size counts as memory that is needed.
 const LONG_LEN_BYTES: usize = 1 << 20;
-/// A row is copied into a page, and from there into a file.
-const ROW_COPIES: usize = 2;
 
 const ENTRY_FULL: Failure = Failure::fixed(
     "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)",
 );
-const NO_MEMORY: Failure = Failure::fixed(Shortage::Memory.reason());
-
-impl Dataset {
-    /// Sets what measures the memory. Without it, only [`Dataset::set_eviction`] limits the data.
-    pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.room.set_meter(meter);
-    }
-
-    /// See [`Dataset::set_memory_meter`].
-    #[must_use]
-    pub fn memory_meter(&self) -> Option<&Arc<dyn MemoryMeter>> {
-        self.room.meter()
-    }
-
-    /// The effects from now on become one entry of the log. Commands that exceed its size fail.
-    pub fn begin_entry(&mut self) {
-        self.room.begin_entry(self.memory_bytes());
-    }
-
-    /// To be called before a change that creates `more` bytes which the client's request does not contain.
-    pub(crate) fn reserve(&mut self, more: usize) -> Result<(), Failure> {
-        self.reserve_with_copy(more, 0)
-    }
-
-    /// Reserves memory for a change after which writing rows copies `copied` bytes more.
-    fn reserve_with_copy(&mut self, more: usize, copied: usize) -> Result<(), Failure> {
-        let Some(more) = self.room.reserve(more, copied) else { return Ok(()) };
-        let memory_bytes = self.memory_bytes();
-        let fits_cache = self.eviction.is_none_or(|eviction| {
-            let kept = if self.can_evict() { 0 } else { memory_bytes };
-            kept.saturating_add(more) <= eviction.max_memory_bytes
-        });
-        let copies = ROW_COPIES * (copied + self.unwritten_len_bytes());
-        let fits = fits_cache && self.room.fits(more + copies as u64, memory_bytes);
-        if fits { Ok(()) } else { Err(NO_MEMORY) }
-    }
-}
+pub(crate) const NO_MEMORY: Failure = Failure::fixed(Shortage::Memory.reason());
 
 impl Edit<'_> {
+    /// To be called before a change that creates `more` bytes which the client's request does not contain.
+    pub(crate) fn reserve(&mut self, more: usize) -> Result<(), Failure> {
+        if self.dataset.reserve(more, 0) { Ok(()) } else { Err(NO_MEMORY) }
+    }
+
     /// Reserves memory for a collection with these elements. The log must contain them, too.
     pub(crate) fn reserve_elements<'b>(
         &mut self,
         elements: impl Iterator<Item = &'b Bytes> + Clone,
     ) -> Result<(), Failure> {
         self.check_logged(elements.clone())?;
-        self.dataset.reserve(elements.map(|element| ELEMENT_LEN_BYTES + element.len()).sum())
+        self.reserve(elements.map(|element| ELEMENT_LEN_BYTES + element.len()).sum())
     }
 
     /// Fails if the current log entry cannot carry these elements.
     pub(crate) fn check_logged<'b>(&self, elements: impl Iterator<Item = &'b Bytes>) -> Result<(), Failure> {
-        let fits = elements.map(Bytes::len).sum::<usize>() <= self.dataset.room.entry_len_bytes();
+        let fits = elements.map(Bytes::len).sum::<usize>() <= self.dataset.entry_len_bytes();
         if fits { Ok(()) } else { Err(ENTRY_FULL) }
     }
 
@@ -98,8 +63,7 @@ impl Edit<'_> {
             _ if self.dataset.database(self.database).is_unwritten(key) => more,
             _ => new_len,
         };
-        self.dataset.reserve_with_copy(more, copied)?;
-        Ok(new_len)
+        if self.dataset.reserve(more, copied) { Ok(new_len) } else { Err(NO_MEMORY) }
     }
 
     /// Fails if a command adds data, and the current log entry is full or an argument is longer than a value may be.
@@ -107,7 +71,7 @@ impl Edit<'_> {
         if !spec.may_take_memory() {
             return Ok(());
         }
-        if self.dataset.room.entry_len_bytes() == 0 {
+        if self.dataset.entry_len_bytes() == 0 {
             return Err(ENTRY_FULL);
         }
         // The encoding of a value is a little longer than the value.
@@ -119,8 +83,8 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ENTRY_LEN_MAX_BYTES, MemoryMeter, VALUE_LEN_MAX_BYTES};
-    use crate::room::ProcessMemory;
+    use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
+    use crate::room::{MemoryMeter, ProcessMemory};
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};
     use bytes::Bytes;
     use quorate_resp::Reply;

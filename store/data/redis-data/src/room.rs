@@ -1,6 +1,8 @@
 //! Limits for what commands may add, and what is left of them on this replica.
 
 use crate::effect::Effect;
+use crate::eviction_policy::Eviction;
+use crate::state::ReplicatedState;
 use std::fmt;
 use std::sync::Arc;
 
@@ -25,10 +27,14 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
 
 /// The memory of the process is measured each time commands have reserved this much.
 const MEASURED_BYTES: u64 = 1 << 20;
+/// A row is copied into a page, and from there into a file.
+const ROW_COPIES: usize = 2;
 
 /// What is left for commands on this replica. Not part of the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Room {
+    /// The limit of a cache.
+    eviction: Option<Eviction>,
     meter: Option<Arc<dyn MemoryMeter>>,
     /// What was reserved since the last measurement.
     unmeasured_bytes: u64,
@@ -40,11 +46,20 @@ pub(crate) struct Room {
 
 impl Default for Room {
     fn default() -> Room {
-        Room { meter: None, unmeasured_bytes: 0, most_bytes: 0, entry_len_bytes: usize::MAX }
+        Room { eviction: None, meter: None, unmeasured_bytes: 0, most_bytes: 0, entry_len_bytes: usize::MAX }
     }
 }
 
 impl Room {
+    /// Sets the limit of a cache, and returns the previous one.
+    pub(crate) fn replace_eviction(&mut self, eviction: Option<Eviction>) -> Option<Eviction> {
+        std::mem::replace(&mut self.eviction, eviction)
+    }
+
+    pub(crate) fn eviction(&self) -> Option<Eviction> {
+        self.eviction
+    }
+
     pub(crate) fn set_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
         self.meter = meter;
     }
@@ -54,16 +69,21 @@ impl Room {
     }
 
     /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them. Usually this
-    /// only counts. Returns the size for [`Room::fits`] if the memory must be measured now.
-    pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> Option<u64> {
+    /// only counts. Returns whether there is enough.
+    pub(crate) fn reserve(&mut self, state: &ReplicatedState, more: usize, copied: usize) -> bool {
         let more = self.unmeasured_bytes + more as u64;
         let is_measured = more + copied as u64 >= MEASURED_BYTES;
         self.unmeasured_bytes = if is_measured { 0 } else { more };
-        is_measured.then_some(more)
+        if !is_measured {
+            return true;
+        }
+        let copies = ROW_COPIES * (copied + state.unwritten_len_bytes());
+        self.eviction.is_none_or(|eviction| eviction.fits(state, more))
+            && self.fits(more + copies as u64, state.memory_bytes())
     }
 
     /// Whether the process has memory for `needed` more bytes. The data needs `memory_bytes` now.
-    pub(crate) fn fits(&self, needed: u64, memory_bytes: u64) -> bool {
+    fn fits(&self, needed: u64, memory_bytes: u64) -> bool {
         let measured = self.meter.as_ref().and_then(|meter| meter.measure());
         measured.is_none_or(|ProcessMemory { max, used }| {
             let reusable = self.most_bytes.saturating_sub(memory_bytes);

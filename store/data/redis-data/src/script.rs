@@ -12,6 +12,8 @@ use crate::effect::Effect;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
+use crate::part::other_part;
+use crate::reserve::NO_MEMORY;
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{Answer, Group, Script as Kind, Tried};
 use crate::table;
@@ -108,7 +110,7 @@ fn run_one(
 ) -> Answer {
     let (text, rest) = (edit.argument(1), &edit.arguments[3..]);
     let (keys, arguments) = split_keys(integer(edit.argument(2))?, rest)?;
-    let script = match script_of(&mut edit.dataset.interpreter.scripts, text) {
+    let script = match script_of(&mut edit.dataset.interpreter().scripts, text) {
         Ok(script) => script,
         Err(error) => return Ok(error),
     };
@@ -142,12 +144,12 @@ pub(crate) fn run(
     (seeds, rules): (Rng, Rules),
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
 ) -> Reply {
-    let was_recorded = edit.dataset.undo_log.is_recorded();
+    let was_recorded = edit.dataset.state().is_recorded();
     if !was_recorded {
         edit.dataset.record();
     }
     let (before, effects) = (edit.dataset.mark(), edit.effects.len());
-    let mut interpreter = std::mem::take(&mut edit.dataset.interpreter);
+    let mut interpreter = std::mem::take(edit.dataset.interpreter());
     let commands = Commands {
         dataset: std::mem::replace(edit.dataset, Dataset::nowhere()),
         effects: std::mem::take(edit.effects),
@@ -160,7 +162,7 @@ pub(crate) fn run(
     let host: Box<dyn Any> = host;
     let commands: Box<Commands> = host.downcast().expect("a script returns its host");
     (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
-    edit.dataset.interpreter = interpreter;
+    *edit.dataset.interpreter() = interpreter;
     if result.is_err() {
         edit.dataset.retract(before);
         edit.effects.truncate(effects);
@@ -212,7 +214,7 @@ impl Host for Commands {
         if command.leaves_database() {
             return other_database();
         }
-        if let Some(refusal) = self.dataset.other_part(&command) {
+        if let Some(refusal) = other_part(self.dataset.scope(), &command) {
             return refusal;
         }
         if let Some(shortage) = self.rules.shortage.filter(|_| spec.may_take_memory()) {
@@ -223,13 +225,11 @@ impl Host for Commands {
         }
         // A short script can create long arguments.
         let len_bytes = command.arguments.iter().map(Bytes::len).sum();
-        if spec.may_take_memory()
-            && let Err(failure) = self.dataset.reserve(len_bytes)
-        {
-            return failure.into();
+        if spec.may_take_memory() && !self.dataset.reserve(len_bytes, 0) {
+            return NO_MEMORY.into();
         }
         if self.dataset.is_blocked(&command, self.now) {
-            self.dataset.promises.meet_lock();
+            self.dataset.meet_lock();
             return Reply::error("ERR a transaction has locked this key");
         }
         self.show(&command.arguments);
@@ -262,8 +262,7 @@ impl Commands {
             (b"ping", []) => Reply::Status(Bytes::from_static(b"PONG")),
             (b"ping" | b"echo", [text]) => Reply::Bulk(text.clone()),
             (b"time", []) => {
-                let now_us = self.now.0.saturating_add(self.dataset.ahead_ms).saturating_mul(1000);
-                let now_us = self.dataset.script_clock.read(now_us);
+                let now_us = self.dataset.script_time_us(self.now);
                 let parts = [now_us.div_euclid(1_000_000), now_us.rem_euclid(1_000_000)];
                 Reply::Array(parts.map(|part| Reply::Bulk(part.to_string().into())).to_vec())
             }
@@ -276,7 +275,7 @@ impl Commands {
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
                 let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
                 let message = Message { kind, channel: channel.clone(), payload: payload.clone() };
-                Reply::count(self.dataset.published.add(message))
+                Reply::count(self.dataset.publish(message))
             }
             (b"ping" | b"echo" | b"time" | b"select" | b"publish" | b"spublish", _) => wrong_count(),
             _ if NOT_FOR_SCRIPTS.iter().any(|other| is(&arguments[0], other)) => not_allowed(),
@@ -316,7 +315,7 @@ fn manage(edit: &mut Edit<'_>) -> Answer {
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("script|{name}")));
     }
-    let scripts = &mut edit.dataset.interpreter.scripts;
+    let scripts = &mut edit.dataset.interpreter().scripts;
     match name {
         "load" => Ok(match scripts.load(&rest[0]) {
             Ok(script) => Reply::Bulk(script.name().into()),

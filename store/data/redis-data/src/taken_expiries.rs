@@ -2,6 +2,8 @@
 //!
 //! If the element must be put back, the key may have disappeared with it. Keys can be long, so this stores their hash.
 
+use crate::database::Database;
+use bytes::Bytes;
 use quorate_types::StateHash;
 use std::collections::VecDeque;
 
@@ -15,8 +17,25 @@ pub(crate) struct TakenExpiries {
 }
 
 impl TakenExpiries {
+    /// Remembers the expiry of each existing key of a blocking command, which may take its last element.
+    pub(crate) fn remember<'a>(
+        &mut self,
+        number: u16,
+        database: &Database,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) {
+        if database.next_deadline_ms().is_none() && self.latest.is_empty() {
+            return;
+        }
+        for key in keys {
+            if let Some(entry) = database.get(key) {
+                self.set((number, key), entry.expires_at_ms);
+            }
+        }
+    }
+
     /// Remembers the expiry of a key, by its database and name.
-    pub(crate) fn set(&mut self, key: (u16, &[u8]), expires_at_ms: Option<i64>) {
+    fn set(&mut self, key: (u16, &[u8]), expires_at_ms: Option<i64>) {
         let key = identity(key);
         self.latest.retain(|(known, _)| *known != key);
         let Some(expires_at_ms) = expires_at_ms else { return };
@@ -29,10 +48,6 @@ impl TakenExpiries {
     pub(crate) fn get(&self, key: (u16, &[u8])) -> Option<i64> {
         let key = identity(key);
         self.latest.iter().find(|(known, _)| *known == key).map(|(_, expires_at_ms)| *expires_at_ms)
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.latest.is_empty()
     }
 }
 

@@ -27,6 +27,13 @@ pub(crate) enum Measure {
     Frequency,
 }
 
+/// How many keys commands that only read have found, and how many were missing.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Lookups {
+    pub hits: u64,
+    pub misses: u64,
+}
+
 /// Records uses at the current time.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Uses {
@@ -35,6 +42,7 @@ pub(crate) struct Uses {
     since_ms: Cell<Option<i64>>,
     now_ms: Cell<i64>,
     seed: Cell<u64>,
+    lookups: Cell<Lookups>,
 }
 
 fn ticks(at_ms: i64) -> u32 {
@@ -51,6 +59,15 @@ impl Uses {
         self.since_ms.set(self.since_ms.get().or(Some(now_ms)));
         self.now_ms.set(now_ms);
         self.seed.set(seed);
+    }
+
+    pub(crate) fn count_lookup(&self, is_hit: bool) {
+        let Lookups { hits, misses } = self.lookups.get();
+        self.lookups.set(Lookups { hits: hits + u64::from(is_hit), misses: misses + u64::from(!is_hit) });
+    }
+
+    pub(crate) fn lookups(&self) -> Lookups {
+        self.lookups.get()
     }
 
     /// The key is used now.

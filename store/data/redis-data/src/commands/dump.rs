@@ -5,9 +5,10 @@
 use crate::argument::{integer, is};
 use crate::commands::{leaderboard, sorted_set, stream};
 use crate::context::{Edit, View};
-use crate::dataset::{Dataset, Held};
+use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
+use crate::inspect::Held;
 use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Answer;
 use crate::value::{End, Form, SortedSet};
@@ -31,7 +32,7 @@ pub(crate) fn dump(view: &View<'_>) -> Answer {
     let Some(entry) = view.entry(key) else { return Ok(Reply::Null) };
     let mut writer = Writer::of_value(Vec::new());
     let held = Held { key, value: &entry.value, expires_at_ms: None };
-    let written = held.write(&mut writer, view.dataset.ahead_ms).and_then(|()| writer.finish());
+    let written = held.write(&mut writer, view.dataset.ahead_ms()).and_then(|()| writer.finish());
     let (dumped, _) = written.map_err(|error| Failure::made(format!("ERR {error}")))?;
     Ok(Reply::Bulk(dumped.into()))
 }
@@ -87,7 +88,7 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> Answer {
     if ttl_ms < 0 {
         return Err(Failure::fixed("ERR Invalid TTL value, must be >= 0"));
     }
-    let start_ms = if options.is_absolute { -edit.dataset.ahead_ms } else { edit.now.0 };
+    let start_ms = if options.is_absolute { -edit.dataset.ahead_ms() } else { edit.now.0 };
     let mut expires_at_ms = (ttl_ms > 0).then(|| ttl_ms.saturating_add(start_ms));
     if options.keeps_expiry {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
@@ -136,7 +137,7 @@ fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Piece>, Failure> {
         if pieces.len() > ELEMENTS_MAX {
             return Err(TOO_LARGE);
         }
-        edit.dataset.reserve(PIECE_LEN_BYTES + len_bytes)?;
+        edit.reserve(PIECE_LEN_BYTES + len_bytes)?;
         pieces.push(piece);
     }
 }
@@ -192,7 +193,7 @@ fn whole(key: &Bytes, pieces: &[Piece]) -> Result<Option<Change>, Failure> {
 fn stream_changes(edit: &Edit<'_>, pieces: &[Piece]) -> Result<Vec<Change>, Failure> {
     // If a command fails, nothing may remain.
     let mut dataset = Dataset::new(1);
-    dataset.set_wall_clock_ahead(edit.dataset.ahead_ms);
+    dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
     let mut effects = Vec::new();
     for piece in pieces {
         let Piece::Command(words) = piece else { continue };

@@ -73,6 +73,11 @@ pub(crate) fn expire_after(edit: &mut Edit<'_>, start_ms: i64, unit_ms: i64, nam
     Ok(Reply::Integer(1))
 }
 
+/// `EXPIREAT` and `PEXPIREAT`, whose times are those of the wall clock.
+pub(crate) fn expire_at(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> Answer {
+    expire_after(edit, -edit.dataset.ahead_ms(), unit_ms, name)
+}
+
 pub(crate) fn persist(edit: &mut Edit<'_>) -> Answer {
     let key = edit.argument(1).clone();
     Ok(Reply::flag(edit.make(Change::Persist { key }).changed))
@@ -109,5 +114,5 @@ pub(crate) fn cache_get(view: &View<'_>) -> Answer {
 }
 
 pub(crate) fn expiretime(view: &View<'_>, unit_ms: i64) -> Answer {
-    expiry_reply(view, |at_ms| rounded(at_ms.saturating_add(view.dataset.ahead_ms), unit_ms))
+    expiry_reply(view, |at_ms| rounded(at_ms.saturating_add(view.dataset.ahead_ms()), unit_ms))
 }

@@ -28,7 +28,7 @@ pub(crate) fn exists(view: &View<'_>) -> Answer {
 /// `TOUCH`: uses keys without reading them, so it does not count as a lookup.
 pub(crate) fn touch(view: &View<'_>) -> Answer {
     let used = view.arguments[1..].iter().filter_map(|key| view.dataset.live(view.database, key, view.now));
-    Ok(Reply::count(used.inspect(|entry| view.dataset.undo_log.uses.note(&entry.usage)).count()))
+    Ok(Reply::count(used.inspect(|entry| view.dataset.state().uses().note(&entry.usage)).count()))
 }
 
 pub(crate) fn kind(view: &View<'_>) -> Answer {
@@ -93,7 +93,7 @@ pub(crate) fn copy(edit: &mut Edit<'_>) -> Answer {
     }
     leaderboard::check_stays(&edit.view(), key)?;
     let copied_bytes = edit.view().peek(key).map_or(0, |entry| memory_bytes(to, entry));
-    edit.dataset.reserve(copied_bytes)?;
+    edit.reserve(copied_bytes)?;
     edit.make(Change::Copy { key: key.clone(), to_database, to: to.clone() });
     Ok(Reply::Integer(1))
 }

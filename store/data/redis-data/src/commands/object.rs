@@ -28,7 +28,7 @@ pub(crate) fn object(view: &View<'_>) -> Answer {
         return Err(Failure::wrong_count(&format!("object|{name}")));
     }
     let Some(entry) = view.peek(view.argument(2)) else { return Ok(Reply::Null) };
-    let uses = &view.dataset.undo_log.uses;
+    let uses = view.dataset.state().uses();
     let counts_uses = uses.measure == Measure::Frequency;
     match name {
         "encoding" => Ok(Reply::Bulk(Bytes::from_static(entry.value.encoding().as_bytes()))),

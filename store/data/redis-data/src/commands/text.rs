@@ -23,7 +23,7 @@ impl When<'_> {
     fn at_ms(self, edit: &Edit<'_>, command: &str) -> Result<i64, Failure> {
         let (amount, unit_ms, start_ms) = match self {
             When::In { amount, unit_ms } => (amount, unit_ms, edit.now.0),
-            When::At { amount, unit_ms } => (amount, unit_ms, -edit.dataset.ahead_ms),
+            When::At { amount, unit_ms } => (amount, unit_ms, -edit.dataset.ahead_ms()),
         };
         let amount = integer(amount)?;
         let at_ms = amount.checked_mul(unit_ms).and_then(|ms| ms.checked_add(start_ms));

@@ -2,7 +2,7 @@
 
 mod stream;
 
-use crate::dataset::Held;
+use crate::inspect::Held;
 use crate::value::Value;
 use quorate_rdb::{Kind, Part, Writer};
 use std::io::{self, Write};

@@ -1,7 +1,6 @@
 //! Loads the state from pages, the newest first. So the first row of a name is the current one.
 
 use super::{DATASET, DATASET_KEY, FORMAT, corrupt};
-use crate::dataset::Dataset;
 use crate::entry::Entry;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
@@ -16,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest valid incarnation.
 const LIVES_MAX: u64 = 1 << 62;
-/// [`Dataset::pieces`] makes pieces of about this size, but not more than [`PIECES_MAX`], because all rows are read for
+/// [`pieces`] makes pieces of about this size, but not more than [`PIECES_MAX`], because all rows are read for
 /// each of them.
 const PIECE_LEN_BYTES: u64 = 128 << 20;
 const PIECES_MAX: u64 = 16;
@@ -67,13 +66,13 @@ enum Home {
 
 /// The keys whose names have this remainder in their hash, divided by the number of pieces.
 #[derive(Clone, Copy)]
-struct Piece {
-    number: u64,
-    pieces: u64,
+pub(crate) struct Piece {
+    pub(crate) number: u64,
+    pub(crate) pieces: u64,
 }
 
 impl Piece {
-    const WHOLE: Piece = Piece { number: 0, pieces: 1 };
+    pub(crate) const WHOLE: Piece = Piece { number: 0, pieces: 1 };
 
     fn has(self, key: &[u8]) -> bool {
         self.pieces == 1 || xxh3_64(key) % self.pieces == self.number
@@ -206,54 +205,33 @@ fn read_entry(row: Bytes) -> Result<Entry, DecodeError> {
     Ok(Entry { value: Value::read_row(input)?, expires_at_ms, version: 0, usage: Usage::default() })
 }
 
-impl Dataset {
-    /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as
-    /// stored, if those are more.
-    ///
-    /// Small collections have the same order as before. The order of keys, and of large hashes and sets, may differ
-    /// from other replicas.
-    ///
-    /// # Errors
-    /// [`TableError`] if the rows cannot be read, or are damaged.
-    ///
-    /// # Panics
-    /// If it is to have no database.
-    pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
-        Dataset::load_from(tables, databases, Piece::WHOLE)
-    }
+/// How many pieces the state should be loaded in.
+pub(crate) fn pieces(tables: &dyn Read) -> Result<u64, TableError> {
+    let stored = Head::load(tables)?.map_or(0, |head| head.pages.len_bytes());
+    Ok(stored.div_ceil(PIECE_LEN_BYTES).clamp(1, PIECES_MAX))
+}
 
-    /// How many pieces the state should be loaded in, so that each needs little memory.
-    ///
-    /// # Errors
-    /// As [`Dataset::load`].
-    pub fn pieces(tables: &dyn Read) -> Result<u64, TableError> {
-        let stored = Head::load(tables)?.map_or(0, |head| head.pages.len_bytes());
-        Ok(stored.div_ceil(PIECE_LEN_BYTES).clamp(1, PIECES_MAX))
-    }
+/// The content of the tables. The default is that of empty tables.
+#[derive(Default)]
+pub(crate) struct Stored {
+    /// The keys of each database.
+    pub(crate) keys: Vec<Keys>,
+    pub(crate) incarnations: Incarnations,
+    pub(crate) pages: Pages,
+}
 
-    /// As [`Dataset::load`], but only loads the piece with this number. Each key is in one of them.
-    ///
-    /// # Errors
-    /// As [`Dataset::load`].
-    pub fn load_piece(tables: &dyn Read, (number, pieces): (u64, u64)) -> Result<Dataset, TableError> {
-        Dataset::load_from(tables, 1, Piece { number, pieces })
+pub(crate) fn load(tables: &dyn Read, piece: Piece) -> Result<Stored, TableError> {
+    let Some(head) = Head::load(tables)? else { return Ok(Stored::default()) };
+    let mut loading = Loading::new(&head.databases, piece);
+    if loading.homes.len() < head.databases.len() {
+        return Err(corrupt("the databases", "two have one incarnation"));
     }
-
-    fn load_from(tables: &dyn Read, databases: u16, piece: Piece) -> Result<Dataset, TableError> {
-        let Some(head) = Head::load(tables)? else { return Ok(Dataset::new(databases)) };
-        let mut loading = Loading::new(&head.databases, piece);
-        if loading.homes.len() < head.databases.len() {
-            return Err(corrupt("the databases", "two have one incarnation"));
-        }
-        for (table, number) in head.pages.counting() {
-            let Some(page) = tables.get(table, &pages::key(number))? else {
-                return Err(corrupt("a page", format_args!("number {number} is missing")));
-            };
-            loading
-                .page(page)
-                .map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
-        }
-        let all = loading.end(&head)?;
-        Ok(Dataset { pages: head.pages, ..Dataset::of(all, databases, Incarnations::since(head.next)) })
+    for (table, number) in head.pages.counting() {
+        let Some(page) = tables.get(table, &pages::key(number))? else {
+            return Err(corrupt("a page", format_args!("number {number} is missing")));
+        };
+        loading.page(page).map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
     }
+    let keys = loading.end(&head)?;
+    Ok(Stored { keys, incarnations: Incarnations::since(head.next), pages: head.pages })
 }

@@ -2,7 +2,7 @@
 //! log entry.
 //!
 //! The data is in memory, and the log contains what has changed since the last write. The owner calls
-//! [`Dataset::stage`] when that is enough, and commits the result together with the log index. The cost depends on the
+//! [`stage`] when that is enough, and commits the result together with the log index. The cost depends on the
 //! changes, because each table tracks which items differ from their rows.
 //!
 //! **Problem:** a normal table must sort, merge and index its rows again and again, so that it can find each one
@@ -51,9 +51,12 @@
 
 mod load;
 
-use crate::dataset::Dataset;
+pub(crate) use load::{Piece, Stored, load, pieces};
+
+use crate::database::Database;
 use crate::entry::Entry;
-use crate::pages::{self, Kind, Writer};
+use crate::incarnation::Incarnation;
+use crate::pages::{self, Kind, Pages, Writer};
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_table::{Batch, TableError, TableId};
@@ -84,51 +87,40 @@ fn put_entry(entry: &Entry, out: &mut Vec<u8>) {
     entry.value.put_row(out);
 }
 
-impl Dataset {
-    /// The size of the strings that [`Dataset::stage`] would copy.
-    #[must_use]
-    pub fn unwritten_len_bytes(&self) -> usize {
-        self.databases.iter().map(|database| database.keys().unwritten_len_bytes()).sum()
+/// Adds the rows of everything that has changed since the last call to `batch`. `next` is the first unused incarnation.
+pub(crate) fn stage(databases: &mut [Database], pages: &mut Pages, next: Incarnation, batch: &mut Batch) {
+    let granted = pages.begin();
+    let (mut room, generation) = (granted, pages.generation());
+    databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut room));
+    let mut writer = Writer::new(pages, batch);
+    for database in databases.iter_mut() {
+        let incarnation = database.keys().incarnation();
+        database.keys_mut().save(generation, |key, entry| {
+            let Some(entry) = entry else {
+                writer.put(Kind::KeyGone, incarnation, key, None);
+                return true;
+            };
+            if let Value::Text(text) = &entry.value
+                && text.is_sliced()
+            {
+                writer.put_slices(text.bytes());
+            }
+            writer.put_key(incarnation, key, |out| put_entry(entry, out));
+            let Some(parts) = entry.value.parts_mut() else { return true };
+            let incarnation = parts.incarnation();
+            // Otherwise, the parts of a collection that changes all the time would never be written again.
+            parts.carry(generation, &mut room);
+            parts.save(generation, &mut |name, row| writer.put_part(incarnation, name, row));
+            parts.left() == 0
+        });
     }
-
-    /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current
-    /// state. Commit them together with the index of the last applied log entry, once that entry is committed, and
-    /// before the next call.
-    pub fn stage(&mut self, batch: &mut Batch) {
-        let Dataset { databases, pages, undo_log, .. } = self;
-        let granted = pages.begin();
-        let (mut room, generation) = (granted, pages.generation());
-        databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut room));
-        let mut writer = Writer::new(pages, batch);
-        for database in databases.iter_mut() {
-            let incarnation = database.keys().incarnation();
-            database.keys_mut().save(generation, |key, entry| {
-                let Some(entry) = entry else {
-                    writer.put(Kind::KeyGone, incarnation, key, None);
-                    return true;
-                };
-                if let Value::Text(text) = &entry.value
-                    && text.is_sliced()
-                {
-                    writer.put_slices(text.bytes());
-                }
-                writer.put_key(incarnation, key, |out| put_entry(entry, out));
-                let Some(parts) = entry.value.parts_mut() else { return true };
-                let incarnation = parts.incarnation();
-                // Otherwise, the parts of a collection that changes all the time would never be written again.
-                parts.carry(generation, &mut room);
-                parts.save(generation, &mut |name, row| writer.put_part(incarnation, name, row));
-                parts.left() == 0
-            });
-        }
-        writer.end();
-        let is_complete = databases.iter().all(|database| database.keys().all().left() == 0);
-        pages.end(is_complete, granted - room, batch);
-        let mut row = vec![FORMAT];
-        row.put_varint(undo_log.incarnations.next().0);
-        row.put_varint(databases.len() as u64);
-        databases.iter().for_each(|database| row.put_varint(database.keys().incarnation().0));
-        pages.put(&mut row);
-        batch.put(DATASET, Bytes::from_static(DATASET_KEY), row.into());
-    }
+    writer.end();
+    let is_complete = databases.iter().all(|database| database.keys().all().left() == 0);
+    pages.end(is_complete, granted - room, batch);
+    let mut row = vec![FORMAT];
+    row.put_varint(next.0);
+    row.put_varint(databases.len() as u64);
+    databases.iter().for_each(|database| row.put_varint(database.keys().incarnation().0));
+    pages.put(&mut row);
+    batch.put(DATASET, Bytes::from_static(DATASET_KEY), row.into());
 }

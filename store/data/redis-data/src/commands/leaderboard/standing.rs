@@ -29,7 +29,7 @@ pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failur
     let Some(Value::Hash(hash)) = view.entry(key).map(|entry| &entry.value) else { return Ok(None) };
     let Some(text) = hash.get(RULES_FIELD) else { return Ok(None) };
     let rules = Rules::parse(text.split(|byte| *byte == b' '))?;
-    if rules.pieces == Pieces::One && view.dataset.may_scatter(key) {
+    if rules.pieces == Pieces::One && view.dataset.scope().may_scatter(key) {
         return Err(Failure::fixed(
             "ERR this leaderboard comes from a keyspace without parts, and its scores are in other parts: read them \
              with ZRANGE from the keys that begin with its name and @, delete its name, and create it again",

@@ -44,7 +44,7 @@ type Turns<'a> = IndexMap<&'a Bytes, Turn, FxBuildHasher>;
 /// `LB.CREATE`. Repeating it with the same rules has no effect. Only `KEEP` can be changed.
 pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
     let name = edit.argument(1).clone();
-    let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.may_scatter(&name))?;
+    let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
     if matches!(&wanted.pieces, Pieces::Databases(numbers) if numbers.contains(&edit.database)) {
         return Err(Failure::fixed("ERR OVER must not include the leaderboard's own database"));
     }
@@ -238,7 +238,7 @@ fn changes(view: &View<'_>, standing: &Standing<'_>, turns: &Turns<'_>) -> Resul
         let at_ms = if rules.period == Period::Ever {
             None
         } else {
-            last?.ends_s.map(|end_s| end_s * MS - view.dataset.ahead_ms)
+            last?.ends_s.map(|end_s| end_s * MS - view.dataset.ahead_ms())
         };
         changes.extend(at_ms.into_iter().flat_map(|at_ms| {
             std::mem::take(&mut keys).into_iter().map(move |key| Change::ExpireAt { key, at_ms })

@@ -138,7 +138,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> Answer {
     let least_ms = idle_ms(edit.argument(4), "XCLAIM")?;
     let ids: Vec<StreamId> = edit.arguments[5..].iter().map_while(|text| id(text, 0).ok()).collect();
     let now_ms = edit.now.0;
-    let options = Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms)?;
+    let options = Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms())?;
     let old = group.position();
     let position = (options.last > old.last).then_some(GroupPosition { last: options.last, ..old });
     let mut claims = Claims::new(stream, options.only_ids);

@@ -117,7 +117,7 @@ fn all_of_group(
     (name, group): (&Bytes, &StreamGroup),
     count: usize,
 ) -> Reply {
-    let unix_ms = |at_ms: i64| Reply::Integer(at_ms.saturating_add(view.dataset.ahead_ms));
+    let unix_ms = |at_ms: i64| Reply::Integer(at_ms.saturating_add(view.dataset.ahead_ms()));
     let delivery =
         |entry: &PendingEntry| [unix_ms(entry.delivered_ms), Reply::Integer(entry.deliveries as i64)];
     let pending = group.pending_from(StreamId::MIN).take(count).map(|entry| {

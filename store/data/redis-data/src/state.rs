@@ -1,0 +1,206 @@
+//! The stored data: numbered databases, with their undo log, their locks and their pages.
+//!
+//! **Problem:** the undo log and the locks must follow every change of a database. **Idea:** one type owns them all,
+//! and lends databases only for reading. **Invariant:** keys and values change only when an effect is applied or
+//! undone.
+
+use crate::apply::apply;
+use crate::database::{Counted, Database};
+use crate::effect::{Applied, Effect};
+use crate::incarnation::{Incarnation, Incarnations};
+use crate::keys::Keys;
+use crate::locks::Promises;
+use crate::pages::Pages;
+use crate::rows::{self, Stored};
+use crate::undo_log::{Step, UndoLog};
+use crate::usage::{Measure, Uses};
+use bytes::Bytes;
+use quorate_table::Batch;
+use quorate_types::{RowHash, StateHash};
+
+/// A point in the history of a [`ReplicatedState`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Position {
+    steps: u64,
+    next_incarnation: Incarnation,
+}
+
+/// The default has no database, and allocates nothing.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ReplicatedState {
+    /// By number. Clients cannot select the last one, which has the libraries of functions and the promises.
+    databases: Vec<Database>,
+    /// One for all databases, because an effect can move a key between them.
+    undo_log: UndoLog,
+    /// An index of the promises in the last database, so that a command finds its locks without decoding them.
+    promises: Promises,
+    /// Where the rows are stored.
+    pages: Pages,
+}
+
+impl ReplicatedState {
+    /// The stored databases, and empty ones until clients can select `databases`.
+    pub(crate) fn new(Stored { keys, mut incarnations, pages }: Stored, databases: u16) -> ReplicatedState {
+        assert!(databases > 0, "a dataset has a database");
+        let missing = (usize::from(databases) + 1).saturating_sub(keys.len());
+        let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
+        let all = (0..).zip(keys.into_iter().chain(more));
+        let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
+        let promises = databases.last().map(Promises::of).unwrap_or_default();
+        ReplicatedState { databases, undo_log: UndoLog::new(incarnations), promises, pages }
+    }
+
+    pub(crate) fn all(&self) -> &[Database] {
+        &self.databases
+    }
+
+    /// The databases that clients can select.
+    pub(crate) fn selectable(&self) -> &[Database] {
+        &self.databases[..self.databases.len().saturating_sub(1)]
+    }
+
+    /// The database of the libraries.
+    pub(crate) fn library(&self) -> &Database {
+        &self.databases[self.selectable().len()]
+    }
+
+    pub(crate) fn database(&self, number: u16) -> &Database {
+        &self.databases[usize::from(number)]
+    }
+
+    pub(crate) fn promises(&self) -> &Promises {
+        &self.promises
+    }
+
+    pub(crate) fn meet_lock(&mut self) {
+        self.promises.meet_lock();
+    }
+
+    pub(crate) fn take_met_lock(&mut self) -> bool {
+        self.promises.take_met_lock()
+    }
+
+    pub(crate) fn uses(&self) -> &Uses {
+        &self.undo_log.uses
+    }
+
+    pub(crate) fn set_measure(&mut self, measure: Measure) {
+        self.undo_log.uses.measure = measure;
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.databases.iter().map(|database| database.keys().memory_bytes() as u64).sum()
+    }
+
+    pub(crate) fn unwritten_len_bytes(&self) -> usize {
+        self.databases.iter().map(|database| database.keys().unwritten_len_bytes()).sum()
+    }
+
+    /// The expiry, the database and the name of the next key that expires and is not locked.
+    pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
+        let next = (0..).zip(&self.databases).filter_map(|(number, database)| {
+            let (at_ms, key) = database.keys().next_to_expire(|key| self.promises.lock(key).is_some())?;
+            Some((at_ms, number, key))
+        });
+        next.min()
+    }
+
+    pub(crate) fn hash(&self) -> StateHash {
+        let mut hash = StateHash::default();
+        for (number, database) in (0u16..).zip(&self.databases).filter(|(_, database)| database.len() > 0) {
+            let of_keys = database.keys().hash().0.to_le_bytes();
+            hash.add(&RowHash::new().part(&number.to_le_bytes()).part(&of_keys));
+        }
+        hash
+    }
+
+    pub(crate) fn apply(&mut self, effect: &Effect) -> Applied {
+        let applied = apply(&mut self.databases, effect, &mut self.undo_log);
+        if applied.changed {
+            self.undo_log.end_change();
+            if usize::from(effect.database) + 1 == self.databases.len() {
+                self.promises.follow(&effect.change);
+            }
+        }
+        applied
+    }
+
+    pub(crate) fn stage(&mut self, batch: &mut Batch) {
+        rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), batch);
+    }
+
+    /// Starts recording, or stops and forgets everything recorded.
+    pub(crate) fn record(&mut self, records: bool) {
+        self.undo_log.record(records);
+    }
+
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.undo_log.is_recorded()
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        assert!(self.is_recorded(), "a moment that is not recorded cannot be gone back to");
+        Position { steps: self.undo_log.len(), next_incarnation: self.undo_log.incarnations.next() }
+    }
+
+    pub(crate) fn has_large_to_forget(&self) -> bool {
+        self.undo_log.has_large()
+    }
+
+    pub(crate) fn forget(&mut self, upto: Position) {
+        self.undo_log.forget(upto.steps);
+    }
+
+    /// Undoes all effects since `to`, the newest first.
+    pub(crate) fn retract(&mut self, to: Position) {
+        assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
+        let (library, mut lifted, mut has_promises) = (self.selectable().len(), None, false);
+        while let Some(Step { database, place, before }) = self.undo_log.pop(to.steps) {
+            lifted = self.databases[usize::from(database)].restore(place, before, lifted);
+            has_promises |= usize::from(database) == library;
+        }
+        if has_promises {
+            self.promises = Promises::of(self.library());
+        }
+        self.undo_log.incarnations = Incarnations::since(to.next_incarnation);
+    }
+
+    /// Gives a key the version that it had before changes that nobody has seen, and that are undone.
+    pub(crate) fn restore_counted(&mut self, database: u16, key: &Bytes, counted: Counted) {
+        self.databases[usize::from(database)].restore_counted(key, counted);
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        self.databases.iter().for_each(Database::check_invariants);
+        self.undo_log
+            .incarnations
+            .check_invariants(self.databases.iter().flat_map(|database| database.keys().incarnations()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Effect, ReplicatedState, Stored};
+    use crate::effect::{Change, Expiry};
+    use crate::locks::{PROMISE, TransactionId};
+    use crate::value::Form;
+    use bytes::Bytes;
+    use quorate_types::Term;
+
+    #[test]
+    fn locks_follow_effects_that_are_applied_and_undone() {
+        let mut state = ReplicatedState::new(Stored::default(), 1);
+        state.record(true);
+        let (before, hash) = (state.position(), state.hash());
+        let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PROMISE);
+        // A promise that writes the key `a`.
+        let value = Bytes::from_static(&[1, 1, b'a', 1]);
+        let change = Change::PutText { key, value, form: Form::Whole, expiry: Expiry::Never };
+        state.apply(&Effect { database: 1, change });
+        assert!(state.promises().lock(&"a".into()).is_some());
+        state.retract(before);
+        assert!(state.promises().lock_nothing());
+        assert_eq!(state.hash(), hash);
+        state.check_invariants();
+    }
+}
