@@ -75,8 +75,7 @@ impl Raft {
         }
         assert!(index <= self.log.last_index(), "only entries in the log can be committed");
         if let Some(leadership) = &mut self.leadership {
-            let committed = self.log.len_bytes_between(self.commit, index);
-            leadership.uncommitted_bytes = leadership.uncommitted_bytes.saturating_sub(committed);
+            leadership.on_committed(self.log.len_bytes_between(self.commit, index));
         }
         self.commit = index;
         self.emit_committed(out);
@@ -114,7 +113,7 @@ impl Raft {
     /// The last entry that no connected follower needs. A follower that receives a large snapshot must find the entries
     /// after it in the log. Otherwise, it would need the next snapshot, and so on forever.
     fn unneeded_up_to(&self) -> LogIndex {
-        let progress = self.leadership.iter().flat_map(|leadership| leadership.progress.values());
+        let progress = self.progress().map(|(_, progress)| progress);
         let heard = progress.filter(|one| one.is_heard(self.now, self.config.election_timeout_max));
         heard.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
     }

@@ -20,7 +20,7 @@ use super::configuration::Configuration;
 use super::input::Effect;
 use super::marks;
 use super::message::{Body, Payload, SnapshotMeta};
-use super::progress::{Progress, ProgressState};
+use super::progress::ProgressState;
 use quorate_types::{LogIndex, NodeId, bug};
 
 /// A new member has caught up if it lacks at most this many committed entries. Under load, these are replicated in a
@@ -72,7 +72,7 @@ impl Raft {
             return;
         }
         if let Some(leadership) = &mut self.leadership {
-            leadership.progress.entry(id).or_insert_with(|| Progress::new(next, now));
+            leadership.add_follower(id, next, now);
             self.replicate_to(id, out);
         }
     }
@@ -85,10 +85,10 @@ impl Raft {
             return;
         }
         if let Some(leadership) = &mut self.leadership {
-            leadership.progress.retain(|id, progress| {
+            leadership.retain_followers(|id, progress| {
                 let is_informed = progress.knows_committed(changed_at);
                 let is_silent = now.since(progress.heard_at()) > timeout;
-                configuration.contains(*id) || !(is_informed || is_silent)
+                configuration.contains(id) || !(is_informed || is_silent)
             });
         }
     }
@@ -100,8 +100,7 @@ impl Raft {
         let mut is_settled =
             self.log.configuration_index() <= self.commit && !self.log.configuration().is_joint();
         bug!(ChangeUncommitted, is_settled = true);
-        let knows_commit = self.commit >= leadership.no_op;
-        leadership.transfer.is_none() && knows_commit && is_settled
+        !leadership.is_transferring() && leadership.has_committed(self.commit) && is_settled
     }
 
     /// The next configuration on the way to `target`; `None` if there is nothing to do, or not yet.
@@ -126,7 +125,7 @@ impl Raft {
     /// Whether a majority of `voters` has responded to this leader, and recently. Then it can commit with them at once.
     fn could_decide(&self, voters: &[NodeId]) -> bool {
         let has_answered = |id: NodeId| {
-            let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress.get(&id));
+            let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
             id == self.config.id || progress.is_some_and(|progress| progress.confirmed_round() > 0)
         };
         Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_answered(id) && self.hears(id))
@@ -137,7 +136,7 @@ impl Raft {
     #[must_use]
     pub fn has_caught_up(&self, id: NodeId) -> bool {
         let Some(leadership) = &self.leadership else { return false };
-        let progress = leadership.progress.get(&id);
+        let progress = leadership.progress(id);
         let mut configured_at = self.log.configuration_index();
         bug!(VoteBeforeMembership, configured_at = LogIndex(0));
         progress.is_some_and(|progress| {
@@ -151,15 +150,13 @@ impl Raft {
     /// The other members with the last entry that each one is known to have. Empty if this node is not the leader.
     #[must_use]
     pub fn followers(&self) -> Vec<(NodeId, LogIndex)> {
-        let progress = self.leadership.iter().flat_map(|leadership| &leadership.progress);
-        progress.map(|(id, progress)| (*id, progress.matched())).collect()
+        self.progress().map(|(id, progress)| (id, progress.matched())).collect()
     }
 
     /// The members that have lost entries which they had acknowledged to this leader. They do not count for commits.
     #[must_use]
     pub fn lost_logs(&self) -> Vec<NodeId> {
-        let progress = self.leadership.iter().flat_map(|leadership| &leadership.progress);
-        progress.filter(|(_, progress)| progress.has_lost_log()).map(|(id, _)| *id).collect()
+        self.progress().filter(|(_, progress)| progress.has_lost_log()).map(|(id, _)| id).collect()
     }
 
     /// Appends `next`, which is in force from now on.
@@ -167,7 +164,7 @@ impl Raft {
         let (now, after) = (self.now, self.log.last_index().next());
         let leadership = self.leadership.as_mut().expect("only a leader changes members");
         for id in next.members().filter(|id| *id != self.config.id) {
-            leadership.progress.entry(id).or_insert_with(|| Progress::new(after, now));
+            leadership.add_follower(id, after, now);
         }
         self.append_as_leader(std::iter::once(Payload::Configuration(next)), out);
     }
@@ -186,8 +183,7 @@ impl Raft {
             return self.append_configuration(next, out);
         }
         let leadership = self.leadership.as_mut().expect("checked above");
-        leadership.progress.retain(|id, _| present.contains(*id));
-        // The forwards of former members are kept, because a repeated message of one may still arrive.
+        leadership.retain_followers(|id, _| present.contains(id));
         if !present.is_voter(self.config.id) {
             self.leave_leadership(out);
         }

@@ -24,6 +24,7 @@ mod disk;
 mod election;
 mod following;
 mod input;
+mod leadership;
 mod log;
 mod marks;
 mod membership;
@@ -52,11 +53,11 @@ use apply::ApplyQueue;
 use disk::Disk;
 use election::Election;
 use following::Following;
+use leadership::Leadership;
 use log::Log;
 use proposal::Forwards;
 use quorate_types::{LogIndex, NodeId, Rng, Term, Time, bug};
 use read::ReadQueue;
-use replication::Leadership;
 use snapshot::IncomingSnapshot;
 
 /// One member of one group.
@@ -195,11 +196,10 @@ impl Raft {
         let Some(leadership) = &self.leadership else {
             return [Some(self.election.deadline()), self.reads_deadline()].into_iter().flatten().min();
         };
-        let transfer = leadership.transfer.as_ref().map(|transfer| transfer.deadline);
         let stall = self.disk.stalls_at(self.config.disk_stall_timeout);
         // A stall that was already noticed is checked again with each heartbeat.
         let stall = stall.filter(|at| *at > self.now);
-        [Some(leadership.heartbeat_due), transfer, stall].into_iter().flatten().min()
+        [Some(leadership.next_deadline()), stall].into_iter().flatten().min()
     }
 
     fn on_tick(&mut self, out: &mut Vec<Effect>) {
@@ -413,16 +413,13 @@ impl Raft {
 
     /// What a leader knows about the other members. Empty on other members.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, &Progress)> + '_ {
-        self.leadership
-            .iter()
-            .flat_map(|leadership| &leadership.progress)
-            .map(|(id, progress)| (*id, progress))
+        self.leadership.iter().flat_map(Leadership::followers)
     }
 
     /// Size of the entries that the leader has not committed yet, in bytes. 0 on other members.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
-        self.leadership.as_ref().map_or(0, |leadership| leadership.uncommitted_bytes)
+        self.leadership.as_ref().map_or(0, Leadership::uncommitted_bytes)
     }
 
     /// Whether the log may lack entries that this member has acknowledged: see [`Restored::complete_since`].
@@ -450,10 +447,7 @@ impl Raft {
         );
         if let Some(leadership) = &self.leadership {
             assert_eq!(self.leader, Some(self.id()), "a leader knows that it leads");
-            assert!(leadership.no_op <= self.last_index(), "the log of a leader contains its first entry");
-            for progress in leadership.progress.values() {
-                progress.check_invariants(self.last_index());
-            }
+            leadership.check_invariants(self.last_index());
         }
     }
 }

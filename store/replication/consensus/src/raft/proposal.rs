@@ -128,17 +128,13 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) -> Option<(Vec<ProposalId>, Rejection)> {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
-        if leadership.transfer.is_some() {
+        if leadership.is_transferring() {
             marks::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }
-        let mut total = leadership.uncommitted_bytes;
-        let fitting = proposals.iter().take_while(|proposal| {
-            let is_first = total == 0;
-            total += ENTRY_OVERHEAD_BYTES + proposal.command.len();
-            is_first || total <= self.config.max_uncommitted_bytes
-        });
-        let refused = proposals.split_off(fitting.count());
+        let lens_bytes = proposals.iter().map(|proposal| ENTRY_OVERHEAD_BYTES + proposal.command.len());
+        let fitting = leadership.count_fitting(lens_bytes, self.config.max_uncommitted_bytes);
+        let refused = proposals.split_off(fitting);
         if !proposals.is_empty() {
             let commands = proposals.into_iter().map(|proposal| Payload::Command(proposal.command));
             self.append_as_leader(commands, out);
@@ -160,7 +156,7 @@ impl Raft {
     ) {
         let refusal = match &mut self.leadership {
             Some(leadership) => {
-                let mut is_new = leadership.forwards.entry(from).or_default().insert(forward);
+                let mut is_new = leadership.insert_forward(from, forward);
                 bug!(DuplicateForwardAppended, is_new = true);
                 if !is_new {
                     marks::FORWARD_REPEATED.reach();

@@ -21,7 +21,6 @@ use super::Raft;
 use super::input::Effect;
 use super::marks;
 use super::message::{Body, ReadId, Rejection};
-use super::progress::Progress;
 pub(super) use queue::ReadQueue;
 use quorate_types::{LogIndex, NodeId, Time, bug};
 pub(super) use rounds::ReadRounds;
@@ -38,7 +37,7 @@ pub(super) enum Waiter {
 
 impl Raft {
     fn reads_are_full(&self) -> bool {
-        let led = self.leadership.as_ref().map_or(0, |leadership| leadership.reads.len());
+        let led = self.leadership.as_ref().map_or(0, |leadership| leadership.read_count());
         self.reads.len() + led >= self.config.max_pending_reads
     }
 
@@ -98,7 +97,7 @@ impl Raft {
         } else {
             marks::READ_BEFORE_FIRST_COMMIT.reach();
         }
-        leadership.reads.hold(waiter);
+        leadership.hold_read(waiter);
         self.start_read_round_if_needed(out);
     }
 
@@ -116,7 +115,7 @@ impl Raft {
     /// Starts a round for the waiting reads, unless a round is in progress or the commit index may be old.
     pub(super) fn start_read_round_if_needed(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
-        if leadership.knows_commit(self.commit) && leadership.reads.is_next_due() {
+        if leadership.is_round_due(self.commit) {
             self.start_round(out);
         }
     }
@@ -125,25 +124,21 @@ impl Raft {
     pub(super) fn start_round(&mut self, out: &mut Vec<Effect>) {
         let commit = self.commit;
         let Some(leadership) = &mut self.leadership else { return };
-        let known = leadership.knows_commit(commit).then_some(commit);
-        let round = leadership.reads.begin(self.now, known);
+        let round = leadership.begin_round(self.now, commit);
         let term = self.hard_state.term;
-        for (to, progress) in &mut leadership.progress {
+        for (to, progress) in leadership.followers_mut() {
             let mut known = commit.min(progress.matched());
             bug!(CommitBeyondMatched, known = commit);
             progress.on_commit_sent(known);
             let body = Body::Heartbeat { commit: known, round };
-            out.push(Effect::Send { to: *to, message: super::Message { term, body } });
+            out.push(Effect::Send { to, message: super::Message { term, body } });
         }
         self.confirm_rounds(out);
     }
 
     pub(super) fn on_heartbeat_reply(&mut self, from: NodeId, round: u64, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let Some(progress) = leadership.progress.get_mut(&from) else { return };
-        assert!(round <= leadership.reads.newest(), "{from} confirms a round that was never sent");
-        progress.on_heard(self.now);
-        if progress.on_round_confirmed(round, leadership.reads.began_at(round)) {
+        if leadership.on_round_confirmed(from, round, self.now) {
             self.confirm_rounds(out);
         }
     }
@@ -151,15 +146,10 @@ impl Raft {
     /// Serves the reads of all rounds that a quorum confirmed, and starts the next round if reads wait.
     fn confirm_rounds(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        if !leadership.reads.are_open() {
+        let Some(reads) = leadership.take_confirmed_reads(self.config.id, self.log.configuration()) else {
             return;
-        }
-        let (own, newest) = (self.config.id, leadership.reads.newest());
-        let round_of = |id: NodeId| {
-            if id == own { newest } else { leadership.progress.get(&id).map_or(0, Progress::confirmed_round) }
         };
-        let confirmed = self.log.configuration().agreed(round_of).unwrap_or(0);
-        for (waiter, index) in leadership.reads.confirm(confirmed) {
+        for (waiter, index) in reads {
             self.confirm_read(waiter, index, out);
         }
         self.start_read_round_if_needed(out);
@@ -186,19 +176,8 @@ impl Raft {
         if !leadership.knows_commit(self.commit) {
             return false;
         }
-        if leadership.leases_are_invalid {
-            marks::LEASE_VOID.reach();
-            return false;
-        }
         let (own, now) = (self.config.id, self.now);
-        let confirmed_at = |id: NodeId| {
-            if id == own {
-                now
-            } else {
-                leadership.progress.get(&id).map_or(Time(0), Progress::confirmed_sent_at)
-            }
-        };
-        let Some(start) = self.log.configuration().agreed(confirmed_at) else { return false };
+        let Some(start) = leadership.lease_start(own, self.log.configuration(), now) else { return false };
         // One clock may be fast and the other one slow.
         let trusted_ppm = 1_000_000 - 2 * u64::from(drift_ppm);
         let mut term_nanos =

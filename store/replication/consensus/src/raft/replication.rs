@@ -13,59 +13,23 @@
 
 use super::Raft;
 use super::input::{Effect, Role};
+use super::leadership::Leadership;
 use super::log::Budget;
 use super::marks;
 use super::message::{Body, Entry, Payload};
 use super::progress::{Progress, ProgressState};
-use super::proposal::SeenForwards;
-use super::read::ReadRounds;
-use super::transfer::Transfer;
 use quorate_types::{LogIndex, NodeId, Term, Time, bug};
-use std::collections::BTreeMap;
-
-/// The state that exists only while this member leads.
-pub(super) struct Leadership {
-    /// All other members.
-    pub(super) progress: BTreeMap<NodeId, Progress>,
-    /// The first entry of this leadership. Until it is committed, the commit index may be old (Raft §8).
-    pub(super) no_op: LogIndex,
-    pub(super) heartbeat_due: Time,
-    pub(super) uncommitted_bytes: usize,
-    pub(super) reads: ReadRounds,
-    /// Whether another leader may be elected at any moment, because a member may have started an election that ignores
-    /// leases.
-    pub(super) leases_are_invalid: bool,
-    pub(super) transfer: Option<Transfer>,
-    /// Whether the leader has already tried a transfer because of the current disk stall.
-    pub(super) stall_was_handled: bool,
-    pub(super) forwards: BTreeMap<NodeId, SeenForwards>,
-}
-
-impl Leadership {
-    /// Whether an entry of this leadership is committed. Then `commit` is not older than the commit index of earlier
-    /// leaders.
-    pub(super) fn knows_commit(&self, commit: LogIndex) -> bool {
-        bug!(ReadWithoutTermCheck, return true);
-        commit >= self.no_op
-    }
-}
 
 impl Raft {
     pub(super) fn start_leadership(&mut self, out: &mut Vec<Effect>) {
         let next = self.log.last_index().next();
-        let own = self.config.id;
-        let peers = self.log.configuration().members().filter(|id| *id != own);
-        self.leadership = Some(Leadership {
-            progress: peers.map(|id| (id, Progress::new(next, self.now))).collect(),
-            no_op: next,
-            heartbeat_due: self.now + self.config.heartbeat_interval,
-            uncommitted_bytes: self.log.len_bytes_between(self.commit, self.log.last_index()),
-            reads: ReadRounds::default(),
-            leases_are_invalid: false,
-            transfer: None,
-            stall_was_handled: false,
-            forwards: BTreeMap::new(),
-        });
+        let uncommitted_bytes = self.log.len_bytes_between(self.commit, self.log.last_index());
+        let mut leadership =
+            Leadership::new(next, self.now + self.config.heartbeat_interval, uncommitted_bytes);
+        for id in self.log.configuration().members().filter(|id| *id != self.config.id) {
+            leadership.add_follower(id, next, self.now);
+        }
+        self.leadership = Some(leadership);
         self.incoming.abort();
         // The first entry of a log contains the members.
         let members = (next == LogIndex(1)).then(|| self.log.configuration().clone());
@@ -77,7 +41,7 @@ impl Raft {
     /// Ends this leadership, if there is one. Reads of this node's clients wait for the next leader.
     pub(super) fn step_down(&mut self) {
         if let Some(leadership) = self.leadership.take() {
-            self.requeue_reads(leadership.reads);
+            self.requeue_reads(leadership.into_reads());
             self.role = self.passive_role();
             self.restart_election_timer();
         }
@@ -94,7 +58,7 @@ impl Raft {
         self.disk.stage_entries(self.log.last_index().next());
         for payload in payloads {
             let entry = Entry { term, index: self.log.last_index().next(), payload };
-            leadership.uncommitted_bytes += entry.len_bytes();
+            leadership.on_appended(entry.len_bytes());
             self.log.append(entry);
         }
         // The write to disk starts before the messages are sent, so that both run in parallel.
@@ -106,14 +70,14 @@ impl Raft {
         let Some(leadership) = &mut self.leadership else { return };
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
         let (term, commit) = (self.hard_state.term, self.commit);
-        for (to, progress) in &mut leadership.progress {
-            sender.replicate(*to, progress, (term, commit), out);
+        for (to, progress) in leadership.followers_mut() {
+            sender.replicate(to, progress, (term, commit), out);
         }
     }
 
     pub(super) fn replicate_to(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let Some(progress) = leadership.progress.get_mut(&to) else { return };
+        let Some(progress) = leadership.progress_mut(to) else { return };
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
         sender.replicate(to, progress, (self.hard_state.term, self.commit), out);
     }
@@ -178,7 +142,7 @@ impl Raft {
             if id == own {
                 durable
             } else {
-                let progress = leadership.progress.get(&id).filter(|progress| !progress.has_lost_log());
+                let progress = leadership.progress(id).filter(|progress| !progress.has_lost_log());
                 progress.map_or(LogIndex(0), Progress::matched)
             }
         };
@@ -210,20 +174,17 @@ impl Raft {
     /// Sends each member the new commit index, unless an `Append` just did. The clients of that member wait for it.
     fn notify_commit(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        for (to, progress) in &mut leadership.progress {
+        for (to, progress) in leadership.followers_mut() {
             let commit = self.commit.min(progress.matched());
             if progress.state() == ProgressState::Replicate && progress.on_commit_sent(commit) {
                 let body = Body::Heartbeat { commit, round: 0 };
-                out.push(Effect::Send {
-                    to: *to,
-                    message: super::Message { term: self.hard_state.term, body },
-                });
+                out.push(Effect::Send { to, message: super::Message { term: self.hard_state.term, body } });
             }
         }
     }
 
     pub(super) fn progress_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
-        self.leadership.as_mut()?.progress.get_mut(&id)
+        self.leadership.as_mut()?.progress_mut(id)
     }
 
     /// Sends heartbeats, checks that a quorum still responds, and repeats lost messages.
@@ -231,10 +192,9 @@ impl Raft {
         self.check_transfer(out);
         self.check_disk_stall(out);
         let Some(leadership) = &mut self.leadership else { return };
-        if self.now < leadership.heartbeat_due {
+        if !leadership.take_heartbeat(self.now, self.config.heartbeat_interval) {
             return;
         }
-        leadership.heartbeat_due = self.now + self.config.heartbeat_interval;
         if !self.hears_quorum() {
             marks::QUORUM_LOST.reach();
             let term = self.hard_state.term;
@@ -254,7 +214,7 @@ impl Raft {
     #[must_use]
     pub fn hears(&self, id: NodeId) -> bool {
         let timeout = self.config.election_timeout_max;
-        let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress.get(&id));
+        let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
         id == self.config.id || progress.is_some_and(|member| member.is_heard(self.now, timeout))
     }
 
@@ -262,17 +222,17 @@ impl Raft {
         let Some(leadership) = &mut self.leadership else { return };
         let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
         let at = (self.hard_state.term, self.commit);
-        for (to, progress) in &mut leadership.progress {
+        for (to, progress) in leadership.followers_mut() {
             let is_overdue = progress.is_overdue(self.now, self.config.heartbeat_interval);
             match progress.state() {
                 ProgressState::Probe if is_overdue => {
                     progress.forget_probe();
-                    sender.replicate(*to, progress, at, out);
+                    sender.replicate(to, progress, at, out);
                 }
                 ProgressState::Replicate if is_overdue && progress.is_waiting() => {
-                    sender.ask_for_position(*to, progress, at, out);
+                    sender.ask_for_position(to, progress, at, out);
                 }
-                ProgressState::Snapshot => sender.repeat_snapshot(*to, progress, at.0, out),
+                ProgressState::Snapshot => sender.repeat_snapshot(to, progress, at.0, out),
                 ProgressState::Probe | ProgressState::Replicate => {}
             }
         }
@@ -282,31 +242,29 @@ impl Raft {
     fn check_disk_stall(&mut self, out: &mut Vec<Effect>) {
         if !self.disk.is_stalled(self.now, self.config.disk_stall_timeout) {
             if let Some(leadership) = &mut self.leadership {
-                leadership.stall_was_handled = false;
+                leadership.end_stall();
             }
             return;
         }
         let successor = self.best_successor();
         let (Some(leadership), Some(successor)) = (&mut self.leadership, successor) else { return };
-        if leadership.transfer.is_some() {
+        if leadership.is_transferring() {
             return;
         }
-        if leadership.stall_was_handled {
+        if leadership.take_stall_attempt() {
+            marks::SLOW_DISK_HANDED_OVER.reach();
+            self.on_transfer_leadership(successor, out);
+        } else {
             marks::SLOW_DISK_STEPPED_DOWN.reach();
             let term = self.hard_state.term;
             self.become_follower(term);
-        } else {
-            marks::SLOW_DISK_HANDED_OVER.reach();
-            leadership.stall_was_handled = true;
-            self.on_transfer_leadership(successor, out);
         }
     }
 
     /// The other voter with the longest log.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
-        let leadership = self.leadership.as_ref()?;
-        let voters = leadership.progress.iter().filter(|(id, _)| self.log.configuration().is_voter(**id));
-        voters.max_by_key(|(_, progress)| (progress.matched(), progress.heard_at())).map(|(id, _)| *id)
+        let voters = self.progress().filter(|(id, _)| self.log.configuration().is_voter(*id));
+        voters.max_by_key(|(_, progress)| (progress.matched(), progress.heard_at())).map(|(id, _)| id)
     }
 
     pub(super) fn on_disk_failed(&mut self, out: &mut Vec<Effect>) {

@@ -14,24 +14,14 @@ use super::Raft;
 use super::input::{Effect, Role};
 use super::marks;
 use super::message::Body;
-use quorate_types::{NodeId, Term, Time};
-
-pub(super) struct Transfer {
-    to: NodeId,
-    /// When the transfer is aborted.
-    pub(super) deadline: Time,
-    /// When the successor was last told to start an election.
-    notified_at: Option<Time>,
-}
+use quorate_types::{NodeId, Term};
 
 impl Raft {
     pub(super) fn on_transfer_leadership(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         let is_voter = self.log.configuration().is_voter(to);
         let deadline = self.now + self.config.election_timeout_max;
         let Some(leadership) = &mut self.leadership else { return };
-        let is_same = leadership.transfer.as_ref().is_some_and(|transfer| transfer.to == to);
-        if is_voter && leadership.progress.contains_key(&to) && !is_same {
-            leadership.transfer = Some(Transfer { to, deadline, notified_at: None });
+        if is_voter && leadership.start_transfer(to, deadline) {
             self.replicate_to(to, out);
             self.continue_transfer(to, out);
         }
@@ -39,30 +29,17 @@ impl Raft {
 
     /// Tells the successor to start an election when it has the whole log. `from` is the member that just responded.
     pub(super) fn continue_transfer(&mut self, from: NodeId, out: &mut Vec<Effect>) {
-        let (now, last) = (self.now, self.log.last_index());
-        let repeat_after = self.config.heartbeat_interval;
         let Some(leadership) = &mut self.leadership else { return };
-        let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| transfer.to == from) else {
-            return;
-        };
-        let is_ready = leadership.progress.get(&from).is_some_and(|progress| progress.matched() == last);
-        if is_ready && transfer.notified_at.is_none_or(|at| now >= at + repeat_after) {
-            transfer.notified_at = Some(now);
-            leadership.leases_are_invalid = true;
+        if leadership.take_timeout_now(from, self.log.last_index(), self.now, self.config.heartbeat_interval)
+        {
             self.send(from, Body::TimeoutNow, out);
         }
     }
 
     /// Aborts an overdue transfer, or repeats a message that may be lost.
     pub(super) fn check_transfer(&mut self, out: &mut Vec<Effect>) {
-        let now = self.now;
         let Some(leadership) = &mut self.leadership else { return };
-        let Some(transfer) = &leadership.transfer else { return };
-        if now >= transfer.deadline {
-            marks::TRANSFER_GIVEN_UP.reach();
-            leadership.transfer = None;
-        } else {
-            let to = transfer.to;
+        if let Some(to) = leadership.check_transfer(self.now) {
             self.continue_transfer(to, out);
         }
     }
@@ -73,7 +50,7 @@ impl Raft {
             return;
         };
         marks::HIGHER_TERM_SEEN_BY_LEADER.reach();
-        if leadership.transfer.as_ref().is_some_and(|transfer| transfer.notified_at.is_some()) {
+        if leadership.has_notified_successor() {
             marks::TRANSFER_FINISHED.reach();
         }
     }

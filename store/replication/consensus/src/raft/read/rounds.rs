@@ -36,32 +36,32 @@ pub(in crate::raft) struct ReadRounds {
 
 impl ReadRounds {
     /// Number of reads.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::raft) fn len(&self) -> usize {
         self.held.len() + self.open.iter().map(|round| round.reads.len()).sum::<usize>()
     }
 
-    pub(super) fn newest(&self) -> u64 {
+    pub(in crate::raft) fn newest(&self) -> u64 {
         self.newest
     }
 
     /// When `round` began, unless that is long ago.
-    pub(super) fn began_at(&self, round: u64) -> Option<Time> {
+    pub(in crate::raft) fn began_at(&self, round: u64) -> Option<Time> {
         let age = usize::try_from(self.newest.checked_sub(round)?).ok()?;
         self.began_at.get(self.began_at.len().checked_sub(age + 1)?).copied()
     }
 
     /// Adds a read, which waits for the next round.
-    pub(super) fn hold(&mut self, read: Waiter) {
+    pub(in crate::raft) fn hold(&mut self, read: Waiter) {
         self.held.push(read);
     }
 
     /// Whether reads wait for a round that can begin now.
-    pub(super) fn is_next_due(&self) -> bool {
+    pub(in crate::raft) fn is_next_due(&self) -> bool {
         self.open.is_empty() && !self.held.is_empty()
     }
 
     /// Begins a round and returns its number. The waiting reads join it, unless the commit index may be old (`None`).
-    pub(super) fn begin(&mut self, now: Time, commit: Option<LogIndex>) -> u64 {
+    pub(in crate::raft) fn begin(&mut self, now: Time, commit: Option<LogIndex>) -> u64 {
         self.newest += 1;
         if self.began_at.len() == MAX_REMEMBERED_ROUNDS {
             self.began_at.pop_front();
@@ -75,12 +75,12 @@ impl ReadRounds {
     }
 
     /// Whether reads wait for the confirmation of a round.
-    pub(super) fn are_open(&self) -> bool {
+    pub(in crate::raft) fn are_open(&self) -> bool {
         !self.open.is_empty()
     }
 
     /// A quorum has confirmed the rounds up to `confirmed`. Returns their reads with the index of each one.
-    pub(super) fn confirm(&mut self, confirmed: u64) -> Vec<(Waiter, LogIndex)> {
+    pub(in crate::raft) fn confirm(&mut self, confirmed: u64) -> Vec<(Waiter, LogIndex)> {
         let done = self.open.iter().take_while(|round| round.number <= confirmed).count();
         let mut reads = Vec::new();
         for round in self.open.drain(..done) {
@@ -93,7 +93,7 @@ impl ReadRounds {
     }
 
     /// All reads that are not confirmed, oldest first.
-    pub(super) fn into_reads(self) -> impl Iterator<Item = Waiter> {
+    pub(in crate::raft) fn into_reads(self) -> impl Iterator<Item = Waiter> {
         self.open.into_iter().flat_map(|round| round.reads).chain(self.held)
     }
 }
