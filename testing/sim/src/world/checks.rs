@@ -2,26 +2,37 @@
 //!
 //! **Invariant:** the first violation is kept, and nothing after it counts.
 
-use super::faults::clocks_are_true;
-use super::host::{Running, age_machine};
 use super::keyspaces::Keyspaces;
 use crate::client::RequestId;
 use crate::oracle::{LeaderlessOracle, Oracle};
 use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
 use quorate_consensus::raft::LogWrite;
-use quorate_kv::Kv;
+use quorate_kv::{Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::{DEFAULT_GROUP, SELECT_END};
 use quorate_node::{Effect, Node, RedisResponse};
 use quorate_table::MemoryTables;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
 
 pub struct Checks {
     groups: BTreeMap<GroupId, Oracle>,
     shards: BTreeMap<GroupId, LeaderlessOracle>,
     violation: Option<Violation>,
+}
+
+/// Applies empty entries up to `first`.
+fn age_machine(kv: &mut Kv, first: LogIndex) {
+    for index in 1..=first.0 {
+        kv.apply(LogIndex(index), Term(1), None).expect("tables without faults");
+    }
+    kv.commit().expect("tables without faults");
+}
+
+/// Whether no fault of the scenario changes a clock.
+fn clocks_are_true(scenario: &Scenario) -> bool {
+    !scenario.faults.iter().any(|fault| fault.kind.moves_clock())
 }
 
 impl Checks {
@@ -157,17 +168,25 @@ impl Checks {
     }
 
     /// Checks the final state of the nodes that must work.
-    pub fn on_end(&mut self, now: Time, healed_at: Time, running: &[(NodeId, &Running)]) {
+    pub fn on_end<'a>(
+        &mut self,
+        now: Time,
+        healed_at: Time,
+        running: &[(NodeId, &'a Node)],
+        view: impl Fn(NodeId, GroupId) -> &'a View,
+    ) {
         for (group, oracle) in &mut self.groups {
-            let keeps = |one: &Running| one.group(*group).is_some_and(|group| !group.is_elsewhere());
-            let nodes = running.iter().filter(|(_, one)| keeps(one));
-            let nodes = nodes.map(|(id, one)| (*id, &one.node, &*one.machines[group].view));
+            let keeps = |node: &Node| {
+                node.groups().find(|kept| kept.id() == *group).is_some_and(|group| !group.is_elsewhere())
+            };
+            let nodes = running.iter().filter(|(_, node)| keeps(node));
+            let nodes = nodes.map(|(id, node)| (*id, *node, view(*id, *group)));
             oracle.on_end(now, healed_at, &nodes.collect::<Vec<_>>());
         }
         let members = self.members().clone();
         for (shard, oracle) in &mut self.shards {
-            let replicas = running.iter().filter_map(|(id, one)| {
-                Some((*id, one.node.replicas().find(|replica| replica.id() == *shard)?))
+            let replicas = running.iter().filter_map(|(id, node)| {
+                Some((*id, node.replicas().find(|replica| replica.id() == *shard)?))
             });
             if let Some(placement) = members.replicas.get(shard) {
                 oracle.on_end(now, placement, &replicas.collect::<Vec<_>>());

@@ -53,7 +53,7 @@ impl World {
         body: Request,
         timeout: Duration,
     ) {
-        let shards = self.keyspaces.shards(keyspace).to_vec();
+        let shards = self.env.keyspaces.shards(keyspace).to_vec();
         let (commands, shards) = match (body, &shards[..]) {
             (body, [shard]) => {
                 return self.request_replica(node, *shard, request, body, timeout);
@@ -61,7 +61,7 @@ impl World {
             (Request::Commands(commands), shards) => (commands, shards),
             (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
         };
-        let mut division = Division::new(commands, self.keyspaces.parts(keyspace));
+        let mut division = Division::new(commands, self.env.keyspaces.parts(keyspace));
         let parts = division.take_commands();
         let divided = Divided { division, missing: parts.len(), outcomes: BTreeMap::new() };
         self.requests.divided.open.insert(request, divided);

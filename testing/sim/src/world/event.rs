@@ -37,6 +37,14 @@ pub enum Event {
     Clients,
 }
 
+/// A node between one start and the next.
+#[derive(Clone, Copy, Debug)]
+pub struct Incarnation {
+    pub node: NodeId,
+    /// Counts the node's starts.
+    pub life: u64,
+}
+
 /// Events on a node.
 #[derive(Debug)]
 pub enum Local {

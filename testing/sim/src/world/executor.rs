@@ -23,7 +23,7 @@ impl World {
             return;
         }
         self.note_taken(id, &input);
-        let (now, life) = (self.now, self.hosts[&id].life);
+        let (now, life) = (self.env.now(), self.hosts[&id].life);
         let host = self.host(id);
         let local = host.clock.local(now);
         let (stepped, mut effects) = (input.group(), Vec::new());
@@ -31,7 +31,7 @@ impl World {
         host.up().node.check_invariants(stepped);
         self.count_step();
         let node = &self.hosts[&id].running.as_ref().expect("the node has just handled an input").node;
-        self.checks.on_stepped(now, id, node, stepped, &effects);
+        self.env.checks.on_stepped(now, id, node, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
         if !self.lives(id, life) {
             return;
@@ -69,7 +69,7 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, id: NodeId, at: Time) {
-        let now = self.now;
+        let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         let running = host.up();
@@ -86,7 +86,7 @@ impl World {
 
     /// Sets the timers of the node and its state machines to their next deadlines.
     pub(super) fn schedule_ticks(&mut self, id: NodeId) {
-        let now = self.now;
+        let now = self.env.now();
         let late = self.lateness(id);
         let Some(host) = self.hosts.get_mut(id) else { return };
         let Some(running) = &mut host.running else { return };
@@ -114,7 +114,7 @@ impl World {
         if !self.is_up(id) {
             return 0;
         }
-        let mut rng = self.decide(Topic::Tick, id);
+        let mut rng = self.env.timeline.decide(Topic::Tick, id);
         match rng.below(LATE_TICK_CHANCE) {
             0 => rng.below(LATE_TICK_MAX_NS),
             _ => 0,
@@ -133,8 +133,8 @@ impl World {
     fn execute(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::Append { group, write, log, then } => {
-                if let Some(oracle) = self.checks.group(group) {
-                    oracle.on_appended(self.now, id, &log);
+                if let Some(oracle) = self.env.checks.group(group) {
+                    oracle.on_appended(self.env.timeline.now(), id, &log);
                 }
                 self.queue_log(id, LogJob::Append { group, write, log, then });
             }
@@ -162,8 +162,8 @@ impl World {
             }
             Effect::Fail { sequence, failure } => self.on_request_failed(sequence, failure),
             Effect::ReadSnapshot { group, request } => {
-                let delay = self.decide(Topic::SnapshotRead, id).below(2 * super::MS);
-                let at = Time(self.now.0 + delay);
+                let delay = self.env.timeline.decide(Topic::SnapshotRead, id).below(2 * super::MS);
+                let at = Time(self.env.now().0 + delay);
                 self.schedule_local(id, at, Local::ReadSnapshot { group, request });
             }
             Effect::Became { group, role, term, leader } => {
@@ -171,23 +171,23 @@ impl World {
                 if role == Role::Leader && self.network.is_partitioned() {
                     marks::ELECTED_IN_PARTITION.reach();
                 }
-                self.happened_in(group, id, EventKind::Became { role, term, leader });
+                self.env.record_in(group, id, EventKind::Became { role, term, leader });
                 let node = &self.hosts[&id].running.as_ref().expect("the node is handling an input").node;
-                let oracle = self.checks.group(group).expect("every group has one");
-                oracle.on_became(self.now, id, role, term, node);
+                let oracle = self.env.checks.group(group).expect("every group has one");
+                oracle.on_became(self.env.timeline.now(), id, role, term, node);
                 self.queue_machine(id, group, MachineInput::Role { term, leads: role == Role::Leader });
             }
             Effect::Respond { sequence, response } => self.on_redis_response(sequence, Ok(response)),
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => self.send_to_redis(id, group, message),
             Effect::Ignored { from, what, .. } => {
-                self.break_promise(
+                self.env.break_promise(
                     Invariant::Assertion,
                     format!("node {id} ignores a message of {from}: {what}"),
                 );
             }
             Effect::Diverged { index, .. } => {
-                self.break_promise(
+                self.env.break_promise(
                     Invariant::ReplicaEquality,
                     format!("node {id} finds that its state differs from its leader's at {index}"),
                 );
@@ -201,12 +201,14 @@ impl World {
         self.counts.messages += 1;
         let (number, link) = (self.counts.messages, (from.0, to.0));
         let (kind, term) = words::kind(message);
-        let text = if self.trace.keeps() { words::message(message) } else { String::new() };
-        self.happened(Actor::Node(from), EventKind::Sent { message: number, to, kind, term, words: text });
+        let text = self.env.timeline.text(|| words::message(message));
+        self.env
+            .timeline
+            .record(Actor::Node(from), EventKind::Sent { message: number, to, kind, term, words: text });
         let sender = self.hosts[&from].running.as_ref().expect("the sender is running");
         let bootstrap_id = sender.known.list().bootstrap_id;
-        if let Some(oracle) = self.checks.group(group) {
-            oracle.on_sent(self.now, from, &sender.node, (to, message));
+        if let Some(oracle) = self.env.checks.group(group) {
+            oracle.on_sent(self.env.timeline.now(), from, &sender.node, (to, message));
         }
         let mut bytes = group.encoded();
         message.encode(&mut bytes);
@@ -217,9 +219,10 @@ impl World {
             Fate::Arrives(delays) => {
                 for delay in delays {
                     let (message, bytes) = (number, bytes.clone());
-                    let event = Event::Message { to, from, bootstrap_id, message, bytes, sent_at: self.now };
+                    let event =
+                        Event::Message { to, from, bootstrap_id, message, bytes, sent_at: self.env.now() };
                     if let Some(event) = self.network.hold(link, event) {
-                        self.queue.put(Time(self.now.0 + delay), event);
+                        self.env.timeline.schedule(delay, event);
                     }
                 }
             }
@@ -228,7 +231,7 @@ impl World {
 
     fn lose(&mut self, to: NodeId, message: u64, why: &'static str) {
         self.counts.lost_messages += 1;
-        self.happened(Actor::Node(to), EventKind::Lost { message, why });
+        self.env.timeline.record(Actor::Node(to), EventKind::Lost { message, why });
     }
 
     /// Delivers a message to `to`, unless the node does not accept messages from the sender.
@@ -248,15 +251,15 @@ impl World {
                 self.lose(to, number, "refused");
             }
             Ok((group, message)) => {
-                self.happened(Actor::Node(to), EventKind::Delivered { message: number, from });
-                let local = self.hosts[&to].clock.local(self.now);
-                let sent_at = Time(local.0.saturating_sub(self.now.since(sent_at).as_nanos() as u64));
+                self.env.timeline.record(Actor::Node(to), EventKind::Delivered { message: number, from });
+                let local = self.hosts[&to].clock.local(self.env.now());
+                let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
                 match message {
                     PeerMessage::WallClock { unix, asks } => self.on_time(to, sent_at, from, (unix, asks)),
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }
-            Err(error) => self.break_promise(
+            Err(error) => self.env.break_promise(
                 Invariant::Assertion,
                 format!("message #{number} of node {from} cannot be read: {error}"),
             ),

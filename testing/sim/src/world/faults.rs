@@ -4,11 +4,11 @@ use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
 use super::{Event, MS, World, marks};
-use crate::scenario::{FaultKind, Link, Scenario, Target, Wiped};
+use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::{Effect, Input};
-use quorate_types::{NodeId, Time};
+use quorate_types::NodeId;
 use std::collections::BTreeMap;
 
 /// The faults that have begun and not ended.
@@ -37,15 +37,9 @@ struct Active {
     links: Vec<Link>,
 }
 
-/// Whether no fault of the scenario changes a clock.
-#[must_use]
-pub fn clocks_are_true(scenario: &Scenario) -> bool {
-    !scenario.faults.iter().any(|fault| fault.kind.moves_clock())
-}
-
 impl World {
     pub(super) fn begin_fault(&mut self, fault: usize) {
-        match self.scenario.faults[fault].kind.target() {
+        match self.env.scenario.faults[fault].kind.target() {
             None => self.begin_fault_on(fault, None),
             Some(Target::Node(id)) => self.begin_fault_on(fault, Some(NodeId(id))),
             Some(Target::Leader) => {
@@ -74,18 +68,17 @@ impl World {
     }
 
     fn begin_fault_on(&mut self, fault: usize, node: Option<NodeId>) {
-        let planned = self.scenario.faults[fault].clone();
+        let planned = self.env.scenario.faults[fault].clone();
         *self.counts.faults.entry(planned.kind.name()).or_default() += 1;
-        let words =
-            if self.trace.keeps() { crate::explain::fault_words(&planned.kind) } else { String::new() };
+        let words = self.env.timeline.text(|| crate::explain::fault_words(&planned.kind));
         let actor = node.map_or(Actor::World, Actor::Node);
-        self.happened(actor, EventKind::FaultBegan { fault, words });
+        self.env.timeline.record(actor, EventKind::FaultBegan { fault, words });
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
         let links = planned.kind.cut_links(node.map(|id| id.0), &all);
         let life = node.map_or(0, |id| self.hosts[&id].life);
         self.faults.active.insert(fault, Active { target: node, life, links: links.clone() });
         if planned.for_us > 0 {
-            self.queue.put(Time(self.now.0 + 1000 * planned.for_us), Event::EndFault { fault });
+            self.env.timeline.schedule(1000 * planned.for_us, Event::EndFault { fault });
         }
         match node {
             Some(id) => self.begin_node_fault(fault, &planned.kind, id, 1000 * planned.for_us),
@@ -107,7 +100,7 @@ impl World {
             }
             FaultKind::Transfer { to } => {
                 if let Some(leader) = self.leader().filter(|leader| !self.is_paused(*leader)) {
-                    let (group, to) = (self.keyspaces.main(), NodeId(*to));
+                    let (group, to) = (self.env.keyspaces.main(), NodeId(*to));
                     self.step(leader, Input::TransferLeadership { group, to });
                 }
             }
@@ -124,15 +117,15 @@ impl World {
                     self.host(id).crash_after = Some((*after_effects, *power));
                 }
                 // The node is down for this time, even if it crashes later. Restarting a running node has no effect.
-                self.queue.put(Time(self.now.0 + for_ns.max(MS)), Event::Restart { node: id });
+                self.env.timeline.schedule(for_ns.max(MS), Event::Restart { node: id });
                 if for_ns == 0 {
-                    self.queue.put(Time(self.now.0 + MS), Event::EndFault { fault });
+                    self.env.timeline.schedule(MS, Event::EndFault { fault });
                 }
             }
             FaultKind::Pause { .. } => self.pause(id),
             FaultKind::SlowDisk { extra_us, .. } => {
                 self.host(id).disk.slow_down(fault, *extra_us);
-                self.checks.on_slow_disk(id);
+                self.env.checks.on_slow_disk(id);
             }
             FaultKind::FailSync { .. } => {
                 if self.is_up(id) {
@@ -147,24 +140,24 @@ impl World {
             }
             FaultKind::MisdirectedWrite { place, .. } => {
                 if self.is_up(id) {
-                    let at = place % (self.scenario.settings.disk.segment_kib << 10);
+                    let at = place % (self.env.scenario.settings.disk.segment_kib << 10);
                     self.harm(id);
                     self.host(id).disk.misdirect_next_write(at);
                 }
             }
             FaultKind::FlipBit { place, .. } => {
-                let mut rng = self.noise.of(Topic::Damage, id.0, *place);
+                let mut rng = self.env.timeline.noise().of(Topic::Damage, id.0, *place);
                 self.damage(id, for_ns, |host| host.disk.flip_bit(*place, &mut rng));
             }
             FaultKind::LatentSectorError { place, .. } => {
-                let mut rng = self.noise.of(Topic::Damage, id.0, *place);
+                let mut rng = self.env.timeline.noise().of(Topic::Damage, id.0, *place);
                 self.damage(id, for_ns, |host| host.disk.break_sector(*place, &mut rng));
             }
             FaultKind::Wipe { what, .. } => self.wipe(id, *what, for_ns),
             FaultKind::OldCopy { .. } => self.copy_replicas(id),
             FaultKind::ClockJump { by_ms, .. } => self.jump_clock(id, *by_ms),
             FaultKind::ClockDrift { ppm, .. } => {
-                let now = self.now;
+                let now = self.env.now();
                 self.host(id).clock.set_drift(now, Some(*ppm));
                 self.reschedule_ticks(id);
             }
@@ -179,9 +172,9 @@ impl World {
 
     pub(super) fn end_fault(&mut self, fault: usize) {
         let Some(Active { target, life, links }) = self.faults.active.remove(&fault) else { return };
-        self.happened(target.map_or(Actor::World, Actor::Node), EventKind::FaultEnded { fault });
+        self.env.timeline.record(target.map_or(Actor::World, Actor::Node), EventKind::FaultEnded { fault });
         self.network.reconnect(&links);
-        let kind = self.scenario.faults[fault].kind.clone();
+        let kind = self.env.scenario.faults[fault].kind.clone();
         match (&kind, target) {
             (FaultKind::Clog { links }, _) => {
                 self.network.unclog(links);
@@ -201,7 +194,7 @@ impl World {
                 self.operate(id);
             }
             (FaultKind::ClockDrift { .. }, Some(id)) => {
-                let now = self.now;
+                let now = self.env.now();
                 self.host(id).clock.set_drift(now, None);
                 self.reschedule_ticks(id);
             }
@@ -220,39 +213,39 @@ impl World {
 
     pub(super) fn release_clogged(&mut self) {
         for (at, event) in self.network.release() {
-            self.queue.put(Time(self.now.0 + at), event);
+            self.env.timeline.schedule(at, event);
         }
     }
 
     fn jump_clock(&mut self, id: NodeId, by_ms: i64) {
-        if self.scenario.redis.is_some() || self.checks.has_shards() {
+        if self.env.scenario.redis.is_some() || self.env.checks.has_shards() {
             // Redis data depends on wall clocks, which people and time servers can change. The monotonic clock for
             // timers does not jump.
             self.host(id).wall_clock_ahead_ms = self.hosts[&id].wall_clock_ahead_ms.saturating_add(by_ms);
             return;
         }
-        let now = self.now;
+        let now = self.env.now();
         self.host(id).clock.jump(now, by_ms);
         self.reschedule_ticks(id);
     }
 
     pub(super) fn strobe(&mut self, fault: usize, forward: bool) {
         let (Some(active), FaultKind::ClockStrobe { by_ms, every_ms, .. }) =
-            (self.faults.active.get(&fault), &self.scenario.faults[fault].kind)
+            (self.faults.active.get(&fault), &self.env.scenario.faults[fault].kind)
         else {
             return;
         };
         let (by_ms, every_ns) = (*by_ms, (*every_ms).max(1) * MS);
         if let Some(id) = active.target {
             self.jump_clock(id, if forward { by_ms.saturating_neg() } else { by_ms });
-            self.queue.put(Time(self.now.0 + every_ns), Event::Strobe { fault, forward: !forward });
+            self.env.timeline.schedule(every_ns, Event::Strobe { fault, forward: !forward });
         }
     }
 
     fn harm(&mut self, id: NodeId) {
-        let now = self.now;
+        let now = self.env.now();
         self.host(id).disk.harm();
-        self.checks.on_harmed(now, id);
+        self.env.checks.on_harmed(now, id);
     }
 
     /// Stops a node, damages its disk, and restarts it.
@@ -261,11 +254,11 @@ impl World {
         if how(self.host(id)) {
             self.harm(id);
         }
-        self.queue.put(Time(self.now.0 + for_ns.max(MS)), Event::Restart { node: id });
+        self.env.timeline.schedule(for_ns.max(MS), Event::Restart { node: id });
     }
 
     fn wipe(&mut self, id: NodeId, what: Wiped, for_ns: u64) {
-        let initial_members = self.scenario.nodes;
+        let initial_members = self.env.scenario.nodes;
         self.damage(id, for_ns, |host| {
             host.disk.wipe(what);
             if what == Wiped::All {
@@ -277,7 +270,7 @@ impl World {
             true
         });
         if what == Wiped::Tables {
-            self.checks.on_tables_deleted(id);
+            self.env.checks.on_tables_deleted(id);
         }
     }
 

@@ -35,7 +35,7 @@ const MEMBERS_SETTLE_MS: u64 = 10_000;
 impl World {
     /// The nodes that must work in phase two, without those that never return.
     fn core(&self) -> Vec<NodeId> {
-        let core = self.scenario.core.iter().map(|id| NodeId(*id));
+        let core = self.env.scenario.core.iter().map(|id| NodeId(*id));
         let works = |id: &NodeId| {
             self.hosts.get(*id).is_some_and(|host| !host.stays_down && !host.is_empty && !host.has_left)
         };
@@ -48,25 +48,25 @@ impl World {
 
     /// Whether the core contains a quorum of each group that only some nodes keep.
     fn groups_have_quorums(&self) -> bool {
-        let (core, members) = (self.core(), self.checks.members());
-        let mut placements = self.checks.groups().filter_map(|group| members.placement(group));
+        let (core, members) = (self.core(), self.env.checks.members());
+        let mut placements = self.env.checks.groups().filter_map(|group| members.placement(group));
         let here = |placement: &GroupPlacement| placement.nodes.iter().filter(|id| core.contains(id)).count();
         placements.all(|placement| 2 * here(placement) > placement.nodes.len())
     }
 
     /// Ends all faults in the core. The other nodes stay broken and isolated.
     pub(super) fn heal(&mut self) {
-        self.happened(
+        self.env.timeline.record(
             Actor::World,
             EventKind::Note { words: "phase two: all faults in the core end".to_owned() },
         );
-        self.healed_at = Some(self.now);
+        self.healed_at = Some(self.env.now());
         let core = self.core();
         if core.len() < self.hosts.len() && self.has_quorum(&core) {
             marks::BARE_QUORUM.reach();
         }
         let in_core = core.clone();
-        self.queue.retain(|event| match event {
+        self.env.timeline.retain(|event| match event {
             Event::BeginFault { .. } | Event::EndFault { .. } | Event::Strobe { .. } => false,
             Event::Restart { node } => in_core.contains(node),
             _ => true,
@@ -85,13 +85,13 @@ impl World {
             for request in self.requests.take_of(id) {
                 self.respond(request, Response::Gone { sent: true });
             }
-            let now = self.now;
-            self.checks.on_crashed(now, id);
+            let now = self.env.now();
+            self.env.checks.on_crashed(now, id);
         }
     }
 
     fn heal_host(&mut self, id: NodeId) {
-        let now = self.now;
+        let now = self.env.now();
         let skew_ms = self.skew_ms(id);
         let host = self.host(id);
         host.disk.heal();
@@ -106,13 +106,13 @@ impl World {
         if self.is_up(id) {
             self.reschedule_ticks(id);
         } else {
-            self.queue.put(now, Event::Restart { node: id });
+            self.env.timeline.schedule(0, Event::Restart { node: id });
         }
     }
 
     /// Checks that a healed cluster serves a write and a read at each node of its core, and that all replicas converge.
     pub(super) fn check_liveness(&mut self, until: Time) {
-        if !self.members_change() && !self.has_quorum(&self.core()) || !self.groups_have_quorums() {
+        if !self.env.members_change() && !self.has_quorum(&self.core()) || !self.groups_have_quorums() {
             return;
         }
         let mut until = until;
@@ -125,8 +125,8 @@ impl World {
             until = Time(until.0 + LAST_CALLS_MS * MS);
             self.run_until(until);
         }
-        let core = if self.members_change() { self.settle_members(&mut until) } else { self.core() };
-        if self.checks.violation().is_some() {
+        let core = if self.env.members_change() { self.settle_members(&mut until) } else { self.core() };
+        if self.env.checks.violation().is_some() {
             return;
         }
         until = Time(until.0 + self.replicas_settling_ns());
@@ -134,15 +134,16 @@ impl World {
         for id in &core {
             if !self.is_up(*id) {
                 return self
+                    .env
                     .break_promise(Invariant::Liveness, format!("node {id} is healed but not running"));
             }
             let probe = self.probe(*id, &core);
             self.settle_requests(*id, &probe, &mut until);
-            if self.checks.violation().is_some() {
+            if self.env.checks.violation().is_some() {
                 return;
             }
             if let Some(open) = self.requests.open_among(&probe) {
-                return self.break_promise(
+                return self.env.break_promise(
                     Invariant::Liveness,
                     format!(
                         "after healing, node {id} does not answer its {open} within {} ms",
@@ -157,18 +158,19 @@ impl World {
             if !self.is_handing_over(&core) {
                 break;
             }
-            self.run_until(Time(self.now.0 + self.settling_ns()));
+            self.run_until(Time(self.env.now().0 + self.settling_ns()));
         }
         self.check_leader_region(&core);
         self.check_clocks(&core);
         self.check_sessions(&core);
-        if self.checks.violation().is_some() {
+        if self.env.checks.violation().is_some() {
             return;
         }
-        let running = core.iter().filter_map(|id| Some((*id, self.hosts[id].running.as_ref()?)));
-        let running: Vec<(NodeId, &Running)> = running.collect();
-        self.checks.on_end(self.now, self.healed_at.unwrap_or_default(), &running);
-        self.checks.look();
+        let running = |id: NodeId| self.hosts[&id].running.as_ref();
+        let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &running(*id)?.node))).collect();
+        let view = |id, group| &*running(id).expect("the node is up").machines[&group].view;
+        self.env.checks.on_end(self.env.timeline.now(), self.healed_at.unwrap_or_default(), &nodes, view);
+        self.env.checks.look();
     }
 
     /// Whether the nodes do not agree on the leader of a group. For a moment, this is so if one hands over to the
@@ -191,10 +193,11 @@ impl World {
 
     /// Checks that the leader of the Redis data is in the preferred region, if a node there can lead.
     fn check_leader_region(&mut self, core: &[NodeId]) {
-        let declared = self.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
+        let declared =
+            self.env.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
         let (Some(region), Some(leader)) = (declared, self.leader()) else { return };
-        let members = &self.checks.members().present;
-        let placement = self.checks.members().placement(self.keyspaces.main());
+        let members = &self.env.checks.members().present;
+        let placement = self.env.checks.members().placement(self.env.keyspaces.main());
         let is_there = |id: &NodeId| {
             members.get(id).is_some_and(|member| member.region == region)
                 && placement.is_none_or(|placement| placement.nodes.contains(id))
@@ -202,7 +205,7 @@ impl World {
         if !is_there(&leader) && core.iter().any(is_there) {
             let words =
                 format!("after healing, node {leader} leads, but the leader should be in region {region}");
-            self.break_promise(Invariant::Liveness, words);
+            self.env.break_promise(Invariant::Liveness, words);
         }
     }
 
@@ -211,7 +214,7 @@ impl World {
     fn settle_members(&mut self, until: &mut Time) -> Vec<NodeId> {
         let deadline = Time(until.0 + MEMBERS_SETTLE_MS * MS);
         loop {
-            let members = self.checks.members();
+            let members = self.env.checks.members();
             let listed = members.configuration(DEFAULT_GROUP);
             let moving = members.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
             let configuration = |group| {
@@ -226,14 +229,14 @@ impl World {
             if listed.is_some() && moving == 0 && present.iter().all(is_as_listed) {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
-            if self.checks.violation().is_some() {
+            if self.env.checks.violation().is_some() {
                 return Vec::new();
             }
             if *until >= deadline {
                 let words = format!(
                     "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, and {moving} sets of data are still moving"
                 );
-                self.break_promise(Invariant::Liveness, words);
+                self.env.break_promise(Invariant::Liveness, words);
                 return Vec::new();
             }
             *until = Time(until.0 + self.settling_ns());
@@ -257,15 +260,15 @@ impl World {
     }
 
     fn replicas_settling_ns(&self) -> u64 {
-        if self.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 }
+        if self.env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 }
     }
 
     fn settling_ns(&self) -> u64 {
-        let network = &self.scenario.settings.network;
+        let network = &self.env.scenario.settings.network;
         let far = network.regions.iter().max().copied().unwrap_or_default();
         let there_and_back_us = 6 * (network.base_us + network.jitter_us + 2 * far * network.region_us);
-        let disk_us = 4 * self.scenario.settings.disk.sync_max_us;
-        let machine_us = 2 * self.scenario.settings.apply_max_us;
+        let disk_us = 4 * self.env.scenario.settings.disk.sync_max_us;
+        let machine_us = 2 * self.env.scenario.settings.apply_max_us;
         SETTLING_MS * MS + 1000 * (there_and_back_us + disk_us + machine_us)
     }
 }

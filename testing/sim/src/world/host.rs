@@ -3,13 +3,11 @@
 use crate::scenario::Settings;
 use crate::world::clock::HostClock;
 use crate::world::disk::{DATA_DIR, HostDisk};
-use crate::world::event::Event;
+use crate::world::event::{Event, Incarnation};
 use crate::world::keyspaces::Keyspaces;
 use crate::world::log_worker::LogWorker;
 use crate::world::machine_worker::MachineWorker;
-use crate::world::noise::{TOPICS, Topic};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
-use quorate_kv::Kv;
 use quorate_kv::watch::{HubOptions, StreamId};
 use quorate_membership::KnownMembers;
 use quorate_node::{Group, MachineInput, Node, ReadRequest, Shard, WallClocks, WriteRequest};
@@ -77,8 +75,6 @@ pub struct Host {
     pub crash_after: Option<(u64, bool)>,
     /// What a fault will start the leaderless replicas from.
     pub old_copy: Option<OldCopy>,
-    /// Number of random decisions so far, by topic.
-    pub decisions: [u64; TOPICS],
 }
 
 /// The leaderless replicas on a disk at one time.
@@ -142,8 +138,13 @@ impl Host {
             has_left: false,
             crash_after: None,
             old_copy: None,
-            decisions: [0; TOPICS],
         }
+    }
+
+    /// The node since its last start.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation { node: self.id, life: self.life }
     }
 
     /// The running node.
@@ -152,13 +153,6 @@ impl Host {
     /// If the node is down.
     pub fn up(&mut self) -> &mut Running {
         self.running.as_mut().expect("callers check that the node is up")
-    }
-
-    /// The number of the next random decision on a topic.
-    pub fn decision(&mut self, topic: Topic) -> u64 {
-        let count = &mut self.decisions[topic as usize];
-        *count += 1;
-        *count
     }
 
     /// Lets the cluster start at `first_index`: every node has applied the entries up to it, and no log contains them.
@@ -288,14 +282,6 @@ impl Host {
             || seeds.next_u64(),
         )
     }
-}
-
-/// Applies empty entries up to `first`.
-pub fn age_machine(kv: &mut Kv, first: LogIndex) {
-    for index in 1..=first.0 {
-        kv.apply(LogIndex(index), Term(1), None).expect("tables without faults");
-    }
-    kv.commit().expect("tables without faults");
 }
 
 impl Running {

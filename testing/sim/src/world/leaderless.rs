@@ -6,11 +6,10 @@ use super::requests::PROBE_TIMEOUT;
 use super::{Local, MS, World, marks};
 use crate::client::{RequestId, Response};
 use crate::scenario::Keyspace;
-use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use quorate_node::{Input, Node, Origin, PeerMessage, Quorum, RedisMessage, RedisRequest, Replica};
 use quorate_redis_data::{Command, Request};
-use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Time};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId};
 use std::time::Duration;
 
 /// Maximum time until a request reaches the executor.
@@ -36,8 +35,8 @@ impl World {
         }
         self.await_answer(node, group, request, !body.is_read());
         let is_paused = self.is_paused(node);
-        let (now, due) = (self.now, self.due(timeout));
-        let oracle = self.checks.shard(group).expect("every shard has one");
+        let (now, due) = (self.env.now(), self.due(timeout));
+        let oracle = self.env.checks.shard(group).expect("every shard has one");
         oracle.on_request(now, (node, request), &body, due);
         if is_paused {
             oracle.on_paused(node);
@@ -55,9 +54,9 @@ impl World {
             max_staleness: None,
             is_repeated: false,
         };
-        let delay = self.decide(Topic::Round, node).below(REQUEST_MAX_NS);
+        let delay = self.env.timeline.decide(Topic::Round, node).below(REQUEST_MAX_NS);
         let input = Input::Redis { group, requests: vec![request], quorum: Quorum::default() };
-        self.schedule_local(node, Time(now.0 + delay), Local::Report(input));
+        self.env.timeline.schedule_local(self.hosts[&node].incarnation(), delay, Local::Report(input));
     }
 
     /// Called before `id` handles requests or the response of another node.
@@ -71,10 +70,13 @@ impl World {
         let Some(group) = input.group() else { return };
         let node = self.hosts[&id].running.as_ref().map(|running| &running.node);
         let replica = node.and_then(|node| replica(node, group));
-        let (Some(replica), Some(oracle)) = (replica, self.checks.shard(group)) else { return };
+        let (Some(replica), Some(oracle)) = (replica, self.env.checks.shard(group)) else { return };
         match input {
             Input::Peer { message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, .. } => {
-                oracle.on_forwarded(self.hosts[&id].clock.local(self.now).since(*sent_at), replica);
+                oracle.on_forwarded(
+                    self.hosts[&id].clock.local(self.env.timeline.now()).since(*sent_at),
+                    replica,
+                );
             }
             Input::Redis { requests, .. } => {
                 for request in requests {
@@ -89,8 +91,12 @@ impl World {
 
     /// Schedules persisting the rows of a replica.
     pub(super) fn persist_replica(&mut self, id: NodeId, group: GroupId, index: LogIndex) {
-        let delay = self.decide(Topic::Persist, id).below(PERSIST_MAX_NS);
-        self.schedule_local(id, Time(self.now.0 + delay), Local::ReplicaPersisted { group, index });
+        let delay = self.env.timeline.decide(Topic::Persist, id).below(PERSIST_MAX_NS);
+        self.env.timeline.schedule_local(
+            self.hosts[&id].incarnation(),
+            delay,
+            Local::ReplicaPersisted { group, index },
+        );
     }
 
     pub(super) fn on_replica_persisted(&mut self, id: NodeId, group: GroupId, index: LogIndex) {
@@ -99,7 +105,7 @@ impl World {
         let replica = replica(&running.node, group).expect("every node hosts all keyspaces");
         match persisted.and_then(|()| replica.committed_version()) {
             Ok(version) => {
-                let oracle = self.checks.shard(group).expect("every shard has one");
+                let oracle = self.env.checks.shard(group).expect("every shard has one");
                 oracle.on_rows_persisted(id, version);
                 self.step(id, Input::Durable { group, index });
             }
@@ -114,26 +120,25 @@ impl World {
     pub(super) fn fail_replica(&mut self, id: NodeId, words: &str) {
         let host = self.host(id);
         if !host.disk.may_tables_fail() && !host.disk.is_harmed() {
-            return self.break_promise(
+            return self.env.break_promise(
                 Invariant::Assertion,
                 format!("the tables of a replica of node {id} fail: {words}"),
             );
         }
         host.up().has_failed_replica = true;
         marks::REPLICA_FAILED.reach();
-        let words = if self.trace.keeps() { format!("a replica fails: {words}") } else { String::new() };
-        self.happened(Actor::Node(id), EventKind::Note { words });
+        self.env.timeline.note(id, || format!("a replica fails: {words}"));
     }
 
     /// Whether enough replicas of a shard are in `healed`. A partitioned keyspace needs all of them, because a node can
     /// still send requests to one that is down.
     pub(super) fn can_serve(&self, keyspace: Keyspace, group: GroupId, healed: &[NodeId]) -> bool {
-        let Some(placement) = self.checks.members().replicas.get(&group) else {
+        let Some(placement) = self.env.checks.members().replicas.get(&group) else {
             return false;
         };
         let nodes = placement.replicas.next.keys();
         let working = nodes.clone().filter(|node| healed.contains(node)).count();
-        let needed = self.keyspaces.needed(keyspace).min(nodes.len());
+        let needed = self.env.keyspaces.needed(keyspace).min(nodes.len());
         working >= if placement.copies.is_some() { nodes.len() } else { needed }
     }
 

@@ -26,19 +26,19 @@ impl World {
         if self.is_up(id) || self.hosts[&id].stays_down || self.hosts[&id].has_left {
             return;
         }
-        let now = self.now;
-        let mut members = self.initial_members();
+        let now = self.env.now();
+        let mut members = self.env.initial_members();
         // New members start without a member list. Their leader sends it.
-        members.retain(|_| id.0 <= self.scenario.nodes);
-        let settings = self.scenario.settings.clone();
+        members.retain(|_| id.0 <= self.env.scenario.nodes);
+        let settings = self.env.scenario.settings.clone();
         let first_life = self.hosts[&id].life == 0;
         if !first_life {
-            let base = MS * 1000 + self.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
+            let base = MS * 1000 + self.env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
             self.host(id).clock.restart(now, Time(base));
         }
-        let mut seeds = self.decide(Topic::Start, id);
+        let mut seeds = self.env.timeline.decide(Topic::Start, id);
         let may_fail = !first_life && self.healed_at.is_none();
-        let interruption = may_fail.then(|| self.decide(Topic::StartCrash, id));
+        let interruption = may_fail.then(|| self.env.timeline.decide(Topic::StartCrash, id));
         let host = self.host(id);
         host.life += 1;
         if let Some(mut rng) = interruption.filter(|rng| rng.clone().chance(1, START_CRASH_CHANCE)) {
@@ -47,18 +47,18 @@ impl World {
         }
         self.counts.starts += 1;
         let local = self.hosts[&id].clock.local(now);
-        match self.hosts[&id].open(&settings, &self.keyspaces, &members, local, &mut seeds) {
+        match self.hosts[&id].open(&settings, &self.env.keyspaces, &members, local, &mut seeds) {
             Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
             Ok(opened) => self.on_opened(id, opened),
             Err(_) if self.hosts[&id].disk.files().is_without_power() => {
                 marks::CRASH_WHILE_STARTING.reach();
                 self.host(id).disk.restore_power();
-                self.queue.put(Time(now.0 + RETRY_NS), Event::Restart { node: id });
+                self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
             // An operator frees space and then restarts the node.
             Err(_) if self.hosts[&id].disk.is_full() => {
                 self.host(id).disk.kill_processes();
-                self.queue.put(Time(now.0 + RETRY_NS), Event::Restart { node: id });
+                self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
             Err(error) => self.on_refused(id, error.to_string()),
         }
@@ -84,31 +84,31 @@ impl World {
             marks::LOST_DISK_REFUSED.reach();
             return self.on_refused(id, "another member knows another data directory of it".to_owned());
         }
-        self.queue.put(Time(self.now.0 + RETRY_NS), Event::Restart { node: id });
+        self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
     }
 
     fn on_opened(&mut self, id: NodeId, opened: Opened) {
-        let now = self.now;
+        let now = self.env.now();
         let known = self.known_at_start(id);
         let (groups, new_replicas) = (opened.other_groups(), opened.new_replicas());
         let clocks = WallClocks::new(id, self.hosts[&id].clock.local(now));
         let last_batch = self.hosts[&id].disk.last_batch();
-        let mut running = Running::new(opened, (known, clocks), &self.scenario.settings, last_batch, now);
+        let mut running = Running::new(opened, (known, clocks), &self.env.scenario.settings, last_batch, now);
         if self.records_members()
             && let Some(Machine::Keys(machine)) = &mut running.machine(DEFAULT_GROUP).machine
         {
-            let initial = if id.0 <= self.scenario.nodes { self.initial_list() } else { Vec::new() };
+            let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
             let bootstrapper = Bootstrapper::new(id, initial, id.0, groups);
             machine.set_bootstrapper(bootstrapper.with_replicas(new_replicas));
         }
-        let raft = running.group(self.keyspaces.main()).expect("every node hosts all groups").raft();
+        let raft = running.group(self.env.keyspaces.main()).expect("every node hosts all groups").raft();
         let words =
             format!("log up to {}, applied {}, term {}", raft.last_index(), raft.applied(), raft.term());
         for (group, worker) in &running.machines {
-            self.oracle(*group).on_started(now, id, &running.node, worker.stored.at.index, &worker.view);
+            self.env.oracle(*group).on_started(now, id, &running.node, worker.stored.at.index, &worker.view);
         }
         for replica in running.node.replicas() {
-            let oracle = self.checks.shard(replica.id()).expect("every shard has one");
+            let oracle = self.env.checks.shard(replica.id()).expect("every shard has one");
             oracle.on_started(now, id, replica);
         }
         if self.hosts[&id].disk.is_harmed() {
@@ -117,7 +117,7 @@ impl World {
         self.host(id).running = Some(running);
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
-        self.happened(Actor::Node(id), EventKind::Started { words });
+        self.env.timeline.record(Actor::Node(id), EventKind::Started { words });
         self.schedule_ticks(id);
         for group in self.raft_groups() {
             self.schedule_persist(id, group);
@@ -126,7 +126,7 @@ impl World {
         self.on_members(id, &list);
         self.refresh_needs(id);
         self.schedule_look(id);
-        if self.checks.has_shards() {
+        if self.env.checks.has_shards() {
             // As in the executor, replicas must know the time before their first request.
             self.tick_node(id);
         }
@@ -138,12 +138,12 @@ impl World {
         if self.hosts[&id].disk.is_harmed() {
             marks::START_REFUSED.reach();
         } else {
-            self.break_promise(
+            self.env.break_promise(
                 Invariant::Restart,
                 format!("node {id}, whose disk is undamaged, refuses to start: {words}"),
             );
         }
-        self.happened(Actor::Node(id), EventKind::Refused { words });
+        self.env.timeline.record(Actor::Node(id), EventKind::Refused { words });
     }
 
     /// Stops `id` now. With `power`, the power fails and unsynced data can be lost. Otherwise the process is killed.
@@ -155,7 +155,7 @@ impl World {
             marks::LAST_RESORT_SPARED.reach();
             self.host(id).up().log.finish_all();
         }
-        let mut rng = self.decide(Topic::Survivors, id);
+        let mut rng = self.env.timeline.decide(Topic::Survivors, id);
         let writes = self.hosts[&id].running.as_ref().is_some_and(|running| running.log.is_writing());
         if writes && power {
             marks::TORN_WRITE.reach();
@@ -187,14 +187,14 @@ impl World {
     /// Whether data in the memory of `id` may exist nowhere else, because the other nodes have lost it or never had it.
     /// Keyspaces with `durability = "memory"` permit losing such data, so the simulator does not test that case.
     fn is_last_resort(&self, id: NodeId) -> bool {
-        self.keyspaces.in_memory().any(|group| self.is_last_resort_of(id, group))
+        self.env.keyspaces.in_memory().any(|group| self.is_last_resort_of(id, group))
     }
 
     fn is_last_resort_of(&self, id: NodeId, group: GroupId) -> bool {
         let core = |id: &NodeId| Some(self.hosts[id].running.as_ref()?.group(group)?.raft());
         let cores = || self.hosts.iter().filter_map(|host| core(&host.id));
         // During membership changes, a new member can lack more than the entries that are in transit.
-        let least = cores().map(Raft::commit).max().filter(|_| self.members_change()).unwrap_or_default();
+        let least = cores().map(Raft::commit).max().filter(|_| self.env.members_change()).unwrap_or_default();
         let may_lack = |id: NodeId| core(&id).is_none_or(|core| core.has_gap() || core.last_index() < least);
         // Checks every configuration that any node uses. Nodes without a vote do not count.
         cores().map(Raft::configuration).filter(|members| members.is_voter(id)).any(|members| {
@@ -205,15 +205,15 @@ impl World {
 
     fn on_crashed(&mut self, id: NodeId, power: bool, streams: &[u64]) {
         let how = if power { "the power fails" } else { "the process is killed" };
-        self.happened(Actor::Node(id), EventKind::Crashed { how });
-        let now = self.now;
-        self.checks.on_crashed(now, id);
+        self.env.timeline.record(Actor::Node(id), EventKind::Crashed { how });
+        let now = self.env.now();
+        self.env.checks.on_crashed(now, id);
         if self.hosts.iter().all(|host| host.running.is_none()) {
             marks::ALL_DOWN.reach();
         }
         for client in streams {
             marks::WATCH_CUT.reach();
-            self.oracle(DEFAULT_GROUP).on_stream_gone(*client);
+            self.env.oracle(DEFAULT_GROUP).on_stream_gone(*client);
             let requests = self.notify_stream(*client, StreamEvent::Gone);
             self.queue_requests(requests);
         }
@@ -225,7 +225,7 @@ impl World {
     /// Stops `id` and restarts it after `after_ns`.
     pub(super) fn crash_and_restart(&mut self, id: NodeId, power: bool, after_ns: u64) {
         self.crash(id, power);
-        self.queue.put(Time(self.now.0 + after_ns), Event::Restart { node: id });
+        self.env.timeline.schedule(after_ns, Event::Restart { node: id });
     }
 
     pub(super) fn pause(&mut self, id: NodeId) {
@@ -233,8 +233,8 @@ impl World {
         if host.running.is_some() {
             host.pauses += 1;
             host.held.get_or_insert_default();
-            let now = self.now;
-            self.checks.on_paused(now, id);
+            let now = self.env.now();
+            self.env.checks.on_paused(now, id);
         }
     }
 
@@ -244,7 +244,6 @@ impl World {
         if host.pauses > 0 {
             return;
         }
-        let now = self.now;
         let held = self.host(id).held.take().into_iter().flatten();
         // Messages that waited are handled before timers, as in a round of the executor.
         let is_tick = |event: &Event| {
@@ -252,7 +251,7 @@ impl World {
         };
         let (ticks, others): (Vec<Event>, Vec<Event>) = held.partition(is_tick);
         for event in others.into_iter().chain(ticks) {
-            self.queue.put(now, event);
+            self.env.timeline.schedule(0, event);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::noise::Topic;
 use super::{Local, World, marks};
-use crate::trace::{Actor, EventKind};
+use crate::trace::EventKind;
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
 use quorate_consensus::raft::{LogWrite, WriteId};
@@ -186,13 +186,13 @@ impl World {
         if ready == 0 {
             return;
         }
-        let mut rng = self.decide(Topic::LogBatch, id);
-        let disk = &self.scenario.settings.disk;
+        let mut rng = self.env.timeline.decide(Topic::LogBatch, id);
+        let disk = &self.env.scenario.settings.disk;
         let count = ready.min(1 + rng.below(disk.max_batch) as usize);
         let slow_us = self.hosts[&id].disk.slow_sync_us();
         let delay = 1000 * (rng.below(disk.sync_max_us + 1) + slow_us) + rng.below(1000);
         self.host(id).up().log.writing = count;
-        self.schedule_local(id, Time(self.now.0 + delay), Local::LogDone);
+        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::LogDone);
     }
 
     /// The write and the sync of a batch have returned.
@@ -206,17 +206,17 @@ impl World {
 
     fn on_written(&mut self, id: NodeId, batch: Batch) {
         let Batch { writes, newest, then } = batch;
-        let now = self.now;
+        let now = self.env.now();
         let mut last = BTreeMap::new();
         for (group, write) in &writes {
-            self.checks.on_persisted(now, id, *group, write);
+            self.env.checks.on_persisted(now, id, *group, write);
             last.extend(write.entries.last().map(|entry| (*group, entry.index)));
         }
         for (group, last) in last {
-            self.happened_in(group, id, EventKind::Persisted { last });
+            self.env.record_in(group, id, EventKind::Persisted { last });
         }
         if !writes.is_empty() {
-            let delay = self.decide(Topic::Report, id).below(REPORT_MAX_NS);
+            let delay = self.env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
             let at = self.host(id).up().log.report_at(Time(now.0 + delay));
             self.schedule_local(id, at, Local::LogReport { writes: newest, then });
         }
@@ -225,7 +225,11 @@ impl World {
         }
         self.start_log(id);
         if self.host(id).up().log.plan_maintenance() {
-            self.schedule_local(id, Time(now.0 + IDLE_BEFORE_HOUSEKEEPING_NS), Local::Housekeeping);
+            self.env.timeline.schedule_local(
+                self.hosts[&id].incarnation(),
+                IDLE_BEFORE_HOUSEKEEPING_NS,
+                Local::Housekeeping,
+            );
         }
     }
 
@@ -255,18 +259,21 @@ impl World {
         let delay = if worker.is_writing() { IDLE_BEFORE_HOUSEKEEPING_NS } else { super::MS };
         match worker.maintain() {
             Ok(false) => {}
-            Ok(true) => self.schedule_local(id, Time(self.now.0 + delay), Local::Housekeeping),
+            Ok(true) => {
+                self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Housekeeping)
+            }
             Err(error) => self.fail_log(id, &error),
         }
     }
 
     fn fail_log(&mut self, id: NodeId, error: &WalError) {
         marks::LOG_FAILED.reach();
-        let words = if self.trace.keeps() { format!("the log fails: {error}") } else { String::new() };
-        self.happened(Actor::Node(id), EventKind::Note { words });
+        self.env.timeline.note(id, || format!("the log fails: {error}"));
         let at = self.host(id).up().log.fail();
         if !self.hosts[&id].disk.may_log_fail() {
-            return self.break_promise(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
+            return self
+                .env
+                .break_promise(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
         }
         self.schedule_local(id, at, Local::Report(Input::DiskFailed));
     }

@@ -4,7 +4,7 @@
 use super::noise::Topic;
 use super::{Local, MS, World, marks};
 use crate::scenario::Settings;
-use crate::trace::{Actor, EventKind};
+use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_kv::{Kv, View};
 use quorate_membership::{ClusterVersion, Members};
@@ -90,14 +90,14 @@ impl World {
             return;
         }
         worker.is_working = true;
-        let max = self.scenario.settings.apply_max_us;
-        let delay = 1000 * self.decide(Topic::MachineJob, id).below(max + 1);
-        self.schedule_local(id, Time(self.now.0 + delay), Local::MachineDone { group });
+        let max = self.env.scenario.settings.apply_max_us;
+        let delay = 1000 * self.env.timeline.decide(Topic::MachineJob, id).below(max + 1);
+        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::MachineDone { group });
     }
 
     /// Finishes the oldest job, sometimes together with the entries behind it.
     pub(super) fn finish_machine(&mut self, id: NodeId, group: GroupId) {
-        let joins = self.decide(Topic::MachineJob, id).chance(1, 2);
+        let joins = self.env.timeline.decide(Topic::MachineJob, id).chance(1, 2);
         let worker = self.host(id).up().machine(group);
         worker.is_working = false;
         let Some(mut job) = worker.jobs.pop_front() else { return };
@@ -114,7 +114,7 @@ impl World {
     }
 
     pub(super) fn tick_machine(&mut self, id: NodeId, group: GroupId, at: Time) {
-        let now = self.now;
+        let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         let worker = host.up().machine(group);
@@ -130,10 +130,10 @@ impl World {
     }
 
     fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
-        let (now, life) = (self.now, self.hosts[&id].life);
+        let (now, life) = (self.env.now(), self.hosts[&id].life);
         let host = self.hosts.get_mut(id).expect("the node is up");
         let local = host.clock.local(now);
-        let oracle = self.checks.group(group).expect("every group has one");
+        let oracle = self.env.checks.group(group).expect("every group has one");
         let Some(machine) = &mut host.up().machine(group).machine else { return };
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
@@ -158,14 +158,14 @@ impl World {
         let installed = installs.then(|| machine.stored().at.index);
         self.count_step();
         if let Some((index, term)) = applies {
-            self.happened_in(group, id, EventKind::Applied { index, term });
+            self.env.record_in(group, id, EventKind::Applied { index, term });
         }
         if let Some(index) = installed {
             self.counts.snapshots += 1;
             if self.network.is_partitioned() {
                 marks::SNAPSHOT_IN_PARTITION.reach();
             }
-            self.happened_in(group, id, EventKind::Installed { index });
+            self.env.record_in(group, id, EventKind::Installed { index });
         }
         for effect in effects {
             self.execute_machine(id, group, effect);
@@ -179,34 +179,32 @@ impl World {
     fn fail_machine(&mut self, id: NodeId, group: GroupId, words: &str) {
         let is_planned = self.hosts[&id].disk.may_tables_fail();
         if !is_planned {
-            return self.break_promise(
+            return self.env.break_promise(
                 Invariant::Assertion,
                 format!("the state machine of node {id} fails: {words}"),
             );
         }
         marks::MACHINE_FAILED.reach();
-        let words =
-            if self.trace.keeps() { format!("the state machine fails: {words}") } else { String::new() };
-        self.happened(Actor::Node(id), EventKind::Note { words });
+        self.env.timeline.note(id, || format!("the state machine fails: {words}"));
         let worker = self.host(id).up().machine(group);
         worker.machine = None;
         worker.jobs.clear();
-        self.oracle(group).on_redis_failed(id);
+        self.env.oracle(group).on_redis_failed(id);
         self.report(id, group, Input::MachineFailed { group });
     }
 
     fn execute_machine(&mut self, id: NodeId, group: GroupId, effect: MachineEffect) {
         match effect {
             MachineEffect::Publish { view, .. } => {
-                let now = self.now;
-                self.oracle(group).on_published(now, id, &view);
+                let now = self.env.now();
+                self.env.oracle(group).on_published(now, id, &view);
                 let worker = self.host(id).up().machine(group);
                 worker.stored = view.as_ref().into();
                 worker.view = view;
             }
             MachineEffect::Stored(state) => {
-                let now = self.now;
-                self.oracle(group).on_stored(now, id, state.at.index);
+                let now = self.env.now();
+                self.env.oracle(group).on_stored(now, id, state.at.index);
                 self.host(id).up().machine(group).stored = state;
             }
             MachineEffect::Answer { sequence, answer } => self.on_answer(id, sequence, answer),
@@ -217,7 +215,7 @@ impl World {
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
             MachineEffect::Skipped { index, source } => {
-                self.break_promise(
+                self.env.break_promise(
                     Invariant::Assertion,
                     format!("node {id} cannot read entry {index}: {source}"),
                 );
@@ -242,8 +240,8 @@ impl World {
 
     /// Passes a report of a state machine to the node, in order.
     fn report(&mut self, id: NodeId, group: GroupId, input: Input) {
-        let delay = self.decide(Topic::Report, id).below(REPORT_MAX_NS);
-        let at = Time(self.now.0 + delay);
+        let delay = self.env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
+        let at = Time(self.env.now().0 + delay);
         let reports_at = &mut self.host(id).up().machine(group).reports_at;
         let at = (*reports_at).max(at);
         *reports_at = at;
@@ -252,13 +250,13 @@ impl World {
 
     /// Schedules persisting the tables of a group.
     pub(super) fn schedule_persist(&mut self, id: NodeId, group: GroupId) {
-        let every_ns = self.scenario.settings.disk.persist_every_ms * MS;
-        let delay = every_ns / 2 + self.decide(Topic::Persist, id).below(every_ns + 1);
-        self.schedule_local(id, Time(self.now.0 + delay), Local::Persist { group });
+        let every_ns = self.env.scenario.settings.disk.persist_every_ms * MS;
+        let delay = every_ns / 2 + self.env.timeline.decide(Topic::Persist, id).below(every_ns + 1);
+        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Persist { group });
     }
 
     pub(super) fn begin_persist(&mut self, id: NodeId, group: GroupId) {
-        let mut rng = self.decide(Topic::Persist, id);
+        let mut rng = self.env.timeline.decide(Topic::Persist, id);
         let worker = self.host(id).up().machine(group);
         let index = worker.stored.at.index;
         if rng.chance(1, FORGET_CHANCE) {
@@ -267,7 +265,7 @@ impl World {
         // As in the maintenance thread: take the state first, then the handle. In between, a snapshot can replace the
         // tables.
         worker.persisting = worker.machine.as_ref().map(Machine::persist_handle);
-        let at = Time(self.now.0 + rng.below(PERSIST_MAX_NS));
+        let at = Time(self.env.now().0 + rng.below(PERSIST_MAX_NS));
         self.schedule_local(id, at, Local::Persisted { group, index });
     }
 

@@ -8,7 +8,6 @@ use super::keyspaces::region_name;
 use super::noise::Topic;
 use super::{Event, MS, World, marks};
 use crate::client::member;
-use crate::trace::{Actor, EventKind};
 use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, MemberCommand};
 use quorate_node::Input;
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -24,23 +23,19 @@ const LOOK_INTERVAL_NS: u64 = 100 * MS;
 const LOOK_LATE_MAX_NS: u64 = 20 * MS;
 
 impl World {
-    /// Whether this run has membership changes.
-    pub(super) fn members_change(&self) -> bool {
-        self.scenario.new_members > 0
-    }
-
     /// Whether the first leader writes the initial members to the log. It does so only if necessary, to keep the log
     /// short.
     pub(super) fn records_members(&self) -> bool {
-        self.members_change() || self.scenario.redis.is_some() || self.checks.has_shards()
+        self.env.members_change() || self.env.scenario.redis.is_some() || self.env.checks.has_shards()
     }
 
     /// The initial members, as the first leader writes them to the log.
     pub(super) fn initial_list(&self) -> Vec<Member> {
-        let has_regions = self.scenario.redis.as_ref().is_some_and(|redis| redis.leader_region.is_some());
-        let regions = self.scenario.settings.network.regions.iter().filter(|_| has_regions);
+        let has_regions = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.leader_region.is_some());
+        let regions = self.env.scenario.settings.network.regions.iter().filter(|_| has_regions);
         let names = regions.map(|region| region_name(*region)).chain(std::iter::repeat(String::new()));
-        self.initial_members()
+        self.env
+            .initial_members()
             .into_iter()
             .zip(names)
             .map(|(id, region)| Member { region, ..member(id.0) })
@@ -50,9 +45,9 @@ impl World {
 
     /// When `id` is upgraded from the last release. `None` if it never had it.
     fn upgraded_at(&self, id: NodeId) -> Option<Time> {
-        let is_upgraded = self.noise.of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
-        let faulty_ns = self.scenario.faulty_ms * MS;
-        is_upgraded.then(|| Time(self.noise.of(Topic::Upgrade, id.0, 0).below(faulty_ns)))
+        let is_upgraded = self.env.timeline.noise().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
+        let faulty_ns = self.env.scenario.faulty_ms * MS;
+        is_upgraded.then(|| Time(self.env.timeline.noise().of(Topic::Upgrade, id.0, 0).below(faulty_ns)))
     }
 
     fn version_at_start(&self, id: NodeId) -> ClusterVersion {
@@ -62,7 +57,7 @@ impl World {
 
     /// Publishes the new version of `id` after its upgrade, until the list contains it.
     fn publish_version(&mut self, id: NodeId) {
-        let (now, is_due) = (self.now, self.upgraded_at(id).is_some_and(|at| at <= self.now));
+        let (now, is_due) = (self.env.now(), self.upgraded_at(id).is_some_and(|at| at <= self.env.now()));
         let running = self.host(id).up();
         if !is_due || running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
             return;
@@ -78,8 +73,8 @@ impl World {
 
     /// The members that `id` knows when it starts.
     pub(super) fn known_at_start(&self, id: NodeId) -> KnownMembers {
-        let is_initial = id.0 <= self.scenario.nodes;
-        let is_new = is_initial && self.hosts[&id].life == 1 && self.scenario.settings.first_index == 0;
+        let is_initial = id.0 <= self.env.scenario.nodes;
+        let is_new = is_initial && self.hosts[&id].life == 1 && self.env.scenario.settings.first_index == 0;
         KnownMembers::new(id, if is_initial { self.initial_list() } else { Vec::new() }, is_new)
     }
 
@@ -106,11 +101,11 @@ impl World {
     /// Schedules the next check of `id`: what its groups need, and whether it was removed.
     pub(super) fn schedule_look(&mut self, id: NodeId) {
         // Groups are placed on a few nodes once all of them are upgraded.
-        let is_placed = self.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
-        if self.members_change() || self.checks.has_shards() || is_placed {
-            let late = self.decide(Topic::Look, id).below(LOOK_LATE_MAX_NS);
-            let (at, life) = (Time(self.now.0 + LOOK_INTERVAL_NS + late), self.hosts[&id].life);
-            self.queue.put(at, Event::CheckMembership { node: id, life });
+        let is_placed = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
+        if self.env.members_change() || self.env.checks.has_shards() || is_placed {
+            let late = self.env.timeline.decide(Topic::Look, id).below(LOOK_LATE_MAX_NS);
+            let life = self.hosts[&id].life;
+            self.env.timeline.schedule(LOOK_INTERVAL_NS + late, Event::CheckMembership { node: id, life });
         }
     }
 
@@ -124,14 +119,15 @@ impl World {
             return self.schedule_look(id);
         }
         self.publish_version(id);
-        if self.checks.has_shards() {
+        if self.env.checks.has_shards() {
             self.compare_clocks(id);
         }
-        if !self.members_change() {
+        if !self.env.members_change() {
             return self.schedule_look(id);
         }
         self.refresh_needs(id);
-        let (now, election_max) = (self.now, Duration::from_millis(self.scenario.settings.election_max_ms));
+        let (now, election_max) =
+            (self.env.now(), Duration::from_millis(self.env.scenario.settings.election_max_ms));
         let is_notified = self.gets_removal_notice(id);
         let host = self.host(id);
         let local = host.clock.local(now);
@@ -150,8 +146,7 @@ impl World {
             return self.schedule_look(id);
         }
         marks::MEMBER_LEFT.reach();
-        let words = if self.trace.keeps() { "it was removed and stops".to_owned() } else { String::new() };
-        self.happened(Actor::Node(id), EventKind::Note { words });
+        self.env.timeline.note(id, || "it was removed and stops".to_owned());
         self.host(id).has_left = true;
         self.crash(id, false);
     }

@@ -10,6 +10,7 @@ mod checks;
 pub(crate) mod clock;
 mod disk;
 mod divided;
+mod environment;
 pub(crate) mod event;
 mod executor;
 mod faults;
@@ -28,25 +29,24 @@ mod old_copies;
 mod redis;
 mod requests;
 mod sessions;
+mod timeline;
 mod wall_clocks;
 pub(crate) mod words;
 
 use crate::client::Clients;
-use crate::oracle::Oracle;
 use crate::outcome::Counts;
 use crate::scenario::Scenario;
-use crate::trace::{Actor, Event as Happened, EventKind, Trace};
+use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
-use checks::Checks;
 use clock::HostClock;
-use event::{Event, EventQueue, Local};
+use environment::Environment;
+use event::{Event, Local};
 use faults::ActiveFaults;
 use host::{Host, Hosts};
-use keyspaces::Keyspaces;
 use network::Network;
-use noise::{Noise, Topic};
+use noise::Topic;
 use quorate_consensus::raft::Role;
-use quorate_types::{GroupId, NodeId, Rng, Time, VersionVector};
+use quorate_types::{GroupId, NodeId, Time, VersionVector};
 use requests::Requests;
 use std::collections::BTreeMap;
 
@@ -57,56 +57,44 @@ const MAX_STEPS: u64 = 5_000_000;
 const START_SPREAD_MS: u64 = 200;
 
 pub struct World {
-    scenario: Scenario,
-    keyspaces: Keyspaces,
-    noise: Noise,
-    now: Time,
-    queue: EventQueue<Event>,
+    env: Environment,
     hosts: Hosts,
     network: Network<Event>,
     faults: ActiveFaults,
     clients: Clients,
     clients_at: Option<Time>,
     requests: Requests,
-    checks: Checks,
     /// What each client with a session token has seen of each shard.
     sessions: BTreeMap<(u64, GroupId), VersionVector>,
     /// The node whose response is being forwarded to a client in the current step.
     responder: Option<NodeId>,
     healed_at: Option<Time>,
-    pub counts: Counts,
-    pub trace: Trace,
+    counts: Counts,
 }
 
 impl World {
     /// A world at the start of a run. The trace keeps its events if `keep_events` is set.
     #[must_use]
     pub fn new(scenario: Scenario, keep_events: bool) -> World {
-        let (noise, keyspaces) = (Noise(scenario.noise), Keyspaces::of(&scenario));
-        let settings = &scenario.settings;
+        let env = Environment::new(scenario, Trace::new(keep_events));
+        let (scenario, settings, noise) = (&env.scenario, &env.scenario.settings, env.timeline.noise());
         let hosts = (1..=scenario.hosts()).map(|node| {
             let clock = HostClock::new(settings.clocks[node as usize - 1]);
             let seed = noise.of(Topic::Survivors, node, 0).next_u64();
             Host::new(NodeId(node), clock, seed)
         });
         let mut world = World {
-            checks: Checks::new(&scenario, &keyspaces),
-            keyspaces,
-            noise,
-            now: Time(0),
-            queue: EventQueue::default(),
             hosts: hosts.collect(),
             network: Network::new(settings.network.clone(), noise),
             faults: ActiveFaults::default(),
-            clients: Clients::new(&scenario),
+            clients: Clients::new(scenario),
             clients_at: None,
             requests: Requests::default(),
             sessions: BTreeMap::new(),
             responder: None,
             healed_at: None,
             counts: Counts::default(),
-            trace: Trace::new(keep_events),
-            scenario,
+            env,
         };
         for id in world.ids() {
             world.host(id).wall_clock_ahead_ms = world.skew_ms(id);
@@ -117,26 +105,26 @@ impl World {
 
     fn schedule_all(&mut self) {
         for id in self.ids() {
-            let settings = self.scenario.settings.clone();
-            let initial_members = self.initial_members();
+            let settings = self.env.scenario.settings.clone();
+            let initial_members = self.env.initial_members();
             if initial_members.contains(&id) {
                 let host = self.hosts.get_mut(id).expect("hosts are never removed");
-                host.age(&settings, &self.keyspaces, &initial_members, Time(MS))
+                host.age(&settings, &self.env.keyspaces, &initial_members, Time(MS))
                     .expect("a disk without faults");
             }
-            let delay = self.noise.of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
-            self.queue.put(Time(delay), Event::Restart { node: id });
+            let delay = self.env.timeline.noise().of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
+            self.env.timeline.schedule(delay, Event::Restart { node: id });
         }
-        for (fault, planned) in self.scenario.faults.iter().enumerate() {
-            self.queue.put(Time(1000 * planned.at_us), Event::BeginFault { fault });
+        for (fault, planned) in self.env.scenario.faults.iter().enumerate() {
+            self.env.timeline.schedule(1000 * planned.at_us, Event::BeginFault { fault });
         }
         self.schedule_clients();
     }
 
     /// Runs both phases and checks the final state.
     pub fn run(&mut self) {
-        let faulty = Time::from_millis(self.scenario.faulty_ms);
-        let healing = Time::from_millis(self.scenario.faulty_ms + self.scenario.healing_ms);
+        let faulty = Time::from_millis(self.env.scenario.faulty_ms);
+        let healing = Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms);
         self.run_until(faulty);
         if self.violation().is_some() {
             return;
@@ -151,33 +139,29 @@ impl World {
     /// The first violation.
     #[must_use]
     pub fn violation(&self) -> Option<&Violation> {
-        self.checks.violation()
+        self.env.checks.violation()
     }
 
     #[must_use]
     pub fn into_parts(self) -> (Clients, Trace, Counts) {
-        (self.clients, self.trace, self.counts)
+        (self.clients, self.env.timeline.into_trace(), self.counts)
     }
 
     /// Simulated time.
     #[must_use]
     pub fn now(&self) -> Time {
-        self.now
+        self.env.now()
     }
 
     fn run_until(&mut self, until: Time) {
         while self.violation().is_none()
-            && let Some((at, event)) = self.queue.take(until)
+            && let Some(event) = self.env.timeline.advance(until)
         {
-            self.now = self.now.max(at);
             self.handle(event);
             self.drain_requests();
-            self.checks.look();
+            self.env.checks.look();
         }
-        if self.violation().is_none() {
-            self.now = until;
-        }
-        self.counts.simulated_ns = self.now.0;
+        self.counts.simulated_ns = self.env.now().0;
     }
 
     fn handle(&mut self, event: Event) {
@@ -202,7 +186,7 @@ impl World {
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),
             Event::Clients => {
-                if self.clients_at == Some(self.now) {
+                if self.clients_at == Some(self.env.now()) {
                     self.clients_at = None;
                     self.call_clients();
                 }
@@ -238,10 +222,6 @@ impl World {
         self.hosts.iter().map(|host| host.id).collect()
     }
 
-    fn initial_members(&self) -> Vec<NodeId> {
-        (1..=self.scenario.nodes).map(NodeId).collect()
-    }
-
     fn host(&mut self, id: NodeId) -> &mut Host {
         self.hosts.get_mut(id).expect("hosts are never removed")
     }
@@ -255,16 +235,12 @@ impl World {
     }
 
     fn raft_groups(&self) -> Vec<GroupId> {
-        self.checks.groups().collect()
-    }
-
-    fn oracle(&mut self, group: GroupId) -> &mut Oracle {
-        self.checks.group(group).expect("every group has one")
+        self.env.checks.groups().collect()
     }
 
     /// The leader that faults affect.
     fn leader(&self) -> Option<NodeId> {
-        self.leader_of(self.keyspaces.main())
+        self.leader_of(self.env.keyspaces.main())
     }
 
     /// The leader of a group. If several nodes consider themselves leader, the one with the highest term.
@@ -276,40 +252,14 @@ impl World {
         leaders.max().map(|(_, id)| id)
     }
 
-    /// The random generator for the next decision of `id` on `topic`.
-    fn decide(&mut self, topic: Topic, id: NodeId) -> Rng {
-        let number = self.host(id).decision(topic);
-        self.noise.of(topic, id.0, number)
-    }
-
     fn schedule_local(&mut self, id: NodeId, at: Time, what: Local) {
-        let life = self.hosts[&id].life;
-        self.queue.put(at.max(self.now), Event::Local { node: id, life, what });
-    }
-
-    fn happened(&mut self, actor: Actor, what: EventKind) {
-        self.trace.push(Happened { at: self.now, actor, what });
-    }
-
-    /// Adds an event in a group at `id` to the trace. Roles and log positions appear only for the main group. Events of
-    /// other groups appear as text.
-    fn happened_in(&mut self, group: GroupId, id: NodeId, what: EventKind) {
-        let what = match &what {
-            _ if group == self.keyspaces.main() => what,
-            _ if self.trace.keeps() => EventKind::Note { words: format!("in group {group}: {what}") },
-            _ => EventKind::Note { words: String::new() },
-        };
-        self.happened(Actor::Node(id), what);
-    }
-
-    fn break_promise(&mut self, invariant: Invariant, words: String) {
-        self.checks.fail(self.now, invariant, words);
+        self.env.timeline.schedule_local_at(self.hosts[&id].incarnation(), at, what);
     }
 
     fn count_step(&mut self) {
         self.counts.steps += 1;
         if self.counts.steps > MAX_STEPS {
-            self.break_promise(Invariant::Liveness, "the cluster never becomes idle".to_owned());
+            self.env.break_promise(Invariant::Liveness, "the cluster never becomes idle".to_owned());
         }
     }
 }

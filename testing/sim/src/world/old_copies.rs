@@ -5,13 +5,13 @@
 
 use super::host::Host;
 use super::{Event, MS, World, marks};
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_types::{GroupId, NodeId};
 
 impl World {
     pub(super) fn copy_replicas(&mut self, id: NodeId) {
-        let groups: Vec<GroupId> = self.checks.shards().collect();
+        let groups: Vec<GroupId> = self.env.checks.shards().collect();
         if self.is_up(id) {
-            self.host(id).old_copy = self.hosts[&id].copy_replicas(&groups, &self.scenario.settings);
+            self.host(id).old_copy = self.hosts[&id].copy_replicas(&groups, &self.env.scenario.settings);
         }
     }
 
@@ -22,15 +22,15 @@ impl World {
         let Some(copy) = self.host(id).old_copy.take().filter(|_| can_start) else { return };
         self.crash(id, false);
         if self.hosts[&id].stays_down
-            || self.hosts[&id].revert_replicas(copy, &self.scenario.settings).is_err()
+            || self.hosts[&id].revert_replicas(copy, &self.env.scenario.settings).is_err()
         {
             return;
         }
         marks::OLD_COPY.reach();
-        self.checks.on_reverted(id);
+        self.env.checks.on_reverted(id);
         let ahead_ms = |host: &Host| host.wall_clock_ahead_ms;
         let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
         let downtime_ns = (behind_ms.unsigned_abs() + 1) * MS;
-        self.queue.put(Time(self.now.0 + downtime_ns), Event::Restart { node: id });
+        self.env.timeline.schedule(downtime_ns, Event::Restart { node: id });
     }
 }

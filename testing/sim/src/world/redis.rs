@@ -35,7 +35,7 @@ impl World {
             return self.respond(request, Response::Gone { sent: false });
         }
         let (group, body, seen, max_staleness) = match self.place(node, body) {
-            Ok((group, body)) if self.keyspaces.shards(Keyspace::Redis).len() == 1 => {
+            Ok((group, body)) if self.env.keyspaces.shards(Keyspace::Redis).len() == 1 => {
                 (group, body, seen, max_staleness)
             }
             // A position in the log of one part says nothing about another one.
@@ -59,7 +59,7 @@ impl World {
         if !self.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
-        let group = self.keyspaces.shards(Keyspace::Redis)[part];
+        let group = self.env.keyspaces.shards(Keyspace::Redis)[part];
         self.send_redis((node, request), group, body, (LogIndex(0), None), Some(timeout));
     }
 
@@ -71,11 +71,11 @@ impl World {
         (seen, max_staleness): (LogIndex, Option<Duration>),
         timeout: Option<Duration>,
     ) {
-        let now = self.now;
+        let now = self.env.now();
         self.await_answer(node, group, request, !body.is_read());
         let is_served = self.host(node).up().machine(group).machine.is_some();
         let due = timeout.filter(|_| is_served).map(|timeout| self.due(timeout));
-        self.oracle(group).on_redis_request(now, (node, request), (&body, seen, max_staleness), due);
+        self.env.oracle(group).on_redis_request(now, (node, request), (&body, seen, max_staleness), due);
         // Blocking commands have their own timeout.
         let patience =
             timeout.or_else(|| body.waiting().and_then(Command::patience_ms).map(Duration::from_millis));
@@ -97,21 +97,21 @@ impl World {
 
     /// The group that executes a request at `node`, as in production.
     fn place(&self, node: NodeId, body: Request) -> Result<(GroupId, Request), Reply> {
-        let shards = self.keyspaces.shards(Keyspace::Redis);
+        let shards = self.env.keyspaces.shards(Keyspace::Redis);
         if shards.len() == 1 {
             return Ok((shards[0], body));
         }
         let running = self.hosts[&node].running.as_ref().expect("the node is up");
-        let declared = self.keyspaces.declarations.get(Keyspace::Redis.name()).expect("it has shards");
+        let declared = self.env.keyspaces.declarations.get(Keyspace::Redis.name()).expect("it has shards");
         let can_commit = || declared.commits_across_parts(running.known.list().version);
-        let (part, body) = self.keyspaces.parts(Keyspace::Redis).place(body, can_commit)?;
+        let (part, body) = self.env.keyspaces.parts(Keyspace::Redis).place(body, can_commit)?;
         Ok((shards[part], body))
     }
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
     fn put_back(&mut self, request: RequestId, (node, command): (NodeId, Command), answered: RedisResponse) {
         if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.is_up(node)) {
-            let deadline = self.hosts[&node].clock.local(self.now) + PROBE_TIMEOUT;
+            let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(node, body).expect("the element was taken from one key");
             let execution = RedisRequest {
                 origin: Origin::Here(request),
@@ -130,8 +130,8 @@ impl World {
         if let Some((_, group)) = self.forget_waiting(request)
             && self.is_up(node)
         {
-            self.requests.canceled_at = self.now;
-            self.oracle(group).on_redis_cancel(request);
+            self.requests.canceled_at = self.env.now();
+            self.env.oracle(group).on_redis_cancel(request);
             self.send_to_redis(node, group, ToMachine::Cancel { origin: Origin::Here(request) });
         }
     }
@@ -144,11 +144,11 @@ impl World {
     ) {
         let taker = self.requests.takers.remove(&request);
         if let Some((node, group)) = self.forget_waiting(request) {
-            let now = self.now;
+            let now = self.env.now();
             if let Ok(response) = &mut answer {
                 self.note_seen(node, group, request, response);
             }
-            self.checks.on_redis_response(now, group, (request, self.responder), &answer);
+            self.env.checks.on_redis_response(now, group, (request, self.responder), &answer);
             self.respond(request, answer.map_or_else(Response::Failed, Response::Redis));
         } else if let (Some(taker), Ok(answered)) = (taker, answer) {
             self.put_back(request, taker, answered);
@@ -158,8 +158,9 @@ impl World {
     /// Sends the last requests of a run to one group: writes, and a read. No client waits for elements of queues any
     /// more, so new elements must stay there.
     pub(super) fn probe_redis(&mut self, node: NodeId, group: GroupId, requests: [RequestId; 2]) {
-        let parts = self.keyspaces.parts(Keyspace::Redis);
-        let is_here = |key: &&str| self.keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
+        let parts = self.env.keyspaces.parts(Keyspace::Redis);
+        let is_here =
+            |key: &&str| self.env.keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
         let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
         let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
         let mut others = others.iter().map(String::as_str);
@@ -182,14 +183,14 @@ impl World {
     /// Checks the response to a last request. If a client has just disconnected, the leader may not know it yet. Then
     /// it takes an element for this client, which is put back later.
     pub(super) fn on_probe_response(&mut self, answer: &RedisResponse) {
-        let healed = Time::from_millis(self.scenario.faulty_ms + self.scenario.healing_ms);
+        let healed = Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms);
         if healed.since(self.requests.canceled_at) < CANCELLATION_MAX {
             return;
         }
         let quorate_redis_data::Response::Replies(replies) = &answer.body else { return };
         if replies.chunks(2).any(|pair| matches!(pair, [pushed, len] if pushed != len)) {
             let words = "an element was removed from a queue for a waiting client, although all clients have disconnected";
-            self.break_promise(Invariant::ExactlyOnce, words.to_owned());
+            self.env.break_promise(Invariant::ExactlyOnce, words.to_owned());
         }
     }
 }

@@ -93,10 +93,10 @@ impl World {
             return;
         }
         if let Some(due) = self.clients.next_due() {
-            let at = due.max(self.now);
+            let at = due.max(self.env.now());
             if self.clients_at.is_none_or(|scheduled| at < scheduled) {
                 self.clients_at = Some(at);
-                self.queue.put(at, Event::Clients);
+                self.env.timeline.schedule(at.0 - self.env.now().0, Event::Clients);
             }
         }
     }
@@ -106,7 +106,7 @@ impl World {
             return;
         }
         let mut requests = Vec::new();
-        self.clients.on_due(self.now, &mut self.trace, &mut requests);
+        self.clients.on_due(self.env.now(), self.env.timeline.trace(), &mut requests);
         self.queue_requests(requests);
         self.schedule_clients();
     }
@@ -131,7 +131,7 @@ impl World {
     pub(super) fn stop_clients(&mut self) -> bool {
         self.requests.is_over = true;
         let mut requests = Vec::new();
-        self.clients.leave(self.now, &mut self.trace, &mut requests);
+        self.clients.leave(self.env.now(), self.env.timeline.trace(), &mut requests);
         let have_left = !requests.is_empty();
         self.queue_requests(requests);
         self.drain_requests();
@@ -160,14 +160,14 @@ impl World {
             RequestKind::OpenStream { client } => self.open_stream(node, client),
             RequestKind::Watch { client, request } => {
                 let Some(stream) = self.stream_of(node, client) else { return };
-                let now = self.now;
-                self.oracle(DEFAULT_GROUP).on_watch_request(now, node, client, &request);
+                let now = self.env.now();
+                self.env.oracle(DEFAULT_GROUP).on_watch_request(now, node, client, &request);
                 self.queue_machine(node, DEFAULT_GROUP, MachineInput::Watch { stream, request });
             }
             RequestKind::CloseStream { client } => {
                 let Some(stream) = self.stream_of(node, client) else { return };
                 self.host(node).up().streams.remove(&client);
-                self.oracle(DEFAULT_GROUP).on_stream_gone(client);
+                self.env.oracle(DEFAULT_GROUP).on_stream_gone(client);
                 self.queue_machine(node, DEFAULT_GROUP, MachineInput::CloseStream { stream });
             }
         }
@@ -175,7 +175,7 @@ impl World {
 
     /// The latest time at which a client must have its response, unless the node is paused.
     pub(super) fn due(&self, timeout: Duration) -> Time {
-        self.now + timeout + timeout / 8 + LATENESS
+        self.env.now() + timeout + timeout / 8 + LATENESS
     }
 
     fn write(&mut self, node: NodeId, request: RequestId, mut envelope: Envelope, timeout: Duration) {
@@ -184,8 +184,8 @@ impl World {
         }
         quorate_kv::validate(&envelope.command).expect("clients send only valid commands");
         envelope.id = ProposalId { origin: node, sequence: request };
-        let (now, due) = (self.now, self.due(timeout));
-        self.oracle(DEFAULT_GROUP).on_request(now, &envelope, due);
+        let (now, due) = (self.env.now(), self.due(timeout));
+        self.env.oracle(DEFAULT_GROUP).on_request(now, &envelope, due);
         self.requests.waiting.insert(request, Waiting { node, group: DEFAULT_GROUP, is_write: true });
         let deadline = self.hosts[&node].clock.local(now) + timeout;
         let require_leader = self.requires_leader(node, request);
@@ -197,8 +197,8 @@ impl World {
         if !self.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
-        let (now, due) = (self.now, self.due(timeout));
-        self.oracle(DEFAULT_GROUP).on_read_request(now, node, request, max_staleness, due);
+        let (now, due) = (self.env.now(), self.due(timeout));
+        self.env.oracle(DEFAULT_GROUP).on_read_request(now, node, request, max_staleness, due);
         self.requests.waiting.insert(request, Waiting { node, group: DEFAULT_GROUP, is_write: false });
         let local = self.hosts[&node].clock.local(now);
         let staleness = self.host(node).up().machine(DEFAULT_GROUP).staleness;
@@ -226,9 +226,9 @@ impl World {
     fn schedule_round(&mut self, node: NodeId) {
         let round = &self.host(node).up().round;
         if round.0.len() + round.1.len() == 1 {
-            let mut rng = self.decide(Topic::Round, node);
+            let mut rng = self.env.timeline.decide(Topic::Round, node);
             let wait = if rng.chance(1, 4) { rng.below(ROUND_MAX_NS) } else { 0 };
-            let at = Time(self.now.0 + wait);
+            let at = Time(self.env.now().0 + wait);
             self.schedule_local(node, at, Local::Round);
         }
     }
@@ -241,7 +241,8 @@ impl World {
 
     /// Whether the client prefers an immediate error if no leader is known.
     fn requires_leader(&mut self, node: NodeId, request: RequestId) -> bool {
-        request < FIRST_PROBE && self.decide(Topic::Client, node).chance(1, REQUIRES_LEADER_CHANCE)
+        request < FIRST_PROBE
+            && self.env.timeline.decide(Topic::Client, node).chance(1, REQUIRES_LEADER_CHANCE)
     }
 
     fn look(&mut self, node: NodeId, request: RequestId) {
@@ -250,8 +251,8 @@ impl World {
             return self.respond(request, Response::Gone { sent: false });
         };
         let view = running.machines[&DEFAULT_GROUP].view.clone();
-        let now = self.now;
-        self.oracle(DEFAULT_GROUP).on_looked(now, node, &view);
+        let now = self.env.now();
+        self.env.oracle(DEFAULT_GROUP).on_looked(now, node, &view);
         self.respond(request, Response::Readable(view));
     }
 
@@ -259,15 +260,15 @@ impl World {
     pub(super) fn on_readable(&mut self, node: NodeId, request: RequestId) {
         if self.requests.waiting.remove(&request).is_some() {
             let view = self.host(node).up().machine(DEFAULT_GROUP).view.clone();
-            let now = self.now;
-            self.oracle(DEFAULT_GROUP).on_read(now, request, &view);
+            let now = self.env.now();
+            self.env.oracle(DEFAULT_GROUP).on_read(now, request, &view);
             self.respond(request, Response::Readable(view));
         }
     }
 
     pub(super) fn on_answer(&mut self, node: NodeId, request: RequestId, answer: Answer) {
-        let now = self.now;
-        self.oracle(DEFAULT_GROUP).on_answered(now, node, request, &answer);
+        let now = self.env.now();
+        self.env.oracle(DEFAULT_GROUP).on_answered(now, node, request, &answer);
         // A state machine that applies an entry again after a crash responds again.
         if self.requests.waiting.remove(&request).is_some() {
             self.respond(request, Response::Answered(answer));
@@ -275,8 +276,8 @@ impl World {
     }
 
     pub(super) fn on_request_failed(&mut self, request: RequestId, failure: RequestFailure) {
-        let now = self.now;
-        self.oracle(DEFAULT_GROUP).on_failed(now, request, failure);
+        let now = self.env.now();
+        self.env.oracle(DEFAULT_GROUP).on_failed(now, request, failure);
         if self.requests.waiting.remove(&request).is_some() {
             self.respond(request, Response::Failed(failure));
         }
@@ -295,13 +296,13 @@ impl World {
             }
             if !matches!(response, Response::Answered(_) | Response::Readable(_) | Response::Redis(_)) {
                 let words = format!("after healing, a final request gets no result: {response:?}");
-                self.break_promise(Invariant::Liveness, words);
+                self.env.break_promise(Invariant::Liveness, words);
             }
             return;
         }
         self.requests.have_responses = true;
         let mut requests = Vec::new();
-        self.clients.on_response(self.now, request, response, &mut self.trace, &mut requests);
+        self.clients.on_response(self.env.now(), request, response, self.env.timeline.trace(), &mut requests);
         self.queue_requests(requests);
     }
 
@@ -320,7 +321,7 @@ impl World {
         self.write(node, first, Command::Put(put).into(), PROBE_TIMEOUT);
         self.read(node, first + 1, (PROBE_TIMEOUT, Duration::ZERO));
         let mut last = first + 2;
-        for (keyspace, group) in self.keyspaces.all().collect::<Vec<_>>() {
+        for (keyspace, group) in self.env.keyspaces.all().collect::<Vec<_>>() {
             let requests = [last, last + 1];
             match keyspace {
                 Keyspace::Default => continue,
@@ -345,7 +346,7 @@ impl World {
             let requests = self.notify_stream(client, StreamEvent::Gone);
             return self.queue_requests(requests);
         }
-        let now = self.now;
+        let now = self.env.now();
         let running = self.host(node).up();
         running.last_stream += 1;
         let stream = StreamId(running.last_stream);
@@ -356,15 +357,15 @@ impl World {
     pub(super) fn notify_stream(&mut self, client: u64, response: StreamEvent) -> Vec<ClientRequest> {
         self.requests.have_responses = true;
         let mut requests = Vec::new();
-        self.clients.on_stream(self.now, client, response, &mut self.trace, &mut requests);
+        self.clients.on_stream(self.env.now(), client, response, self.env.timeline.trace(), &mut requests);
         requests
     }
 
     /// Delivers a message to the client of a watch stream. Clients read in order, and sometimes slowly.
     pub(super) fn on_watch_message(&mut self, node: NodeId, stream: StreamId, message: WatchMessage) {
-        let mut rng = self.decide(Topic::Watcher, node);
+        let mut rng = self.env.timeline.decide(Topic::Watcher, node);
         let slow = if rng.chance(1, 16) { rng.below(300 * MS) } else { 0 };
-        let at = Time(self.now.0 + rng.below(2 * MS) + slow);
+        let at = Time(self.env.now().0 + rng.below(2 * MS) + slow);
         let streams = &mut self.host(node).up().streams;
         let Some((client, (_, reads_at))) = streams.iter_mut().find(|(_, (id, _))| *id == stream) else {
             return;
@@ -379,8 +380,8 @@ impl World {
         if self.stream_of(node, client) != Some(stream) {
             return;
         }
-        let (now, len_bytes) = (self.now, message.len_bytes());
-        self.oracle(DEFAULT_GROUP).on_watch_message(now, client, &message);
+        let (now, len_bytes) = (self.env.now(), message.len_bytes());
+        self.env.oracle(DEFAULT_GROUP).on_watch_message(now, client, &message);
         self.queue_machine(node, DEFAULT_GROUP, MachineInput::Consumed { stream, len_bytes });
         let requests = self.notify_stream(client, StreamEvent::Message(message));
         self.queue_requests(requests);

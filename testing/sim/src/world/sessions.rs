@@ -15,15 +15,15 @@ use quorate_types::{GroupId, NodeId};
 impl World {
     /// The durability of a shard whose clients use session tokens. `None` if they do not.
     fn durability_seen(&self, group: GroupId) -> Option<Durability> {
-        let mut with_tokens = self.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
-        let settings = with_tokens.find(|of| self.keyspaces.shards(of.keyspace()).contains(&group))?;
+        let mut with_tokens = self.env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
+        let settings = with_tokens.find(|of| self.env.keyspaces.shards(of.keyspace()).contains(&group))?;
         Some(settings.durability)
     }
 
     /// The client of a request, unless the simulator itself sent it.
     fn client(&self, request: RequestId) -> Option<u64> {
         let request = self.requests.divided.whole(request);
-        (request < FIRST_PROBE).then(|| client_of(&self.scenario.operations, request))
+        (request < FIRST_PROBE).then(|| client_of(&self.env.scenario.operations, request))
     }
 
     /// Adds the session token of the client to a request, if it has one.
@@ -53,7 +53,7 @@ impl World {
         let seen = self.sessions.insert((client, group), shown).unwrap_or_default();
         // The other node may have crashed since it responded.
         let is_here = self.responder.is_none() || self.durability_seen(group) == Some(Durability::Disk);
-        if self.members_change() || !is_here {
+        if self.env.members_change() || !is_here {
             return;
         }
         let node = self.responder.unwrap_or(node);
@@ -64,14 +64,14 @@ impl World {
             let words = format!(
                 "client {client} has seen {seen}, but node {node} responds although it has {version}"
             );
-            self.break_promise(Invariant::Sessions, words);
+            self.env.break_promise(Invariant::Sessions, words);
         }
     }
 
     /// Checks that no session refers to lost data: if no node is lost, all replicas have everything that any session
     /// has seen.
     pub(super) fn check_sessions(&mut self, core: &[NodeId]) {
-        if self.members_change() || core.len() < self.hosts.len() {
+        if self.env.members_change() || core.len() < self.hosts.len() {
             return;
         }
         let nodes = || core.iter().filter_map(|id| Some((*id, &self.hosts[id].running.as_ref()?.node)));
@@ -86,7 +86,7 @@ impl World {
             },
         );
         if let Some(words) = lacking {
-            self.break_promise(Invariant::Sessions, words);
+            self.env.break_promise(Invariant::Sessions, words);
         }
     }
 }

@@ -28,18 +28,18 @@ impl World {
     }
 
     fn true_unix_ms(&self) -> i64 {
-        BEGINNING_MS + i64::try_from(self.now.0 / MS).unwrap_or(i64::MAX)
+        BEGINNING_MS + i64::try_from(self.env.now().0 / MS).unwrap_or(i64::MAX)
     }
 
     /// How far a node's wall clock is ahead without faults.
     pub(super) fn skew_ms(&self, id: NodeId) -> i64 {
-        if let Some(redis) = &self.scenario.redis {
+        if let Some(redis) = &self.env.scenario.redis {
             return redis.skew_ms(id.0);
         }
-        if !self.checks.has_shards() {
+        if !self.env.checks.has_shards() {
             return 0;
         }
-        let mut rng = self.noise.of(Topic::WallClock, id.0, 0);
+        let mut rng = self.env.timeline.noise().of(Topic::WallClock, id.0, 0);
         let skew_ms = rng.below(SKEW_MAX_MS) as i64;
         if !self.has_wrong_clock(id) {
             return skew_ms;
@@ -50,14 +50,15 @@ impl World {
 
     /// Whether the clock of `id` is among the wrong ones: up to a minority of the initial members.
     fn has_wrong_clock(&self, id: NodeId) -> bool {
-        let (nodes, mut rng) = (self.scenario.nodes, self.noise.of(Topic::WallClock, 0, 0));
+        let (nodes, mut rng) =
+            (self.env.scenario.nodes, self.env.timeline.noise().of(Topic::WallClock, 0, 0));
         let (first, count) = (rng.below(nodes), rng.below(nodes.div_ceil(2)));
         id.0 <= nodes && (id.0 + nodes - 1 - first) % nodes < count
     }
 
     /// Passes the time to the replicas of `id`.
     pub(super) fn tick_node(&mut self, id: NodeId) {
-        let (now, unix) = (self.now, self.unix(id));
+        let (now, unix) = (self.env.now(), self.unix(id));
         let host = self.host(id);
         let local = host.clock.local(now);
         let unix = host.up().clocks.common(local, unix);
@@ -66,7 +67,7 @@ impl World {
 
     /// Exchanges the time with the other members.
     pub(super) fn compare_clocks(&mut self, id: NodeId) {
-        let now = self.now;
+        let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         for (to, asks) in host.up().clocks.receivers(local) {
@@ -81,7 +82,7 @@ impl World {
 
     /// `id` receives the time of another member, which was sent at `sent_at` by its own clock.
     pub(super) fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, (unix, asks): (UnixMs, bool)) {
-        let now = self.now;
+        let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         // The sender knows the time of this node from an earlier message, which took about as long.
@@ -94,7 +95,7 @@ impl World {
 
     /// Checks that the replicas of healed nodes use the right time, if most clocks show it.
     pub(super) fn check_clocks(&mut self, core: &[NodeId]) {
-        let members = self.checks.members();
+        let members = self.env.checks.members();
         let is_right = |id: &&NodeId| self.hosts[id].wall_clock_ahead_ms.unsigned_abs() <= SKEW_MAX_MS;
         let is_known = 2 * core.iter().filter(is_right).count() > members.present.len();
         if !is_known || members.version < ClusterVersion::WALL_CLOCKS {
@@ -103,14 +104,14 @@ impl World {
         let times = core.iter().filter_map(|id| {
             let host = &self.hosts[id];
             let replica = host.running.as_ref()?.node.replicas().next()?;
-            Some((id, replica.unix(host.clock.local(self.now)).0 - self.true_unix_ms()))
+            Some((id, replica.unix(host.clock.local(self.env.now())).0 - self.true_unix_ms()))
         });
         let wrong = times.into_iter().find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
         if let Some((id, ahead_ms)) = wrong {
             let words = format!(
                 "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
             );
-            self.break_promise(Invariant::CommonTime, words);
+            self.env.break_promise(Invariant::CommonTime, words);
         }
     }
 }

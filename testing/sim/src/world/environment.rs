@@ -1,0 +1,65 @@
+//! What all parts of the world share: the scenario, simulated time, and the checks.
+//!
+//! It has no access to hosts, the network or clients. So a part that gets only this cannot affect another part, except
+//! by scheduling an event.
+
+use super::checks::Checks;
+use super::keyspaces::Keyspaces;
+use super::noise::Noise;
+use super::timeline::Timeline;
+use crate::oracle::Oracle;
+use crate::scenario::Scenario;
+use crate::trace::{Actor, EventKind, Trace};
+use crate::violation::Invariant;
+use quorate_types::{GroupId, NodeId, Time};
+
+pub struct Environment {
+    pub scenario: Scenario,
+    pub keyspaces: Keyspaces,
+    pub timeline: Timeline,
+    pub checks: Checks,
+}
+
+impl Environment {
+    #[must_use]
+    pub fn new(scenario: Scenario, trace: Trace) -> Environment {
+        let keyspaces = Keyspaces::of(&scenario);
+        let timeline = Timeline::new(Noise(scenario.noise), scenario.hosts(), trace);
+        Environment { checks: Checks::new(&scenario, &keyspaces), scenario, keyspaces, timeline }
+    }
+
+    #[must_use]
+    pub fn now(&self) -> Time {
+        self.timeline.now()
+    }
+
+    #[must_use]
+    pub fn initial_members(&self) -> Vec<NodeId> {
+        (1..=self.scenario.nodes).map(NodeId).collect()
+    }
+
+    /// Whether this run has membership changes.
+    #[must_use]
+    pub fn members_change(&self) -> bool {
+        self.scenario.new_members > 0
+    }
+
+    /// The oracle of a Raft group.
+    pub fn oracle(&mut self, group: GroupId) -> &mut Oracle {
+        self.checks.group(group).expect("every group has one")
+    }
+
+    /// Adds an event in a group at `id` to the trace. Roles and log positions appear only for the main group. Events of
+    /// other groups appear as text.
+    pub fn record_in(&mut self, group: GroupId, id: NodeId, what: EventKind) {
+        if group == self.keyspaces.main() {
+            self.timeline.record(Actor::Node(id), what);
+        } else {
+            self.timeline.note(id, || format!("in group {group}: {what}"));
+        }
+    }
+
+    pub fn break_promise(&mut self, invariant: Invariant, words: String) {
+        self.checks.fail(self.timeline.now(), invariant, words);
+    }
+}
