@@ -11,7 +11,7 @@ use quorate_consensus::raft::LogWrite;
 use quorate_kv::{Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::{DEFAULT_GROUP, SELECT_END};
-use quorate_node::{Effect, Node, RedisResponse};
+use quorate_node::{Effect, Input, Node, Origin, PeerMessage, RedisMessage, RedisResponse};
 use quorate_table::MemoryTables;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
@@ -93,6 +93,26 @@ impl Checks {
     #[must_use]
     pub fn members(&self) -> &Members {
         self.groups[&DEFAULT_GROUP].members()
+    }
+
+    /// A node is about to handle an input, at `local` by its own clock.
+    pub fn on_input(&mut self, local: Time, node: &Node, input: &Input) {
+        let Some(group) = input.group() else { return };
+        let Some(oracle) = self.shards.get_mut(&group) else { return };
+        let Some(replica) = node.replicas().find(|replica| replica.id() == group) else { return };
+        match input {
+            Input::Peer { message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, .. } => {
+                oracle.on_forwarded(local.since(*sent_at), replica);
+            }
+            Input::Redis { requests, .. } => {
+                for request in requests {
+                    if let Origin::Here(id) = request.origin {
+                        oracle.on_taken((id, &request.body), replica);
+                    }
+                }
+            }
+            _ => {}
+        }
     }
 
     /// A node has handled an input of `stepped`, or one that can affect all groups.

@@ -89,6 +89,26 @@ pub enum Local {
     Watched { client: u64, stream: StreamId, message: WatchMessage },
 }
 
+/// The time of the one scheduled event that counts. Events cannot be canceled, so all others are void.
+#[derive(Default)]
+pub struct Timer(Option<Time>);
+
+impl Timer {
+    /// Sets the timer, unless it expires by `at` anyway. Returns whether the caller must schedule an event.
+    pub fn set(&mut self, at: Time) -> bool {
+        let is_sooner = self.0.is_none_or(|scheduled| at < scheduled);
+        if is_sooner {
+            self.0 = Some(at);
+        }
+        is_sooner
+    }
+
+    /// Clears the timer if it is set to `at`. Returns false if the event for that time is void.
+    pub fn expire(&mut self, at: Time) -> bool {
+        self.0.take_if(|scheduled| *scheduled == at).is_some()
+    }
+}
+
 /// A job for the log.
 #[derive(Debug)]
 pub enum LogJob {

@@ -1,34 +1,112 @@
 //! Passes inputs to a node and carries out its effects.
 
+use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
-use super::{Event, Local, World, marks, words};
+use super::{Event, Local, MS, World, marks, words};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
-use quorate_consensus::raft::Role;
+use quorate_consensus::raft::{Role, WriteId};
 use quorate_membership::Access;
-use quorate_node::{Effect, Input, Machine, MachineInput, PeerMessage};
+use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisMessage};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
-
-/// 1 of this many timers is late, by at most `LATE_TICK_MAX_NS`.
-const LATE_TICK_CHANCE: u64 = 16;
-const LATE_TICK_MAX_NS: u64 = 20_000_000;
+use std::collections::BTreeMap;
 
 impl World {
+    /// Handles an event on `id`, which is up.
+    pub(super) fn handle_local(&mut self, id: NodeId, what: Local) {
+        let (host, env) = (&mut self.hosts[&id], &mut self.env);
+        let (running, disk) = host.up_with_disk();
+        match what {
+            Local::Tick { at } => {
+                if host.on_timer(None, at, env) {
+                    self.tick_node(id);
+                }
+            }
+            Local::MachineTick { group, at } => {
+                if host.on_timer(Some(group), at, env) {
+                    self.step_machine(id, group, MachineInput::Tick);
+                }
+            }
+            Local::LogDone => {
+                if running.log.on_done(disk, env) {
+                    marks::WRITE_ASTRAY.reach();
+                    self.crash_and_restart(id, true, 100 * MS);
+                }
+            }
+            Local::LogReport { writes, then } => self.on_log_report(id, writes, then),
+            Local::Round => self.finish_round(id),
+            Local::Housekeeping => running.log.on_housekeeping(disk, env),
+            Local::MachineDone { group } => {
+                let Some(job) = running.machine(group).take_job(env) else { return };
+                self.step_machine(id, group, job);
+                if let Some(running) = &mut self.hosts[&id].running {
+                    running.machine(group).start(&mut self.env);
+                }
+            }
+            Local::Report(input) => self.step(id, input),
+            Local::Persist { group } => running.machine(group).begin_persist(env),
+            Local::Persisted { group, index } => {
+                let Some(has_advanced) = running.machine(group).end_persist(index, disk, env) else { return };
+                if has_advanced {
+                    self.step(id, Input::Durable { group, index });
+                }
+                if let Some(running) = &mut self.hosts[&id].running {
+                    running.machine(group).schedule_persist(&mut self.env);
+                }
+            }
+            Local::ReplicaPersisted { group, index } => {
+                let input = running.persist_replica(group, index, disk, env);
+                self.step(id, input);
+            }
+            Local::ReadSnapshot { group, request } => {
+                let input = running.machine(group).read_snapshot(&request);
+                self.step(id, input);
+            }
+            Local::Watched { client, stream, message } => self.on_watched(id, client, stream, message),
+        }
+    }
+
+    fn on_log_report(
+        &mut self,
+        id: NodeId,
+        writes: BTreeMap<GroupId, WriteId>,
+        then: Vec<(NodeId, GroupId, PeerMessage)>,
+    ) {
+        let life = self.hosts[&id].life;
+        for (to, group, message) in then {
+            self.send(id, to, group, &message);
+            if !self.survives_effect(id, life) {
+                return;
+            }
+        }
+        for (group, write) in writes {
+            if self.lives(id, life) {
+                self.step(id, Input::Persisted { group, write });
+            }
+        }
+    }
+
     /// Passes an input to `id` if it is up, and carries out the effects.
     pub(super) fn step(&mut self, id: NodeId, input: Input) {
         if !self.is_up(id) {
             return;
         }
-        self.note_taken(id, &input);
-        let (now, life) = (self.env.now(), self.hosts[&id].life);
-        let host = self.host(id);
-        let local = host.clock.local(now);
+        self.responder = match &input {
+            Input::Peer { from, message: PeerMessage::Redis(RedisMessage::Response { .. }), .. } => {
+                Some(*from)
+            }
+            _ => None,
+        };
+        let host = &mut self.hosts[&id];
+        let (now, life) = (self.env.now(), host.life);
+        let (local, node) = (host.clock.local(now), &mut host.up().node);
+        self.env.checks.on_input(local, node, &input);
         let (stepped, mut effects) = (input.group(), Vec::new());
-        host.up().node.step(local, input, &mut effects);
-        host.up().node.check_invariants(stepped);
+        node.step(local, input, &mut effects);
+        node.check_invariants(stepped);
         self.count_step();
         let node = &self.hosts[&id].running.as_ref().expect("the node has just handled an input").node;
         self.env.checks.on_stepped(now, id, node, stepped, &effects);
@@ -42,7 +120,7 @@ impl World {
                 return;
             }
         }
-        self.schedule_ticks(id);
+        self.hosts[&id].schedule_ticks(&mut self.env);
     }
 
     pub(super) fn lives(&self, id: NodeId, life: u64) -> bool {
@@ -68,91 +146,35 @@ impl World {
         }
     }
 
-    pub(super) fn tick(&mut self, id: NodeId, at: Time) {
-        let now = self.env.now();
-        let host = self.host(id);
-        let local = host.clock.local(now);
-        let running = host.up();
-        if running.tick_at == Some(at) {
-            running.tick_at = None;
-            // The deadline may have moved. As in the driver, a tick is only for deadlines that have passed.
-            if running.node.next_deadline().is_some_and(|deadline| deadline <= local) {
-                self.tick_node(id);
-            } else {
-                self.schedule_ticks(id);
-            }
-        }
-    }
-
-    /// Sets the timers of the node and its state machines to their next deadlines.
-    pub(super) fn schedule_ticks(&mut self, id: NodeId) {
-        let now = self.env.now();
-        let late = self.lateness(id);
-        let Some(host) = self.hosts.get_mut(id) else { return };
-        let Some(running) = &mut host.running else { return };
-        let due = |deadline: Option<Time>, scheduled: &mut Option<Time>| {
-            let at = Time(host.clock.when(deadline?).max(now).0 + late);
-            let is_sooner = scheduled.is_none_or(|scheduled| at < scheduled);
-            is_sooner.then(|| *scheduled.insert(at))
-        };
-        let node = due(running.node.next_deadline(), &mut running.tick_at);
-        let machines = running.machines.iter_mut().filter_map(|(group, worker)| {
-            let deadline = worker.machine.as_ref().and_then(Machine::next_deadline);
-            Some((*group, due(deadline, &mut worker.tick_at)?))
-        });
-        let machines: Vec<(GroupId, Time)> = machines.collect();
-        if let Some(at) = node {
-            self.schedule_local(id, at, Local::Tick { at });
-        }
-        for (group, at) in machines {
-            self.schedule_local(id, at, Local::MachineTick { group, at });
-        }
-    }
-
-    /// Timers are sometimes late. Then messages are handled before a tick that was due earlier.
-    fn lateness(&mut self, id: NodeId) -> u64 {
-        if !self.is_up(id) {
-            return 0;
-        }
-        let mut rng = self.env.timeline.decide(Topic::Tick, id);
-        match rng.below(LATE_TICK_CHANCE) {
-            0 => rng.below(LATE_TICK_MAX_NS),
-            _ => 0,
-        }
-    }
-
-    /// Sets all timers again after a change of the clock.
-    pub(super) fn reschedule_ticks(&mut self, id: NodeId) {
-        if let Some(running) = &mut self.host(id).running {
-            running.tick_at = None;
-            running.machines.values_mut().for_each(|worker| worker.tick_at = None);
-        }
-        self.schedule_ticks(id);
-    }
-
     fn execute(&mut self, id: NodeId, effect: Effect) {
+        let (host, env) = (&mut self.hosts[&id], &mut self.env);
         match effect {
             Effect::Append { group, write, log, then } => {
-                if let Some(oracle) = self.env.checks.group(group) {
-                    oracle.on_appended(self.env.timeline.now(), id, &log);
+                if let Some(oracle) = env.checks.group(group) {
+                    oracle.on_appended(env.timeline.now(), id, &log);
                 }
-                self.queue_log(id, LogJob::Append { group, write, log, then });
+                host.queue_log(LogJob::Append { group, write, log, then }, env);
             }
-            Effect::Persist { group, index } => self.persist_replica(id, group, index),
-            Effect::TablesFailed { detail, .. } => self.fail_replica(id, &detail),
-            Effect::CompactLog { group, upto } => self.queue_log(id, LogJob::Compact { group, upto }),
+            Effect::Persist { group, index } => {
+                host.up().schedule_persist_replica(group, index, &mut env.timeline)
+            }
+            Effect::TablesFailed { detail, .. } => {
+                let (running, disk) = host.up_with_disk();
+                running.fail_replica(&detail, disk, env);
+            }
+            Effect::CompactLog { group, upto } => host.queue_log(LogJob::Compact { group, upto }, env),
             Effect::Send { to, group, message } => self.send(id, to, group, &message),
             Effect::Apply { group, entries } => {
-                self.queue_machine(id, group, MachineInput::Apply { entries });
+                host.queue_machine(group, MachineInput::Apply { entries }, env);
             }
             Effect::ChangeMembers { command } => {
                 self.propose(id, command);
             }
             Effect::StoreSnapshot { group, piece } => {
-                self.queue_machine(id, group, MachineInput::StoreSnapshot { piece });
+                host.queue_machine(group, MachineInput::StoreSnapshot { piece }, env);
             }
             Effect::ReadReady { group, sequences, staleness } => {
-                self.host(id).up().machine(group).staleness = staleness;
+                host.up().machine(group).staleness = staleness;
                 for sequence in sequences {
                     self.on_readable(id, sequence);
                 }
@@ -162,34 +184,77 @@ impl World {
             }
             Effect::Fail { sequence, failure } => self.on_request_failed(sequence, failure),
             Effect::ReadSnapshot { group, request } => {
-                let delay = self.env.timeline.decide(Topic::SnapshotRead, id).below(2 * super::MS);
-                let at = Time(self.env.now().0 + delay);
-                self.schedule_local(id, at, Local::ReadSnapshot { group, request });
+                let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
+                env.timeline.schedule_local(
+                    host.incarnation(),
+                    delay,
+                    Local::ReadSnapshot { group, request },
+                );
             }
             Effect::Became { group, role, term, leader } => {
                 self.counts.elections += u64::from(role == Role::Leader);
                 if role == Role::Leader && self.network.is_partitioned() {
                     marks::ELECTED_IN_PARTITION.reach();
                 }
-                self.env.record_in(group, id, EventKind::Became { role, term, leader });
-                let node = &self.hosts[&id].running.as_ref().expect("the node is handling an input").node;
-                let oracle = self.env.checks.group(group).expect("every group has one");
-                oracle.on_became(self.env.timeline.now(), id, role, term, node);
-                self.queue_machine(id, group, MachineInput::Role { term, leads: role == Role::Leader });
+                env.record_in(group, id, EventKind::Became { role, term, leader });
+                let now = env.now();
+                env.oracle(group).on_became(now, id, role, term, &host.up().node);
+                host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
             }
             Effect::Respond { sequence, response } => self.on_redis_response(sequence, Ok(response)),
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => self.send_to_redis(id, group, message),
             Effect::Ignored { from, what, .. } => {
-                self.env.break_promise(
+                env.break_promise(
                     Invariant::Assertion,
                     format!("node {id} ignores a message of {from}: {what}"),
                 );
             }
             Effect::Diverged { index, .. } => {
-                self.env.break_promise(
+                env.break_promise(
                     Invariant::ReplicaEquality,
                     format!("node {id} finds that its state differs from its leader's at {index}"),
+                );
+            }
+        }
+    }
+
+    fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
+        let host = &mut self.hosts[&id];
+        let (local, life) = (host.clock.local(self.env.now()), host.life);
+        let installs = installs_snapshot(&input);
+        let (running, disk) = host.up_with_disk();
+        let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
+        self.count_step();
+        self.counts.snapshots += u64::from(installs);
+        if installs && self.network.is_partitioned() {
+            marks::SNAPSHOT_IN_PARTITION.reach();
+        }
+        for effect in effects {
+            self.execute_machine(id, group, effect);
+            if !self.survives_effect(id, life) {
+                return;
+            }
+        }
+        self.hosts[&id].schedule_ticks(&mut self.env);
+    }
+
+    fn execute_machine(&mut self, id: NodeId, group: GroupId, effect: MachineEffect) {
+        let (worker, env) = (self.hosts[&id].up().machine(group), &mut self.env);
+        match effect {
+            MachineEffect::Publish { view, .. } => worker.on_published(view, env),
+            MachineEffect::Stored(state) => worker.on_stored(state, env),
+            MachineEffect::Answer { sequence, answer } => self.on_answer(id, sequence, answer),
+            MachineEffect::ToNode(input) => worker.report(input, env),
+            MachineEffect::Members { list } => self.on_members(id, &list),
+            MachineEffect::Respond { sequence, response } => self.on_redis_response(sequence, response),
+            MachineEffect::Watch { stream, message } => self.on_watch_message(id, stream, message),
+            // Simulated clients do not subscribe.
+            MachineEffect::PublishMessages { .. } => {}
+            MachineEffect::Skipped { index, source } => {
+                env.break_promise(
+                    Invariant::Assertion,
+                    format!("node {id} cannot read entry {index}: {source}"),
                 );
             }
         }

@@ -3,7 +3,7 @@
 use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
-use super::{Event, MS, World, marks};
+use super::{Event, MS, World};
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use quorate_consensus::raft::{Entry, Payload};
@@ -159,7 +159,7 @@ impl World {
             FaultKind::ClockDrift { ppm, .. } => {
                 let now = self.env.now();
                 self.host(id).clock.set_drift(now, Some(*ppm));
-                self.reschedule_ticks(id);
+                self.hosts[&id].reschedule_ticks(&mut self.env);
             }
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
             FaultKind::Isolate { .. }
@@ -196,7 +196,7 @@ impl World {
             (FaultKind::ClockDrift { .. }, Some(id)) => {
                 let now = self.env.now();
                 self.host(id).clock.set_drift(now, None);
-                self.reschedule_ticks(id);
+                self.hosts[&id].reschedule_ticks(&mut self.env);
             }
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).crash_after = None,
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),
@@ -206,7 +206,7 @@ impl World {
 
     /// Restarts a node that has failed, as an operator would.
     fn operate(&mut self, id: NodeId) {
-        if self.hosts[&id].running.as_ref().is_some_and(super::host::Running::has_failed) {
+        if self.hosts[&id].running.as_ref().is_some_and(super::running::Running::has_failed) {
             self.crash_and_restart(id, false, 20 * MS);
         }
     }
@@ -226,7 +226,7 @@ impl World {
         }
         let now = self.env.now();
         self.host(id).clock.jump(now, by_ms);
-        self.reschedule_ticks(id);
+        self.hosts[&id].reschedule_ticks(&mut self.env);
     }
 
     pub(super) fn strobe(&mut self, fault: usize, forward: bool) {
@@ -272,16 +272,5 @@ impl World {
         if what == Wiped::Tables {
             self.env.checks.on_tables_deleted(id);
         }
-    }
-
-    /// Called after each batch. If a misdirected write was followed by enough batches to detect the loss, the power
-    /// fails. Returns whether the node is down now.
-    pub(super) fn note_astray(&mut self, id: NodeId) -> bool {
-        if !self.host(id).disk.on_batch() {
-            return false;
-        }
-        marks::WRITE_ASTRAY.reach();
-        self.crash_and_restart(id, true, 100 * MS);
-        true
     }
 }

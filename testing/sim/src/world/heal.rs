@@ -1,8 +1,8 @@
 //! Phase two: heals a core of nodes and checks that it serves requests.
 
-use super::host::Running;
 use super::keyspaces::region_name;
 use super::machine_worker::MachineWorker;
+use super::running::Running;
 use super::{Event, MS, World, marks};
 use crate::client::{RequestId, Response};
 use crate::trace::{Actor, EventKind};
@@ -104,7 +104,7 @@ impl World {
             self.crash(id, false);
         }
         if self.is_up(id) {
-            self.reschedule_ticks(id);
+            self.hosts[&id].reschedule_ticks(&mut self.env);
         } else {
             self.env.timeline.schedule(0, Event::Restart { node: id });
         }
@@ -168,7 +168,7 @@ impl World {
         }
         let running = |id: NodeId| self.hosts[&id].running.as_ref();
         let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &running(*id)?.node))).collect();
-        let view = |id, group| &*running(id).expect("the node is up").machines[&group].view;
+        let view = |id, group| running(id).expect("the node is up").machines()[&group].view().as_ref();
         self.env.checks.on_end(self.env.timeline.now(), self.healed_at.unwrap_or_default(), &nodes, view);
         self.env.checks.look();
     }
@@ -251,8 +251,8 @@ impl World {
             *until = Time(until.0 + self.settling_ns());
             self.run_until(*until);
             let running = self.hosts[&id].running.as_ref();
-            let is_busy =
-                running.is_some_and(|running| running.machines.values().any(MachineWorker::has_waiting_jobs));
+            let is_busy = running
+                .is_some_and(|running| running.machines().values().any(MachineWorker::has_waiting_jobs));
             if !is_busy || self.requests.open_among(requests).is_none() {
                 break;
             }

@@ -3,54 +3,25 @@
 use crate::scenario::Settings;
 use crate::world::clock::HostClock;
 use crate::world::disk::{DATA_DIR, HostDisk};
-use crate::world::event::{Event, Incarnation};
+use crate::world::environment::Environment;
+use crate::world::event::{Event, Incarnation, LogJob};
 use crate::world::keyspaces::Keyspaces;
-use crate::world::log_worker::LogWorker;
-use crate::world::machine_worker::MachineWorker;
+use crate::world::running::Running;
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
-use quorate_kv::watch::{HubOptions, StreamId};
-use quorate_membership::KnownMembers;
-use quorate_node::{Group, MachineInput, Node, ReadRequest, Shard, WallClocks, WriteRequest};
-use quorate_recovery::{Bootstrap, OpenError, Opened, OpenedGroup, OpenedReplica, Plan};
+use quorate_kv::watch::HubOptions;
+use quorate_node::MachineInput;
+use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
 use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions};
-use quorate_table::{Engine, LaggingEngine, Persist};
+use quorate_table::{Engine, LaggingEngine};
 use quorate_types::{ClusterId, DirectoryId, GroupId, LogIndex, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
-use std::ops::Index;
+use std::ops::{Index, IndexMut};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(400);
-
-/// The state of a running node.
-pub struct Running {
-    pub node: Node,
-    /// The state machine of each Raft group.
-    pub machines: BTreeMap<GroupId, MachineWorker>,
-    /// The tables of the leaderless replicas.
-    pub replica_tables: BTreeMap<GroupId, Arc<dyn Persist>>,
-    /// Whether the tables of a leaderless replica have failed.
-    pub has_failed_replica: bool,
-    /// The members that the node knows.
-    pub known: KnownMembers,
-    /// Their wall clocks.
-    pub clocks: WallClocks,
-    /// When the node last published its version.
-    pub published_at: Option<Time>,
-    /// The log of all shards.
-    pub log: LogWorker,
-    /// When the node's timer expires.
-    pub tick_at: Option<Time>,
-    /// Whether the node may take part in the cluster. Keeps the data directory locked.
-    pub bootstrap: Bootstrap,
-    /// The watch stream of each client, and the earliest time for its next message.
-    pub streams: BTreeMap<u64, (StreamId, Time)>,
-    pub last_stream: u64,
-    /// Collected requests to the default keyspace, for the next step of the node.
-    pub round: (Vec<WriteRequest>, Vec<ReadRequest>),
-}
 
 pub struct Host {
     pub id: NodeId,
@@ -92,10 +63,6 @@ impl Hosts {
         self.0.get((id.0 as usize).checked_sub(1)?)
     }
 
-    pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Host> {
-        self.0.get_mut((id.0 as usize).checked_sub(1)?)
-    }
-
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -117,6 +84,12 @@ impl Index<&NodeId> for Hosts {
 
     fn index(&self, id: &NodeId) -> &Host {
         self.get(*id).expect("hosts are never removed")
+    }
+}
+
+impl IndexMut<&NodeId> for Hosts {
+    fn index_mut(&mut self, id: &NodeId) -> &mut Host {
+        self.0.get_mut(id.0 as usize - 1).expect("hosts are never removed")
     }
 }
 
@@ -153,6 +126,41 @@ impl Host {
     /// If the node is down.
     pub fn up(&mut self) -> &mut Running {
         self.running.as_mut().expect("callers check that the node is up")
+    }
+
+    /// The running node and its disk. Panics like [`Self::up`].
+    pub fn up_with_disk(&mut self) -> (&mut Running, &mut HostDisk) {
+        (self.running.as_mut().expect("callers check that the node is up"), &mut self.disk)
+    }
+
+    /// See [`Running::schedule_ticks`].
+    pub fn schedule_ticks(&mut self, env: &mut Environment) {
+        if let Some(running) = &mut self.running {
+            running.schedule_ticks(&self.clock, &mut env.timeline);
+        }
+    }
+
+    /// See [`Running::reschedule_ticks`].
+    pub fn reschedule_ticks(&mut self, env: &mut Environment) {
+        if let Some(running) = &mut self.running {
+            running.reschedule_ticks(&self.clock, &mut env.timeline);
+        }
+    }
+
+    /// See [`Running::on_timer`].
+    pub fn on_timer(&mut self, group: Option<GroupId>, at: Time, env: &mut Environment) -> bool {
+        self.running
+            .as_mut()
+            .is_some_and(|running| running.on_timer(group, at, &self.clock, &mut env.timeline))
+    }
+
+    pub fn queue_log(&mut self, job: LogJob, env: &mut Environment) {
+        let (running, disk) = self.up_with_disk();
+        running.log.queue(job, disk, env);
+    }
+
+    pub fn queue_machine(&mut self, group: GroupId, job: MachineInput, env: &mut Environment) {
+        self.up().machine(group).queue(job, env);
     }
 
     /// Lets the cluster start at `first_index`: every node has applied the entries up to it, and no log contains them.
@@ -281,65 +289,5 @@ impl Host {
             || local,
             || seeds.next_u64(),
         )
-    }
-}
-
-impl Running {
-    /// Starts a node with the opened data.
-    #[must_use]
-    pub fn new(
-        opened: Opened,
-        (known, clocks): (KnownMembers, WallClocks),
-        settings: &Settings,
-        last_batch: Option<u64>,
-        now: Time,
-    ) -> Running {
-        let Opened { groups, replicas, log, bootstrap } = opened;
-        let (mut node, mut machines) = (Node::new(), BTreeMap::new());
-        for OpenedGroup { group, machine, .. } in groups {
-            machines.insert(group.id(), MachineWorker::new(machine, settings, now));
-            node.add(Shard::Raft(Box::new(group)));
-        }
-        let mut replica_tables = BTreeMap::new();
-        for OpenedReplica { replica, .. } in replicas {
-            replica_tables.insert(replica.id(), replica.persist_handle());
-            node.add(Shard::Leaderless(Box::new(replica)));
-        }
-        Running {
-            node,
-            machines,
-            replica_tables,
-            has_failed_replica: false,
-            known,
-            clocks,
-            published_at: None,
-            log: LogWorker::new(log, last_batch, now),
-            tick_at: None,
-            bootstrap,
-            streams: BTreeMap::new(),
-            last_stream: 0,
-            round: Default::default(),
-        }
-    }
-
-    #[must_use]
-    pub fn group(&self, id: GroupId) -> Option<&Group> {
-        self.node.groups().find(|group| group.id() == id)
-    }
-
-    /// The state machine of a Raft group.
-    ///
-    /// # Panics
-    /// If the node does not have this group.
-    pub fn machine(&mut self, group: GroupId) -> &mut MachineWorker {
-        self.machines.get_mut(&group).expect("every node hosts all groups")
-    }
-
-    /// Whether an operator must restart the node.
-    #[must_use]
-    pub fn has_failed(&self) -> bool {
-        self.log.has_failed()
-            || self.has_failed_replica
-            || self.machines.values().any(|worker| worker.machine.is_none())
     }
 }

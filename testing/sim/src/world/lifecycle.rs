@@ -1,15 +1,15 @@
 //! Starts, stops, pauses and resumes nodes.
 
 use super::noise::Topic;
+use super::running::Running;
 use super::{Event, Local, MS, World, marks};
 use crate::client::{Response, StreamEvent};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
-use crate::world::host::Running;
 use quorate_consensus::raft::Raft;
 use quorate_membership::Bootstrapper;
+use quorate_node::WallClocks;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Machine, WallClocks};
 use quorate_recovery::{Bootstrap, Opened, Registration};
 use quorate_types::{GroupId, NodeId, Time};
 
@@ -93,19 +93,18 @@ impl World {
         let (groups, new_replicas) = (opened.other_groups(), opened.new_replicas());
         let clocks = WallClocks::new(id, self.hosts[&id].clock.local(now));
         let last_batch = self.hosts[&id].disk.last_batch();
-        let mut running = Running::new(opened, (known, clocks), &self.env.scenario.settings, last_batch, now);
-        if self.records_members()
-            && let Some(Machine::Keys(machine)) = &mut running.machine(DEFAULT_GROUP).machine
-        {
+        let mut running =
+            Running::new(self.hosts[&id].incarnation(), opened, (known, clocks), last_batch, &self.env);
+        if self.records_members() {
             let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
             let bootstrapper = Bootstrapper::new(id, initial, id.0, groups);
-            machine.set_bootstrapper(bootstrapper.with_replicas(new_replicas));
+            running.machine(DEFAULT_GROUP).set_bootstrapper(bootstrapper.with_replicas(new_replicas));
         }
         let raft = running.group(self.env.keyspaces.main()).expect("every node hosts all groups").raft();
         let words =
             format!("log up to {}, applied {}, term {}", raft.last_index(), raft.applied(), raft.term());
-        for (group, worker) in &running.machines {
-            self.env.oracle(*group).on_started(now, id, &running.node, worker.stored.at.index, &worker.view);
+        for (group, worker) in running.machines() {
+            self.env.oracle(*group).on_started(now, id, &running.node, worker.stored_index(), worker.view());
         }
         for replica in running.node.replicas() {
             let oracle = self.env.checks.shard(replica.id()).expect("every shard has one");
@@ -118,11 +117,11 @@ impl World {
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { words });
-        self.schedule_ticks(id);
+        self.hosts[&id].schedule_ticks(&mut self.env);
         for group in self.raft_groups() {
-            self.schedule_persist(id, group);
+            self.hosts[&id].up().machine(group).schedule_persist(&mut self.env);
         }
-        let list = self.host(id).up().machine(DEFAULT_GROUP).view.members().clone();
+        let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
         self.on_members(id, &list);
         self.refresh_needs(id);
         self.schedule_look(id);

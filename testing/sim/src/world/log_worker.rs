@@ -1,10 +1,12 @@
 //! The log thread of a node. It collects writes, writes and syncs them as one batch, and then reports.
 
+use super::disk::HostDisk;
+use super::environment::Environment;
+use super::event::{Incarnation, Local, LogJob};
 use super::noise::Topic;
-use super::{Local, World, marks};
+use super::{MS, marks};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
-use crate::world::event::LogJob;
 use quorate_consensus::raft::{LogWrite, WriteId};
 use quorate_node::{Input, PeerMessage};
 use quorate_recovery::Log;
@@ -60,6 +62,7 @@ fn position(log: &Log) -> (u64, u64) {
 
 /// The log of a node, with its job queue.
 pub struct LogWorker {
+    owner: Incarnation,
     /// `None` after it has failed.
     log: Option<Log>,
     jobs: VecDeque<LogJob>,
@@ -69,14 +72,15 @@ pub struct LogWorker {
     keeps_house: bool,
     /// Reports arrive in order, none before this time.
     reports_at: Time,
-    /// See [`HostDisk::set_last_batch`](super::disk::HostDisk::set_last_batch).
+    /// See [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
 }
 
 impl LogWorker {
     #[must_use]
-    pub fn new(log: Log, last_batch: Option<u64>, now: Time) -> LogWorker {
+    pub fn new(owner: Incarnation, log: Log, last_batch: Option<u64>, now: Time) -> LogWorker {
         LogWorker {
+            owner,
             log: Some(log),
             jobs: VecDeque::new(),
             writing: 0,
@@ -169,125 +173,98 @@ impl LogWorker {
         self.jobs.clear();
         self.reports_at
     }
-}
 
-impl World {
-    pub(super) fn queue_log(&mut self, id: NodeId, job: LogJob) {
-        let worker = &mut self.host(id).up().log;
-        if !worker.has_failed() {
-            worker.jobs.push_back(job);
-            self.start_log(id);
+    pub fn queue(&mut self, job: LogJob, disk: &HostDisk, env: &mut Environment) {
+        if !self.has_failed() {
+            self.jobs.push_back(job);
+            self.start(disk, env);
         }
     }
 
     /// Starts the next batch if the log is idle.
-    fn start_log(&mut self, id: NodeId) {
-        let ready = self.host(id).up().log.ready();
+    fn start(&mut self, disk: &HostDisk, env: &mut Environment) {
+        let ready = self.ready();
         if ready == 0 {
             return;
         }
-        let mut rng = self.env.timeline.decide(Topic::LogBatch, id);
-        let disk = &self.env.scenario.settings.disk;
-        let count = ready.min(1 + rng.below(disk.max_batch) as usize);
-        let slow_us = self.hosts[&id].disk.slow_sync_us();
-        let delay = 1000 * (rng.below(disk.sync_max_us + 1) + slow_us) + rng.below(1000);
-        self.host(id).up().log.writing = count;
-        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::LogDone);
+        let mut rng = env.timeline.decide(Topic::LogBatch, self.owner.node);
+        let settings = &env.scenario.settings.disk;
+        self.writing = ready.min(1 + rng.below(settings.max_batch) as usize);
+        let delay = 1000 * (rng.below(settings.sync_max_us + 1) + disk.slow_sync_us()) + rng.below(1000);
+        env.timeline.schedule_local(self.owner, delay, Local::LogDone);
     }
 
-    /// The write and the sync of a batch have returned.
-    pub(super) fn finish_log(&mut self, id: NodeId) {
-        match self.host(id).up().log.finish() {
-            Some(Ok(batch)) => self.on_written(id, batch),
-            Some(Err(error)) => self.fail_log(id, &error),
-            None => {}
+    /// The write and the sync of a batch have returned. Returns whether the power must fail now, because enough batches
+    /// have followed a misdirected write to detect the loss.
+    #[must_use]
+    pub fn on_done(&mut self, disk: &mut HostDisk, env: &mut Environment) -> bool {
+        let batch = match self.finish() {
+            Some(Ok(batch)) => batch,
+            Some(Err(error)) => {
+                self.on_failure(&error, disk, env);
+                return false;
+            }
+            None => return false,
+        };
+        if !batch.writes.is_empty() {
+            self.report(batch, env);
+            if disk.on_batch() {
+                return true;
+            }
         }
+        self.start(disk, env);
+        if self.plan_maintenance() {
+            env.timeline.schedule_local(self.owner, IDLE_BEFORE_HOUSEKEEPING_NS, Local::Housekeeping);
+        }
+        false
     }
 
-    fn on_written(&mut self, id: NodeId, batch: Batch) {
-        let Batch { writes, newest, then } = batch;
-        let now = self.env.now();
+    fn report(&mut self, Batch { writes, newest, then }: Batch, env: &mut Environment) {
+        let (now, id) = (env.now(), self.owner.node);
         let mut last = BTreeMap::new();
         for (group, write) in &writes {
-            self.env.checks.on_persisted(now, id, *group, write);
+            env.checks.on_persisted(now, id, *group, write);
             last.extend(write.entries.last().map(|entry| (*group, entry.index)));
         }
         for (group, last) in last {
-            self.env.record_in(group, id, EventKind::Persisted { last });
+            env.record_in(group, id, EventKind::Persisted { last });
         }
-        if !writes.is_empty() {
-            let delay = self.env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
-            let at = self.host(id).up().log.report_at(Time(now.0 + delay));
-            self.schedule_local(id, at, Local::LogReport { writes: newest, then });
-        }
-        if !writes.is_empty() && self.note_astray(id) {
-            return;
-        }
-        self.start_log(id);
-        if self.host(id).up().log.plan_maintenance() {
-            self.env.timeline.schedule_local(
-                self.hosts[&id].incarnation(),
-                IDLE_BEFORE_HOUSEKEEPING_NS,
-                Local::Housekeeping,
-            );
-        }
+        let delay = env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
+        let at = self.report_at(Time(now.0 + delay));
+        env.timeline.schedule_local_at(self.owner, at, Local::LogReport { writes: newest, then });
     }
 
-    pub(super) fn on_log_report(
-        &mut self,
-        id: NodeId,
-        writes: BTreeMap<GroupId, WriteId>,
-        then: Vec<(NodeId, GroupId, PeerMessage)>,
-    ) {
-        let life = self.hosts[&id].life;
-        for (to, group, message) in then {
-            self.send(id, to, group, &message);
-            if !self.survives_effect(id, life) {
-                return;
-            }
-        }
-        for (group, write) in writes {
-            if self.lives(id, life) {
-                self.step(id, Input::Persisted { group, write });
-            }
-        }
-    }
-
-    /// Does one step of log maintenance, if the log is idle.
-    pub(super) fn maintain_log(&mut self, id: NodeId) {
-        let worker = &mut self.host(id).up().log;
-        let delay = if worker.is_writing() { IDLE_BEFORE_HOUSEKEEPING_NS } else { super::MS };
-        match worker.maintain() {
+    /// Does one step of maintenance if the log is idle, and schedules the next one.
+    pub fn on_housekeeping(&mut self, disk: &HostDisk, env: &mut Environment) {
+        let delay = if self.is_writing() { IDLE_BEFORE_HOUSEKEEPING_NS } else { MS };
+        match self.maintain() {
             Ok(false) => {}
-            Ok(true) => {
-                self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Housekeeping)
-            }
-            Err(error) => self.fail_log(id, &error),
+            Ok(true) => env.timeline.schedule_local(self.owner, delay, Local::Housekeeping),
+            Err(error) => self.on_failure(&error, disk, env),
         }
     }
 
-    fn fail_log(&mut self, id: NodeId, error: &WalError) {
+    fn on_failure(&mut self, error: &WalError, disk: &HostDisk, env: &mut Environment) {
         marks::LOG_FAILED.reach();
-        self.env.timeline.note(id, || format!("the log fails: {error}"));
-        let at = self.host(id).up().log.fail();
-        if !self.hosts[&id].disk.may_log_fail() {
-            return self
-                .env
-                .break_promise(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
+        let id = self.owner.node;
+        env.timeline.note(id, || format!("the log fails: {error}"));
+        let at = self.fail();
+        if !disk.may_log_fail() {
+            return env.break_promise(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
         }
-        self.schedule_local(id, at, Local::Report(Input::DiskFailed));
+        env.timeline.schedule_local_at(self.owner, at, Local::Report(Input::DiskFailed));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LogJob, LogWorker};
+    use super::{Incarnation, LogJob, LogWorker};
     use quorate_recovery::Log;
-    use quorate_types::{GroupId, LogIndex, Time};
+    use quorate_types::{GroupId, LogIndex, NodeId, Time};
 
     #[test]
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
-        let mut worker = LogWorker::new(Log::Memory, None, Time(5));
+        let mut worker = LogWorker::new(Incarnation { node: NodeId(1), life: 1 }, Log::Memory, None, Time(5));
         worker.jobs.extend((1..=3).map(|upto| LogJob::Compact { group: GroupId(1), upto: LogIndex(upto) }));
         assert_eq!(worker.ready(), 3);
         worker.writing = 2;

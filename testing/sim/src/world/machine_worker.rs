@@ -1,19 +1,20 @@
 //! The threads of a state machine: the apply thread, and the maintenance thread that persists tables and reads
 //! snapshots.
 
+use super::disk::HostDisk;
+use super::environment::Environment;
+use super::event::{Incarnation, Local, Timer};
 use super::noise::Topic;
-use super::{Local, MS, World, marks};
-use crate::scenario::Settings;
+use super::{MS, marks};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_kv::{Kv, View};
-use quorate_membership::{ClusterVersion, Members};
-use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_membership::Bootstrapper;
 use quorate_node::{
     Input, Machine, MachineEffect, MachineInput, PieceRequest, SnapshotReader, Staleness, StoredState,
 };
 use quorate_table::{MemoryTables, Persist};
-use quorate_types::{GroupId, LogIndex, NodeId, Time};
+use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -26,12 +27,13 @@ const FORGET_CHANCE: u64 = 8;
 
 /// The state machine of a group, with its job queue.
 pub struct MachineWorker {
+    owner: Incarnation,
+    group: GroupId,
     /// `None` after it has failed.
-    pub machine: Option<Machine>,
-    /// The newest published view of the keys. Always empty for Redis data.
-    pub view: Arc<View>,
+    machine: Option<Machine>,
+    view: Arc<View>,
     /// What the tables contain.
-    pub stored: StoredState,
+    stored: StoredState,
     pub staleness: Staleness,
     /// Reads snapshots for other nodes.
     reader: SnapshotReader,
@@ -44,30 +46,31 @@ pub struct MachineWorker {
     durable: LogIndex,
     /// Reports arrive in order, none before this time.
     reports_at: Time,
-    /// When the timer of the state machine expires.
-    pub tick_at: Option<Time>,
+    pub timer: Timer,
 }
 
 impl MachineWorker {
     #[must_use]
-    pub fn new(machine: Machine, settings: &Settings, now: Time) -> Self {
+    pub fn new(owner: Incarnation, group: GroupId, machine: Machine, env: &Environment) -> Self {
         let stored = machine.stored();
         let view = match &machine {
             Machine::Keys(machine) => machine.view(),
             Machine::Redis(_) => Kv::open(Box::new(MemoryTables::new())).expect("memory").view(),
         };
         MachineWorker {
+            owner,
+            group,
             machine: Some(machine),
             durable: stored.at.index,
             stored,
             view,
             staleness: Staleness::default(),
-            reader: SnapshotReader::new(settings.snapshot_piece_bytes as usize),
+            reader: SnapshotReader::new(env.scenario.settings.snapshot_piece_bytes as usize),
             jobs: VecDeque::new(),
             is_working: false,
             persisting: None,
-            reports_at: now,
-            tick_at: None,
+            reports_at: env.now(),
+            timer: Timer::default(),
         }
     }
 
@@ -76,78 +79,89 @@ impl MachineWorker {
     pub fn has_waiting_jobs(&self) -> bool {
         self.jobs.len() > 1
     }
-}
 
-impl World {
-    pub(super) fn queue_machine(&mut self, id: NodeId, group: GroupId, job: MachineInput) {
-        self.host(id).up().machine(group).jobs.push_back(job);
-        self.start_machine(id, group);
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.machine.is_none()
     }
 
-    fn start_machine(&mut self, id: NodeId, group: GroupId) {
-        let worker = self.host(id).up().machine(group);
-        if worker.is_working || worker.jobs.is_empty() || worker.machine.is_none() {
+    /// The newest published view of the keys. Always empty for Redis data.
+    #[must_use]
+    pub fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// The last entry whose effects are in the tables.
+    #[must_use]
+    pub fn stored_index(&self) -> LogIndex {
+        self.stored.at.index
+    }
+
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.machine.as_ref()?.next_deadline()
+    }
+
+    pub fn set_bootstrapper(&mut self, bootstrapper: Bootstrapper) {
+        if let Some(Machine::Keys(machine)) = &mut self.machine {
+            machine.set_bootstrapper(bootstrapper);
+        }
+    }
+
+    pub fn queue(&mut self, job: MachineInput, env: &mut Environment) {
+        self.jobs.push_back(job);
+        self.start(env);
+    }
+
+    /// Starts the oldest job if the state machine is idle.
+    pub fn start(&mut self, env: &mut Environment) {
+        if self.is_working || self.jobs.is_empty() || self.machine.is_none() {
             return;
         }
-        worker.is_working = true;
-        let max = self.env.scenario.settings.apply_max_us;
-        let delay = 1000 * self.env.timeline.decide(Topic::MachineJob, id).below(max + 1);
-        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::MachineDone { group });
+        self.is_working = true;
+        let max = env.scenario.settings.apply_max_us;
+        let delay = 1000 * env.timeline.decide(Topic::MachineJob, self.owner.node).below(max + 1);
+        env.timeline.schedule_local(self.owner, delay, Local::MachineDone { group: self.group });
     }
 
-    /// Finishes the oldest job, sometimes together with the entries behind it.
-    pub(super) fn finish_machine(&mut self, id: NodeId, group: GroupId) {
-        let joins = self.env.timeline.decide(Topic::MachineJob, id).chance(1, 2);
-        let worker = self.host(id).up().machine(group);
-        worker.is_working = false;
-        let Some(mut job) = worker.jobs.pop_front() else { return };
-        while joins && let Some(next) = worker.jobs.pop_front() {
+    /// Removes the oldest job, sometimes together with the entries behind it.
+    pub fn take_job(&mut self, env: &mut Environment) -> Option<MachineInput> {
+        let joins = env.timeline.decide(Topic::MachineJob, self.owner.node).chance(1, 2);
+        self.is_working = false;
+        let mut job = self.jobs.pop_front()?;
+        while joins && let Some(next) = self.jobs.pop_front() {
             if let Some(next) = job.join(next) {
-                worker.jobs.push_front(next);
+                self.jobs.push_front(next);
                 break;
             }
         }
-        self.step_machine(id, group, job);
-        if self.is_up(id) {
-            self.start_machine(id, group);
-        }
+        Some(job)
     }
 
-    pub(super) fn tick_machine(&mut self, id: NodeId, group: GroupId, at: Time) {
-        let now = self.env.now();
-        let host = self.host(id);
-        let local = host.clock.local(now);
-        let worker = host.up().machine(group);
-        if worker.tick_at == Some(at) {
-            worker.tick_at = None;
-            let deadline = worker.machine.as_ref().and_then(Machine::next_deadline);
-            if deadline.is_some_and(|deadline| deadline <= local) {
-                self.step_machine(id, group, MachineInput::Tick);
-            } else {
-                self.schedule_ticks(id);
-            }
-        }
-    }
-
-    fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
-        let (now, life) = (self.env.now(), self.hosts[&id].life);
-        let host = self.hosts.get_mut(id).expect("the node is up");
-        let local = host.clock.local(now);
-        let oracle = self.env.checks.group(group).expect("every group has one");
-        let Some(machine) = &mut host.up().machine(group).machine else { return };
+    /// Passes an input to the state machine and returns its effects. `None` if it has failed, now or before.
+    pub fn step(
+        &mut self,
+        local: Time,
+        input: MachineInput,
+        disk: &HostDisk,
+        env: &mut Environment,
+    ) -> Option<Vec<MachineEffect>> {
+        let (now, id, group) = (env.now(), self.owner.node, self.group);
+        let (machine, oracle) = (self.machine.as_mut()?, env.oracle(group));
         if let MachineInput::Apply { entries } = &input {
             for entry in entries {
                 oracle.on_apply(now, id, entry);
             }
         }
-        let installs = matches!(&input, MachineInput::StoreSnapshot { piece } if piece.last);
+        let installs = installs_snapshot(&input);
         let applies = match &input {
             MachineInput::Apply { entries } => entries.last().map(|last| (last.index, last.term)),
             _ => None,
         };
         let mut effects = Vec::new();
         if let Err(failure) = machine.step(local, input, &mut effects) {
-            return self.fail_machine(id, group, &failure.to_string());
+            self.on_failure(&failure.to_string(), disk, env);
+            return None;
         }
         if let Machine::Redis(machine) = machine {
             machine.check_invariants();
@@ -155,141 +169,92 @@ impl World {
                 oracle.on_redis_state(now, id, machine.state());
             }
         }
-        let installed = installs.then(|| machine.stored().at.index);
-        self.count_step();
         if let Some((index, term)) = applies {
-            self.env.record_in(group, id, EventKind::Applied { index, term });
+            env.record_in(group, id, EventKind::Applied { index, term });
         }
-        if let Some(index) = installed {
-            self.counts.snapshots += 1;
-            if self.network.is_partitioned() {
-                marks::SNAPSHOT_IN_PARTITION.reach();
-            }
-            self.env.record_in(group, id, EventKind::Installed { index });
+        if installs {
+            env.record_in(group, id, EventKind::Installed { index: machine.stored().at.index });
         }
-        for effect in effects {
-            self.execute_machine(id, group, effect);
-            if !self.survives_effect(id, life) {
-                return;
-            }
-        }
-        self.schedule_ticks(id);
+        Some(effects)
     }
 
-    fn fail_machine(&mut self, id: NodeId, group: GroupId, words: &str) {
-        let is_planned = self.hosts[&id].disk.may_tables_fail();
-        if !is_planned {
-            return self.env.break_promise(
-                Invariant::Assertion,
-                format!("the state machine of node {id} fails: {words}"),
-            );
+    fn on_failure(&mut self, words: &str, disk: &HostDisk, env: &mut Environment) {
+        let (id, group) = (self.owner.node, self.group);
+        if !disk.may_tables_fail() {
+            let words = format!("the state machine of node {id} fails: {words}");
+            return env.break_promise(Invariant::Assertion, words);
         }
         marks::MACHINE_FAILED.reach();
-        self.env.timeline.note(id, || format!("the state machine fails: {words}"));
-        let worker = self.host(id).up().machine(group);
-        worker.machine = None;
-        worker.jobs.clear();
-        self.env.oracle(group).on_redis_failed(id);
-        self.report(id, group, Input::MachineFailed { group });
+        env.timeline.note(id, || format!("the state machine fails: {words}"));
+        self.machine = None;
+        self.jobs.clear();
+        env.oracle(group).on_redis_failed(id);
+        self.report(Input::MachineFailed { group }, env);
     }
 
-    fn execute_machine(&mut self, id: NodeId, group: GroupId, effect: MachineEffect) {
-        match effect {
-            MachineEffect::Publish { view, .. } => {
-                let now = self.env.now();
-                self.env.oracle(group).on_published(now, id, &view);
-                let worker = self.host(id).up().machine(group);
-                worker.stored = view.as_ref().into();
-                worker.view = view;
-            }
-            MachineEffect::Stored(state) => {
-                let now = self.env.now();
-                self.env.oracle(group).on_stored(now, id, state.at.index);
-                self.host(id).up().machine(group).stored = state;
-            }
-            MachineEffect::Answer { sequence, answer } => self.on_answer(id, sequence, answer),
-            MachineEffect::ToNode(input) => self.report(id, group, input),
-            MachineEffect::Members { list } => self.on_members(id, &list),
-            MachineEffect::Respond { sequence, response } => self.on_redis_response(sequence, response),
-            MachineEffect::Watch { stream, message } => self.on_watch_message(id, stream, message),
-            // Simulated clients do not subscribe.
-            MachineEffect::PublishMessages { .. } => {}
-            MachineEffect::Skipped { index, source } => {
-                self.env.break_promise(
-                    Invariant::Assertion,
-                    format!("node {id} cannot read entry {index}: {source}"),
-                );
-            }
-        }
+    pub fn on_published(&mut self, view: Arc<View>, env: &mut Environment) {
+        let now = env.now();
+        env.oracle(self.group).on_published(now, self.owner.node, &view);
+        self.stored = view.as_ref().into();
+        self.view = view;
     }
 
-    /// Passes a new member list from the state machine of the default keyspace to the whole node.
-    pub(super) fn on_members(&mut self, id: NodeId, list: &Arc<Members>) {
-        if !list.present.is_empty() {
-            let running = self.host(id).up();
-            let before = running.known.list().version;
-            if before > ClusterVersion::default() && before < list.version {
-                marks::CLUSTER_UPGRADED.reach();
-            }
-            running.known.set_list(list.clone());
-            running.clocks.set_members(list);
-            self.refresh_needs(id);
-            self.report(id, DEFAULT_GROUP, Input::Members { list: list.clone() });
-        }
+    pub fn on_stored(&mut self, state: StoredState, env: &mut Environment) {
+        let now = env.now();
+        env.oracle(self.group).on_stored(now, self.owner.node, state.at.index);
+        self.stored = state;
     }
 
-    /// Passes a report of a state machine to the node, in order.
-    fn report(&mut self, id: NodeId, group: GroupId, input: Input) {
-        let delay = self.env.timeline.decide(Topic::Report, id).below(REPORT_MAX_NS);
-        let at = Time(self.env.now().0 + delay);
-        let reports_at = &mut self.host(id).up().machine(group).reports_at;
-        let at = (*reports_at).max(at);
-        *reports_at = at;
-        self.schedule_local(id, at, Local::Report(input));
+    /// Passes a report of the state machine to the node, in order.
+    pub fn report(&mut self, input: Input, env: &mut Environment) {
+        let delay = env.timeline.decide(Topic::Report, self.owner.node).below(REPORT_MAX_NS);
+        self.reports_at = self.reports_at.max(Time(env.now().0 + delay));
+        env.timeline.schedule_local_at(self.owner, self.reports_at, Local::Report(input));
     }
 
-    /// Schedules persisting the tables of a group.
-    pub(super) fn schedule_persist(&mut self, id: NodeId, group: GroupId) {
-        let every_ns = self.env.scenario.settings.disk.persist_every_ms * MS;
-        let delay = every_ns / 2 + self.env.timeline.decide(Topic::Persist, id).below(every_ns + 1);
-        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Persist { group });
+    /// Schedules persisting the tables.
+    pub fn schedule_persist(&self, env: &mut Environment) {
+        let every_ns = env.scenario.settings.disk.persist_every_ms * MS;
+        let delay = every_ns / 2 + env.timeline.decide(Topic::Persist, self.owner.node).below(every_ns + 1);
+        env.timeline.schedule_local(self.owner, delay, Local::Persist { group: self.group });
     }
 
-    pub(super) fn begin_persist(&mut self, id: NodeId, group: GroupId) {
-        let mut rng = self.env.timeline.decide(Topic::Persist, id);
-        let worker = self.host(id).up().machine(group);
-        let index = worker.stored.at.index;
+    pub fn begin_persist(&mut self, env: &mut Environment) {
+        let mut rng = env.timeline.decide(Topic::Persist, self.owner.node);
+        let (group, index) = (self.group, self.stored.at.index);
         if rng.chance(1, FORGET_CHANCE) {
-            worker.reader.forget_idle(index);
+            self.reader.forget_idle(index);
         }
         // As in the maintenance thread: take the state first, then the handle. In between, a snapshot can replace the
         // tables.
-        worker.persisting = worker.machine.as_ref().map(Machine::persist_handle);
-        let at = Time(self.env.now().0 + rng.below(PERSIST_MAX_NS));
-        self.schedule_local(id, at, Local::Persisted { group, index });
+        self.persisting = self.machine.as_ref().map(Machine::persist_handle);
+        env.timeline.schedule_local(self.owner, rng.below(PERSIST_MAX_NS), Local::Persisted { group, index });
     }
 
-    pub(super) fn end_persist(&mut self, id: NodeId, group: GroupId, index: LogIndex) {
-        let worker = self.host(id).up().machine(group);
-        let Some(persisting) = worker.persisting.take().filter(|_| worker.machine.is_some()) else {
-            return;
-        };
-        if index > worker.durable {
-            if let Err(error) = persisting.persist() {
-                return self.fail_machine(id, group, &error.to_string());
-            }
-            worker.durable = index;
-            self.step(id, Input::Durable { group, index });
+    /// Returns whether more entries are durable than before. `None` if the state machine has failed, now or before.
+    pub fn end_persist(&mut self, index: LogIndex, disk: &HostDisk, env: &mut Environment) -> Option<bool> {
+        let persisting = self.persisting.take().filter(|_| self.machine.is_some())?;
+        if index <= self.durable {
+            return Some(false);
         }
-        if self.is_up(id) {
-            self.schedule_persist(id, group);
+        if let Err(error) = persisting.persist() {
+            self.on_failure(&error.to_string(), disk, env);
+            return None;
         }
+        self.durable = index;
+        Some(true)
     }
 
-    pub(super) fn read_snapshot(&mut self, id: NodeId, group: GroupId, request: &PieceRequest) {
-        let worker = self.host(id).up().machine(group);
+    /// Reads a piece of a snapshot, and returns it as an input for the node.
+    pub fn read_snapshot(&mut self, request: &PieceRequest) -> Input {
         // If a piece cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.
-        let piece = worker.reader.read(&worker.stored, request).unwrap_or_default();
-        self.step(id, Input::SnapshotRead { group, to: request.to, piece });
+        let piece = self.reader.read(&self.stored, request).unwrap_or_default();
+        Input::SnapshotRead { group: self.group, to: request.to, piece }
     }
+}
+
+/// Whether this is the last piece of a snapshot.
+#[must_use]
+pub fn installs_snapshot(input: &MachineInput) -> bool {
+    matches!(input, MachineInput::StoreSnapshot { piece } if piece.last)
 }

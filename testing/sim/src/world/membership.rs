@@ -8,10 +8,11 @@ use super::keyspaces::region_name;
 use super::noise::Topic;
 use super::{Event, MS, World, marks};
 use crate::client::member;
-use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, MemberCommand};
+use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, MemberCommand, Members};
 use quorate_node::Input;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{NodeId, Time};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// In 1 of this many runs, the initial members are upgraded one after the other.
@@ -62,7 +63,7 @@ impl World {
         if !is_due || running.published_at.is_some_and(|at| now.since(at) < PUBLISH_PAUSE) {
             return;
         }
-        let members = running.machine(DEFAULT_GROUP).view.members().clone();
+        let members = running.machine(DEFAULT_GROUP).view().members().clone();
         let Some(listed) = members.present.get(&id) else { return };
         let own = Member { version: ClusterVersion::SUPPORTED, ..listed.clone() };
         if let Some(command) = MemberCommand::to_update(listed, &own) {
@@ -76,6 +77,24 @@ impl World {
         let is_initial = id.0 <= self.env.scenario.nodes;
         let is_new = is_initial && self.hosts[&id].life == 1 && self.env.scenario.settings.first_index == 0;
         KnownMembers::new(id, if is_initial { self.initial_list() } else { Vec::new() }, is_new)
+    }
+
+    /// Passes a new member list from the state machine of the default keyspace to the whole node.
+    pub(super) fn on_members(&mut self, id: NodeId, list: &Arc<Members>) {
+        if !list.present.is_empty() {
+            let running = self.host(id).up();
+            let before = running.known.list().version;
+            if before > ClusterVersion::default() && before < list.version {
+                marks::CLUSTER_UPGRADED.reach();
+            }
+            running.known.set_list(list.clone());
+            running.clocks.set_members(list);
+            self.refresh_needs(id);
+            self.hosts[&id]
+                .up()
+                .machine(DEFAULT_GROUP)
+                .report(Input::Members { list: list.clone() }, &mut self.env);
+        }
     }
 
     /// Updates what the groups of `id` need.

@@ -28,6 +28,7 @@ pub(crate) mod noise;
 mod old_copies;
 mod redis;
 mod requests;
+mod running;
 mod sessions;
 mod timeline;
 mod wall_clocks;
@@ -108,7 +109,7 @@ impl World {
             let settings = self.env.scenario.settings.clone();
             let initial_members = self.env.initial_members();
             if initial_members.contains(&id) {
-                let host = self.hosts.get_mut(id).expect("hosts are never removed");
+                let host = &mut self.hosts[&id];
                 host.age(&settings, &self.env.keyspaces, &initial_members, Time(MS))
                     .expect("a disk without faults");
             }
@@ -194,24 +195,6 @@ impl World {
         }
     }
 
-    fn handle_local(&mut self, id: NodeId, what: Local) {
-        match what {
-            Local::Tick { at } => self.tick(id, at),
-            Local::MachineTick { group, at } => self.tick_machine(id, group, at),
-            Local::LogDone => self.finish_log(id),
-            Local::LogReport { writes, then } => self.on_log_report(id, writes, then),
-            Local::Round => self.finish_round(id),
-            Local::Housekeeping => self.maintain_log(id),
-            Local::MachineDone { group } => self.finish_machine(id, group),
-            Local::Report(input) => self.step(id, input),
-            Local::Persist { group } => self.begin_persist(id, group),
-            Local::Persisted { group, index } => self.end_persist(id, group, index),
-            Local::ReplicaPersisted { group, index } => self.on_replica_persisted(id, group, index),
-            Local::ReadSnapshot { group, request } => self.read_snapshot(id, group, &request),
-            Local::Watched { client, stream, message } => self.on_watched(id, client, stream, message),
-        }
-    }
-
     fn hold(&mut self, id: NodeId, event: Event) {
         if let Some(held) = &mut self.host(id).held {
             held.push(event);
@@ -223,7 +206,7 @@ impl World {
     }
 
     fn host(&mut self, id: NodeId) -> &mut Host {
-        self.hosts.get_mut(id).expect("hosts are never removed")
+        &mut self.hosts[&id]
     }
 
     fn is_up(&self, id: NodeId) -> bool {

@@ -20,7 +20,7 @@ impl World {
     /// Sends a message to the Redis state machine of `id`.
     pub(super) fn send_to_redis(&mut self, id: NodeId, group: GroupId, message: ToMachine) {
         let unix = self.unix(id);
-        self.queue_machine(id, group, MachineInput::Redis { message, unix });
+        self.hosts[&id].queue_machine(group, MachineInput::Redis { message, unix }, &mut self.env);
     }
 
     pub(super) fn request_redis(
@@ -73,7 +73,7 @@ impl World {
     ) {
         let now = self.env.now();
         self.await_answer(node, group, request, !body.is_read());
-        let is_served = self.host(node).up().machine(group).machine.is_some();
+        let is_served = !self.host(node).up().machine(group).has_failed();
         let due = timeout.filter(|_| is_served).map(|timeout| self.due(timeout));
         self.env.oracle(group).on_redis_request(now, (node, request), (&body, seen, max_staleness), due);
         // Blocking commands have their own timeout.

@@ -162,13 +162,21 @@ impl World {
                 let Some(stream) = self.stream_of(node, client) else { return };
                 let now = self.env.now();
                 self.env.oracle(DEFAULT_GROUP).on_watch_request(now, node, client, &request);
-                self.queue_machine(node, DEFAULT_GROUP, MachineInput::Watch { stream, request });
+                self.hosts[&node].queue_machine(
+                    DEFAULT_GROUP,
+                    MachineInput::Watch { stream, request },
+                    &mut self.env,
+                );
             }
             RequestKind::CloseStream { client } => {
                 let Some(stream) = self.stream_of(node, client) else { return };
                 self.host(node).up().streams.remove(&client);
                 self.env.oracle(DEFAULT_GROUP).on_stream_gone(client);
-                self.queue_machine(node, DEFAULT_GROUP, MachineInput::CloseStream { stream });
+                self.hosts[&node].queue_machine(
+                    DEFAULT_GROUP,
+                    MachineInput::CloseStream { stream },
+                    &mut self.env,
+                );
             }
         }
     }
@@ -250,7 +258,7 @@ impl World {
         let Some(running) = running else {
             return self.respond(request, Response::Gone { sent: false });
         };
-        let view = running.machines[&DEFAULT_GROUP].view.clone();
+        let view = running.machines()[&DEFAULT_GROUP].view().clone();
         let now = self.env.now();
         self.env.oracle(DEFAULT_GROUP).on_looked(now, node, &view);
         self.respond(request, Response::Readable(view));
@@ -259,7 +267,7 @@ impl World {
     /// Serves a read from the published view of `node`.
     pub(super) fn on_readable(&mut self, node: NodeId, request: RequestId) {
         if self.requests.waiting.remove(&request).is_some() {
-            let view = self.host(node).up().machine(DEFAULT_GROUP).view.clone();
+            let view = self.host(node).up().machine(DEFAULT_GROUP).view().clone();
             let now = self.env.now();
             self.env.oracle(DEFAULT_GROUP).on_read(now, request, &view);
             self.respond(request, Response::Readable(view));
@@ -351,7 +359,7 @@ impl World {
         running.last_stream += 1;
         let stream = StreamId(running.last_stream);
         running.streams.insert(client, (stream, now));
-        self.queue_machine(node, DEFAULT_GROUP, MachineInput::OpenStream { stream });
+        self.hosts[&node].queue_machine(DEFAULT_GROUP, MachineInput::OpenStream { stream }, &mut self.env);
     }
 
     pub(super) fn notify_stream(&mut self, client: u64, response: StreamEvent) -> Vec<ClientRequest> {
@@ -382,7 +390,11 @@ impl World {
         }
         let (now, len_bytes) = (self.env.now(), message.len_bytes());
         self.env.oracle(DEFAULT_GROUP).on_watch_message(now, client, &message);
-        self.queue_machine(node, DEFAULT_GROUP, MachineInput::Consumed { stream, len_bytes });
+        self.hosts[&node].queue_machine(
+            DEFAULT_GROUP,
+            MachineInput::Consumed { stream, len_bytes },
+            &mut self.env,
+        );
         let requests = self.notify_stream(client, StreamEvent::Message(message));
         self.queue_requests(requests);
     }

@@ -2,7 +2,6 @@
 //! response contains what it sees now.
 
 use super::World;
-use super::leaderless::replica;
 use super::requests::FIRST_PROBE;
 use crate::client::{RequestId, client_of};
 use crate::violation::Invariant;
@@ -58,7 +57,7 @@ impl World {
         }
         let node = self.responder.unwrap_or(node);
         let running = self.hosts[&node].running.as_ref();
-        let core = running.and_then(|running| replica(&running.node, group)).map(Replica::core);
+        let core = running.and_then(|running| running.replica(group)).map(Replica::core);
         if let Some(core) = core.filter(|core| !core.covers(&seen)) {
             let version = core.version();
             let words = format!(
@@ -74,11 +73,11 @@ impl World {
         if self.env.members_change() || core.len() < self.hosts.len() {
             return;
         }
-        let nodes = || core.iter().filter_map(|id| Some((*id, &self.hosts[id].running.as_ref()?.node)));
+        let nodes = || core.iter().filter_map(|id| Some((*id, self.hosts[id].running.as_ref()?)));
         let is_durable = |group: GroupId| self.durability_seen(group) == Some(Durability::Disk);
         let lacking = self.sessions.iter().filter(|((_, group), _)| is_durable(*group)).find_map(
             |((client, group), seen)| {
-                let replicas = nodes().filter_map(|(id, node)| Some((id, replica(node, *group)?.core())));
+                let replicas = nodes().filter_map(|(id, node)| Some((id, node.replica(*group)?.core())));
                 let lacks = |core: &Leaderless| core.has_data() && !core.covers(seen);
                 let (node, core) = replicas.filter(|(_, core)| lacks(core)).min_by_key(|(node, _)| *node)?;
                 let version = core.version();

@@ -1,0 +1,212 @@
+//! A running node with its threads and timers: everything on a host that a crash destroys.
+
+use super::clock::HostClock;
+use super::disk::HostDisk;
+use super::environment::Environment;
+use super::event::{Incarnation, Local, Timer};
+use super::log_worker::LogWorker;
+use super::machine_worker::MachineWorker;
+use super::noise::Topic;
+use super::timeline::Timeline;
+use super::{MS, marks};
+use crate::violation::Invariant;
+use quorate_kv::watch::StreamId;
+use quorate_membership::KnownMembers;
+use quorate_node::{Group, Input, Node, ReadRequest, Replica, Shard, WallClocks, WriteRequest};
+use quorate_recovery::{Bootstrap, Opened, OpenedGroup, OpenedReplica};
+use quorate_table::Persist;
+use quorate_types::{GroupId, LogIndex, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// 1 of this many timers is late, by at most `LATE_TICK_MAX_NS`.
+const LATE_TICK_CHANCE: u64 = 16;
+const LATE_TICK_MAX_NS: u64 = 20 * MS;
+/// Maximum time until the rows of a leaderless replica are durable.
+const PERSIST_MAX_NS: u64 = 30 * MS;
+
+pub struct Running {
+    pub node: Node,
+    /// The log of all shards.
+    pub log: LogWorker,
+    /// The members that the node knows.
+    pub known: KnownMembers,
+    /// Their wall clocks.
+    pub clocks: WallClocks,
+    /// When the node last published its version.
+    pub published_at: Option<Time>,
+    /// Whether the node may take part in the cluster. Keeps the data directory locked.
+    pub bootstrap: Bootstrap,
+    /// The watch stream of each client, and the earliest time for its next message.
+    pub streams: BTreeMap<u64, (StreamId, Time)>,
+    pub last_stream: u64,
+    /// Collected requests to the default keyspace, for the next step of the node.
+    pub round: (Vec<WriteRequest>, Vec<ReadRequest>),
+    owner: Incarnation,
+    /// The state machine of each Raft group.
+    machines: BTreeMap<GroupId, MachineWorker>,
+    /// The tables of the leaderless replicas.
+    replica_tables: BTreeMap<GroupId, Arc<dyn Persist>>,
+    /// Whether the tables of a leaderless replica have failed.
+    has_failed_replica: bool,
+    timer: Timer,
+}
+
+impl Running {
+    /// Starts a node with the opened data.
+    #[must_use]
+    pub fn new(
+        owner: Incarnation,
+        opened: Opened,
+        (known, clocks): (KnownMembers, WallClocks),
+        last_batch: Option<u64>,
+        env: &Environment,
+    ) -> Running {
+        let Opened { groups, replicas, log, bootstrap } = opened;
+        let (mut node, mut machines) = (Node::new(), BTreeMap::new());
+        for OpenedGroup { group, machine, .. } in groups {
+            machines.insert(group.id(), MachineWorker::new(owner, group.id(), machine, env));
+            node.add(Shard::Raft(Box::new(group)));
+        }
+        let mut replica_tables = BTreeMap::new();
+        for OpenedReplica { replica, .. } in replicas {
+            replica_tables.insert(replica.id(), replica.persist_handle());
+            node.add(Shard::Leaderless(Box::new(replica)));
+        }
+        Running {
+            owner,
+            node,
+            machines,
+            replica_tables,
+            has_failed_replica: false,
+            known,
+            clocks,
+            published_at: None,
+            log: LogWorker::new(owner, log, last_batch, env.now()),
+            timer: Timer::default(),
+            bootstrap,
+            streams: BTreeMap::new(),
+            last_stream: 0,
+            round: Default::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn group(&self, id: GroupId) -> Option<&Group> {
+        self.node.groups().find(|group| group.id() == id)
+    }
+
+    #[must_use]
+    pub fn replica(&self, id: GroupId) -> Option<&Replica> {
+        self.node.replicas().find(|replica| replica.id() == id)
+    }
+
+    #[must_use]
+    pub fn machines(&self) -> &BTreeMap<GroupId, MachineWorker> {
+        &self.machines
+    }
+
+    /// The state machine of a Raft group.
+    ///
+    /// # Panics
+    /// If the node does not have this group.
+    pub fn machine(&mut self, group: GroupId) -> &mut MachineWorker {
+        self.machines.get_mut(&group).expect("every node hosts all groups")
+    }
+
+    /// Whether an operator must restart the node.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.log.has_failed()
+            || self.has_failed_replica
+            || self.machines.values().any(MachineWorker::has_failed)
+    }
+
+    /// Sets the timers of the node and its state machines to their next deadlines.
+    pub fn schedule_ticks(&mut self, clock: &HostClock, timeline: &mut Timeline) {
+        // Timers are sometimes late. Then messages are handled before a tick that was due earlier.
+        let (now, mut rng) = (timeline.now(), timeline.decide(Topic::Tick, self.owner.node));
+        let late = if rng.below(LATE_TICK_CHANCE) == 0 { rng.below(LATE_TICK_MAX_NS) } else { 0 };
+        let due = |deadline: Option<Time>, timer: &mut Timer| {
+            let at = Time(clock.when(deadline?).max(now).0 + late);
+            timer.set(at).then_some(at)
+        };
+        if let Some(at) = due(self.node.next_deadline(), &mut self.timer) {
+            timeline.schedule_local_at(self.owner, at, Local::Tick { at });
+        }
+        for (group, worker) in &mut self.machines {
+            if let Some(at) = due(worker.next_deadline(), &mut worker.timer) {
+                timeline.schedule_local_at(self.owner, at, Local::MachineTick { group: *group, at });
+            }
+        }
+    }
+
+    /// Sets all timers again after a change of the clock.
+    pub fn reschedule_ticks(&mut self, clock: &HostClock, timeline: &mut Timeline) {
+        self.timer = Timer::default();
+        self.machines.values_mut().for_each(|worker| worker.timer = Timer::default());
+        self.schedule_ticks(clock, timeline);
+    }
+
+    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is due.
+    pub fn on_timer(
+        &mut self,
+        group: Option<GroupId>,
+        at: Time,
+        clock: &HostClock,
+        timeline: &mut Timeline,
+    ) -> bool {
+        let deadline = match group {
+            None if self.timer.expire(at) => self.node.next_deadline(),
+            Some(group) if self.machine(group).timer.expire(at) => self.machine(group).next_deadline(),
+            _ => return false,
+        };
+        // The deadline may have moved. As in the driver, a tick is only for deadlines that have passed.
+        let is_due = deadline.is_some_and(|deadline| deadline <= clock.local(timeline.now()));
+        if !is_due {
+            self.schedule_ticks(clock, timeline);
+        }
+        is_due
+    }
+
+    /// Schedules persisting the rows of a leaderless replica.
+    pub fn schedule_persist_replica(&self, group: GroupId, index: LogIndex, timeline: &mut Timeline) {
+        let delay = timeline.decide(Topic::Persist, self.owner.node).below(PERSIST_MAX_NS);
+        timeline.schedule_local(self.owner, delay, Local::ReplicaPersisted { group, index });
+    }
+
+    /// Persists the rows of a leaderless replica. Returns the report for the node.
+    pub fn persist_replica(
+        &mut self,
+        group: GroupId,
+        index: LogIndex,
+        disk: &HostDisk,
+        env: &mut Environment,
+    ) -> Input {
+        let persisted = self.replica_tables[&group].persist();
+        let replica = self.replica(group).expect("every node hosts all keyspaces");
+        match persisted.and_then(|()| replica.committed_version()) {
+            Ok(version) => {
+                let oracle = env.checks.shard(group).expect("every shard has one");
+                oracle.on_rows_persisted(self.owner.node, version);
+                Input::Durable { group, index }
+            }
+            Err(error) => {
+                self.fail_replica(&error.to_string(), disk, env);
+                Input::MachineFailed { group }
+            }
+        }
+    }
+
+    /// The tables of a replica have failed. An operator must restart the node.
+    pub fn fail_replica(&mut self, words: &str, disk: &HostDisk, env: &mut Environment) {
+        let id = self.owner.node;
+        if !disk.may_tables_fail() && !disk.is_harmed() {
+            let words = format!("the tables of a replica of node {id} fail: {words}");
+            return env.break_promise(Invariant::Assertion, words);
+        }
+        self.has_failed_replica = true;
+        marks::REPLICA_FAILED.reach();
+        env.timeline.note(id, || format!("a replica fails: {words}"));
+    }
+}
