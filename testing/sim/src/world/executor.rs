@@ -9,7 +9,9 @@ use crate::violation::Invariant;
 use crate::world::event::LogJob;
 use quorate_consensus::raft::{Role, WriteId};
 use quorate_membership::Access;
+use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisMessage};
+use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
 use std::collections::BTreeMap;
@@ -75,7 +77,7 @@ impl World {
         writes: BTreeMap<GroupId, WriteId>,
         then: Vec<(NodeId, GroupId, PeerMessage)>,
     ) {
-        let life = self.hosts[&id].life;
+        let life = self.hosts[&id].life();
         for (to, group, message) in then {
             self.send(id, to, group, &message);
             if !self.survives_effect(id, life) {
@@ -83,7 +85,7 @@ impl World {
             }
         }
         for (group, write) in writes {
-            if self.lives(id, life) {
+            if self.hosts[&id].lives(life) {
                 self.step(id, Input::Persisted { group, write });
             }
         }
@@ -91,7 +93,7 @@ impl World {
 
     /// Passes an input to `id` if it is up, and carries out the effects.
     pub(super) fn step(&mut self, id: NodeId, input: Input) {
-        if !self.is_up(id) {
+        if !self.hosts.is_up(id) {
             return;
         }
         self.responder = match &input {
@@ -101,17 +103,17 @@ impl World {
             _ => None,
         };
         let host = &mut self.hosts[&id];
-        let (now, life) = (self.env.now(), host.life);
+        let (now, life) = (self.env.now(), host.life());
         let (local, node) = (host.clock.local(now), &mut host.up().node);
         self.env.checks.on_input(local, node, &input);
         let (stepped, mut effects) = (input.group(), Vec::new());
         node.step(local, input, &mut effects);
         node.check_invariants(stepped);
         self.count_step();
-        let node = &self.hosts[&id].running.as_ref().expect("the node has just handled an input").node;
+        let node = &self.hosts.running(id).expect("the node has just handled an input").node;
         self.env.checks.on_stepped(now, id, node, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
-        if !self.lives(id, life) {
+        if !self.hosts[&id].lives(life) {
             return;
         }
         for effect in effects {
@@ -123,27 +125,15 @@ impl World {
         self.hosts[&id].schedule_ticks(&mut self.env);
     }
 
-    pub(super) fn lives(&self, id: NodeId, life: u64) -> bool {
-        self.is_up(id) && self.hosts[&id].life == life
-    }
-
     /// Whether `id` is still running after one more effect. A planned crash can happen here.
-    pub(super) fn survives_effect(&mut self, id: NodeId, life: u64) -> bool {
-        if !self.lives(id, life) {
+    fn survives_effect(&mut self, id: NodeId, life: u64) -> bool {
+        let host = &mut self.hosts[&id];
+        if !host.lives(life) {
             return false;
         }
-        match &mut self.host(id).crash_after {
-            Some((0, power)) => {
-                let power = *power;
-                self.crash(id, power);
-                false
-            }
-            Some((left, _)) => {
-                *left -= 1;
-                true
-            }
-            None => true,
-        }
+        let Some(power) = host.count_effect() else { return true };
+        self.crash(id, power);
+        false
     }
 
     fn execute(&mut self, id: NodeId, effect: Effect) {
@@ -221,7 +211,7 @@ impl World {
 
     fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
         let host = &mut self.hosts[&id];
-        let (local, life) = (host.clock.local(self.env.now()), host.life);
+        let (local, life) = (host.clock.local(self.env.now()), host.life());
         let installs = installs_snapshot(&input);
         let (running, disk) = host.up_with_disk();
         let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
@@ -261,7 +251,7 @@ impl World {
     }
 
     /// Encodes a message and sends it.
-    pub(super) fn send(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
+    fn send(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
         assert_ne!(from, to, "nodes never send messages to themselves");
         self.counts.messages += 1;
         let (number, link) = (self.counts.messages, (from.0, to.0));
@@ -270,7 +260,7 @@ impl World {
         self.env
             .timeline
             .record(Actor::Node(from), EventKind::Sent { message: number, to, kind, term, words: text });
-        let sender = self.hosts[&from].running.as_ref().expect("the sender is running");
+        let sender = self.hosts.running(from).expect("the sender is running");
         let bootstrap_id = sender.known.list().bootstrap_id;
         if let Some(oracle) = self.env.checks.group(group) {
             oracle.on_sent(self.env.timeline.now(), from, &sender.node, (to, message));
@@ -328,6 +318,40 @@ impl World {
                 Invariant::Assertion,
                 format!("message #{number} of node {from} cannot be read: {error}"),
             ),
+        }
+    }
+
+    /// Passes the time to the node and its replicas.
+    pub(super) fn tick_node(&mut self, id: NodeId) {
+        let (host, now) = (&mut self.hosts[&id], self.env.now());
+        let (local, unix) = (host.clock.local(now), host.wall_clock.unix(now));
+        let unix = host.up().clocks.common(local, unix);
+        self.step(id, Input::Tick { unix });
+    }
+
+    /// Exchanges the time with the other members.
+    pub(super) fn compare_clocks(&mut self, id: NodeId) {
+        let local = self.hosts[&id].clock.local(self.env.now());
+        for (to, asks) in self.host(id).up().clocks.receivers(local) {
+            self.send_time(id, to, asks);
+        }
+    }
+
+    fn send_time(&mut self, id: NodeId, to: NodeId, asks: bool) {
+        let message = PeerMessage::WallClock { unix: self.hosts[&id].wall_clock.unix(self.env.now()), asks };
+        self.send(id, to, DEFAULT_GROUP, &message);
+    }
+
+    /// `id` receives the time of another member, which was sent at `sent_at` by its own clock.
+    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, (unix, asks): (UnixMs, bool)) {
+        let now = self.env.now();
+        let host = self.host(id);
+        let local = host.clock.local(now);
+        // The sender knows the time of this node from an earlier message, which took about as long.
+        let earliest = Time(sent_at.0.saturating_sub(local.since(sent_at).as_nanos() as u64));
+        host.up().clocks.on_time((earliest, local), from, unix);
+        if asks {
+            self.send_time(id, from, false);
         }
     }
 }

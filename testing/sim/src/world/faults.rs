@@ -3,7 +3,7 @@
 use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
-use super::{Event, MS, World};
+use super::{Event, MS, World, marks};
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use quorate_consensus::raft::{Entry, Payload};
@@ -56,7 +56,7 @@ impl World {
         let changes = |effect: &Effect| match effect {
             Effect::Append { group, log, .. } => {
                 let is_change = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
-                log.entries.iter().any(is_change) && self.leader_of(*group) == Some(id)
+                log.entries.iter().any(is_change) && self.hosts.leader_of(*group) == Some(id)
             }
             _ => false,
         };
@@ -75,7 +75,7 @@ impl World {
         self.env.timeline.record(actor, EventKind::FaultBegan { fault, words });
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
         let links = planned.kind.cut_links(node.map(|id| id.0), &all);
-        let life = node.map_or(0, |id| self.hosts[&id].life);
+        let life = node.map_or(0, |id| self.hosts[&id].life());
         self.faults.active.insert(fault, Active { target: node, life, links: links.clone() });
         if planned.for_us > 0 {
             self.env.timeline.schedule(1000 * planned.for_us, Event::EndFault { fault });
@@ -99,7 +99,7 @@ impl World {
                 self.network.degrade(fault, by);
             }
             FaultKind::Transfer { to } => {
-                if let Some(leader) = self.leader().filter(|leader| !self.is_paused(*leader)) {
+                if let Some(leader) = self.leader().filter(|leader| !self.hosts.is_paused(*leader)) {
                     let (group, to) = (self.env.keyspaces.main(), NodeId(*to));
                     self.step(leader, Input::TransferLeadership { group, to });
                 }
@@ -114,7 +114,7 @@ impl World {
                 if *after_effects == 0 {
                     self.crash(id, *power);
                 } else {
-                    self.host(id).crash_after = Some((*after_effects, *power));
+                    self.host(id).plan_crash(Some((*after_effects, *power)));
                 }
                 // The node is down for this time, even if it crashes later. Restarting a running node has no effect.
                 self.env.timeline.schedule(for_ns.max(MS), Event::Restart { node: id });
@@ -122,24 +122,24 @@ impl World {
                     self.env.timeline.schedule(MS, Event::EndFault { fault });
                 }
             }
-            FaultKind::Pause { .. } => self.pause(id),
+            FaultKind::Pause { .. } => self.hosts[&id].pause(&mut self.env),
             FaultKind::SlowDisk { extra_us, .. } => {
                 self.host(id).disk.slow_down(fault, *extra_us);
                 self.env.checks.on_slow_disk(id);
             }
             FaultKind::FailSync { .. } => {
-                if self.is_up(id) {
+                if self.hosts.is_up(id) {
                     self.host(id).disk.fail_next_sync();
                 }
             }
             FaultKind::FullDisk { .. } => self.host(id).disk.fill(),
             FaultKind::FailTables { .. } => {
-                if self.is_up(id) {
+                if self.hosts.is_up(id) {
                     self.host(id).disk.fail_tables();
                 }
             }
             FaultKind::MisdirectedWrite { place, .. } => {
-                if self.is_up(id) {
+                if self.hosts.is_up(id) {
                     let at = place % (self.env.scenario.settings.disk.segment_kib << 10);
                     self.harm(id);
                     self.host(id).disk.misdirect_next_write(at);
@@ -154,13 +154,9 @@ impl World {
                 self.damage(id, for_ns, |host| host.disk.break_sector(*place, &mut rng));
             }
             FaultKind::Wipe { what, .. } => self.wipe(id, *what, for_ns),
-            FaultKind::OldCopy { .. } => self.copy_replicas(id),
-            FaultKind::ClockJump { by_ms, .. } => self.jump_clock(id, *by_ms),
-            FaultKind::ClockDrift { ppm, .. } => {
-                let now = self.env.now();
-                self.host(id).clock.set_drift(now, Some(*ppm));
-                self.hosts[&id].reschedule_ticks(&mut self.env);
-            }
+            FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
+            FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
+            FaultKind::ClockDrift { ppm, .. } => self.hosts[&id].set_drift(Some(*ppm), &mut self.env),
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
             FaultKind::Isolate { .. }
             | FaultKind::Cut { .. }
@@ -181,7 +177,9 @@ impl World {
                 self.release_clogged();
             }
             (FaultKind::Degrade { .. }, _) => self.network.restore(fault),
-            (FaultKind::Pause { .. }, Some(id)) if self.hosts[&id].life == life => self.resume(id),
+            (FaultKind::Pause { .. }, Some(id)) if self.hosts[&id].life() == life => {
+                self.hosts[&id].resume(&mut self.env)
+            }
             (FaultKind::SlowDisk { .. }, Some(id)) => {
                 self.host(id).disk.end_slow(fault);
             }
@@ -193,12 +191,8 @@ impl World {
                 self.host(id).disk.cancel_failures();
                 self.operate(id);
             }
-            (FaultKind::ClockDrift { .. }, Some(id)) => {
-                let now = self.env.now();
-                self.host(id).clock.set_drift(now, None);
-                self.hosts[&id].reschedule_ticks(&mut self.env);
-            }
-            (FaultKind::Crash { .. }, Some(id)) => self.host(id).crash_after = None,
+            (FaultKind::ClockDrift { .. }, Some(id)) => self.hosts[&id].set_drift(None, &mut self.env),
+            (FaultKind::Crash { .. }, Some(id)) => self.host(id).plan_crash(None),
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),
             _ => {}
         }
@@ -206,7 +200,7 @@ impl World {
 
     /// Restarts a node that has failed, as an operator would.
     fn operate(&mut self, id: NodeId) {
-        if self.hosts[&id].running.as_ref().is_some_and(super::running::Running::has_failed) {
+        if self.hosts.running(id).is_some_and(super::running::Running::has_failed) {
             self.crash_and_restart(id, false, 20 * MS);
         }
     }
@@ -217,18 +211,6 @@ impl World {
         }
     }
 
-    fn jump_clock(&mut self, id: NodeId, by_ms: i64) {
-        if self.env.scenario.redis.is_some() || self.env.checks.has_shards() {
-            // Redis data depends on wall clocks, which people and time servers can change. The monotonic clock for
-            // timers does not jump.
-            self.host(id).wall_clock_ahead_ms = self.hosts[&id].wall_clock_ahead_ms.saturating_add(by_ms);
-            return;
-        }
-        let now = self.env.now();
-        self.host(id).clock.jump(now, by_ms);
-        self.hosts[&id].reschedule_ticks(&mut self.env);
-    }
-
     pub(super) fn strobe(&mut self, fault: usize, forward: bool) {
         let (Some(active), FaultKind::ClockStrobe { by_ms, every_ms, .. }) =
             (self.faults.active.get(&fault), &self.env.scenario.faults[fault].kind)
@@ -237,7 +219,7 @@ impl World {
         };
         let (by_ms, every_ns) = (*by_ms, (*every_ms).max(1) * MS);
         if let Some(id) = active.target {
-            self.jump_clock(id, if forward { by_ms.saturating_neg() } else { by_ms });
+            self.hosts[&id].jump_clock(if forward { by_ms.saturating_neg() } else { by_ms }, &mut self.env);
             self.env.timeline.schedule(every_ns, Event::Strobe { fault, forward: !forward });
         }
     }
@@ -260,17 +242,29 @@ impl World {
     fn wipe(&mut self, id: NodeId, what: Wiped, for_ns: u64) {
         let initial_members = self.env.scenario.nodes;
         self.damage(id, for_ns, |host| {
-            host.disk.wipe(what);
-            if what == Wiped::All {
-                // The node starts with its old flags and must not vote. It cannot detect the loss if it is the only
-                // initial member or joined later. Then it must not return.
-                host.is_empty = true;
-                host.stays_down = initial_members < 2 || id.0 > initial_members;
-            }
+            host.wipe(what, initial_members);
             true
         });
         if what == Wiped::Tables {
             self.env.checks.on_tables_deleted(id);
         }
+    }
+
+    /// Stops the node, and starts its leaderless replicas from an old copy, as if a virtual machine was reset to a
+    /// snapshot. Its clock must not be behind the time when it stopped.
+    ///
+    /// The Raft groups on the same disk stay as they are. Raft does not permit that a node forgets its votes and
+    /// acknowledgments, so operators must not start such a node.
+    fn revert_replicas(&mut self, id: NodeId) {
+        let Some(copy) = self.host(id).take_old_copy() else { return };
+        self.crash(id, false);
+        if !self.hosts[&id].revert_replicas(copy, &self.env.scenario.settings).unwrap_or(false) {
+            return;
+        }
+        marks::OLD_COPY.reach();
+        self.env.checks.on_reverted(id);
+        let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
+        let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
+        self.env.timeline.schedule((behind_ms.unsigned_abs() + 1) * MS, Event::Restart { node: id });
     }
 }

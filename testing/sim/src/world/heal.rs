@@ -1,14 +1,16 @@
 //! Phase two: heals a core of nodes and checks that it serves requests.
 
+use super::host::Host;
 use super::keyspaces::region_name;
 use super::machine_worker::MachineWorker;
 use super::running::Running;
+use super::wall_clocks::true_unix_ms;
 use super::{Event, MS, World, marks};
 use crate::client::{RequestId, Response};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
-use quorate_membership::GroupPlacement;
+use quorate_membership::{ClusterVersion, GroupPlacement};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::BTreeSet;
@@ -32,13 +34,14 @@ const REPLICAS_SETTLE_MS: u64 = 2500;
 /// The members of every healed group match the member list within this time, however many changes that takes.
 const MEMBERS_SETTLE_MS: u64 = 10_000;
 
+/// In the end, the time of a replica may differ from the right one by this much.
+const DIFFERENCE_MAX_MS: u64 = 1_000;
+
 impl World {
     /// The nodes that must work in phase two, without those that never return.
     fn core(&self) -> Vec<NodeId> {
         let core = self.env.scenario.core.iter().map(|id| NodeId(*id));
-        let works = |id: &NodeId| {
-            self.hosts.get(*id).is_some_and(|host| !host.stays_down && !host.is_empty && !host.has_left)
-        };
+        let works = |id: &NodeId| self.hosts.get(*id).is_some_and(Host::can_return);
         core.filter(works).collect()
     }
 
@@ -72,14 +75,15 @@ impl World {
             _ => true,
         });
         let numbers: Vec<u64> = core.iter().map(|id| id.0).collect();
-        let all: Vec<u64> = self.ids().iter().map(|id| id.0).collect();
+        let all: Vec<u64> = self.hosts.ids().iter().map(|id| id.0).collect();
         self.faults.drop_waiting();
         self.network.heal(&numbers, &all);
         self.release_clogged();
         for id in core {
             self.heal_host(id);
         }
-        let outside: BTreeSet<NodeId> = self.ids().into_iter().filter(|id| self.is_paused(*id)).collect();
+        let outside: BTreeSet<NodeId> =
+            self.hosts.ids().into_iter().filter(|id| self.hosts.is_paused(*id)).collect();
         for id in outside {
             // Clients of a paused node do not wait for its response.
             for request in self.requests.take_of(id) {
@@ -91,19 +95,11 @@ impl World {
     }
 
     fn heal_host(&mut self, id: NodeId) {
-        let now = self.env.now();
-        let skew_ms = self.skew_ms(id);
-        let host = self.host(id);
-        host.disk.heal();
-        host.crash_after = None;
-        host.pauses = 0;
-        host.clock.heal(now);
-        host.wall_clock_ahead_ms = skew_ms;
-        self.resume(id);
-        if self.hosts[&id].running.as_ref().is_some_and(Running::has_failed) {
+        self.hosts[&id].heal(&mut self.env);
+        if self.hosts.running(id).is_some_and(Running::has_failed) {
             self.crash(id, false);
         }
-        if self.is_up(id) {
+        if self.hosts.is_up(id) {
             self.hosts[&id].reschedule_ticks(&mut self.env);
         } else {
             self.env.timeline.schedule(0, Event::Restart { node: id });
@@ -132,7 +128,7 @@ impl World {
         until = Time(until.0 + self.replicas_settling_ns());
         self.run_until(until);
         for id in &core {
-            if !self.is_up(*id) {
+            if !self.hosts.is_up(*id) {
                 return self
                     .env
                     .break_promise(Invariant::Liveness, format!("node {id} is healed but not running"));
@@ -166,7 +162,7 @@ impl World {
         if self.env.checks.violation().is_some() {
             return;
         }
-        let running = |id: NodeId| self.hosts[&id].running.as_ref();
+        let running = |id: NodeId| self.hosts.running(id);
         let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &running(*id)?.node))).collect();
         let view = |id, group| running(id).expect("the node is up").machines()[&group].view().as_ref();
         self.env.checks.on_end(self.env.timeline.now(), self.healed_at.unwrap_or_default(), &nodes, view);
@@ -178,12 +174,8 @@ impl World {
     fn is_handing_over(&self, core: &[NodeId]) -> bool {
         self.raft_groups().into_iter().any(|group| {
             let mut known = core.iter().filter_map(|id| {
-                let raft = self.hosts[id]
-                    .running
-                    .as_ref()?
-                    .group(group)
-                    .filter(|group| !group.is_elsewhere())?
-                    .raft();
+                let raft =
+                    self.hosts.running(*id)?.group(group).filter(|group| !group.is_elsewhere())?.raft();
                 Some((raft.term(), raft.leader()))
             });
             let first = known.next();
@@ -218,7 +210,7 @@ impl World {
             let listed = members.configuration(DEFAULT_GROUP);
             let moving = members.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
             let configuration = |group| {
-                let leader = self.hosts[&self.leader_of(group)?].running.as_ref()?;
+                let leader = self.hosts[&self.hosts.leader_of(group)?].running.as_ref()?;
                 Some(leader.group(group)?.raft().configuration().clone())
             };
             let present: Vec<_> =
@@ -250,7 +242,7 @@ impl World {
         for _ in 0..BUSY_ROUNDS_MAX {
             *until = Time(until.0 + self.settling_ns());
             self.run_until(*until);
-            let running = self.hosts[&id].running.as_ref();
+            let running = self.hosts.running(id);
             let is_busy = running
                 .is_some_and(|running| running.machines().values().any(MachineWorker::has_waiting_jobs));
             if !is_busy || self.requests.open_among(requests).is_none() {
@@ -270,5 +262,27 @@ impl World {
         let disk_us = 4 * self.env.scenario.settings.disk.sync_max_us;
         let machine_us = 2 * self.env.scenario.settings.apply_max_us;
         SETTLING_MS * MS + 1000 * (there_and_back_us + disk_us + machine_us)
+    }
+
+    /// Checks that the replicas of healed nodes use the right time, if most clocks show it.
+    fn check_clocks(&mut self, core: &[NodeId]) {
+        let members = self.env.checks.members();
+        let is_right = |id: &&NodeId| self.hosts[id].wall_clock.is_right();
+        let is_known = 2 * core.iter().filter(is_right).count() > members.present.len();
+        if !is_known || members.version < ClusterVersion::WALL_CLOCKS {
+            return;
+        }
+        let times = core.iter().filter_map(|id| {
+            let host = &self.hosts[id];
+            let replica = host.running.as_ref()?.node.replicas().next()?;
+            Some((id, replica.unix(host.clock.local(self.env.now())).0 - true_unix_ms(self.env.now())))
+        });
+        let wrong = times.into_iter().find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
+        if let Some((id, ahead_ms)) = wrong {
+            let words = format!(
+                "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
+            );
+            self.env.break_promise(Invariant::CommonTime, words);
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! A host: a node, the disk and the clock that survive its restarts, and its threads as job queues.
 
-use crate::scenario::Settings;
+use crate::scenario::{Settings, Wiped};
 use crate::world::clock::HostClock;
 use crate::world::disk::{DATA_DIR, HostDisk};
 use crate::world::environment::Environment;
-use crate::world::event::{Event, Incarnation, LogJob};
-use crate::world::keyspaces::Keyspaces;
+use crate::world::event::{Event, Incarnation, Local, LogJob};
+use crate::world::noise::Topic;
 use crate::world::running::Running;
+use crate::world::wall_clocks::WallClock;
+use crate::world::{MS, marks};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
 use quorate_kv::watch::HubOptions;
 use quorate_node::MachineInput;
@@ -15,37 +17,39 @@ use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, Wa
 use quorate_table::{Engine, LaggingEngine};
 use quorate_types::{ClusterId, DirectoryId, GroupId, LogIndex, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
-use std::ops::{Index, IndexMut};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(400);
+/// In phase one, the power fails during 1 of this many starts.
+const START_CRASH_CHANCE: u64 = 12;
+/// After a restart, a clock shows at most this.
+const CLOCK_BASE_MAX_NS: u64 = 100_000 * MS;
 
 pub struct Host {
     pub id: NodeId,
     pub clock: HostClock,
+    pub wall_clock: WallClock,
     pub disk: HostDisk,
     pub running: Option<Running>,
     /// Counts the node's starts.
-    pub life: u64,
+    life: u64,
     /// The events that wait until the node resumes. `Some` while it is paused.
-    pub held: Option<Vec<Event>>,
-    /// How far the wall clock is ahead of simulated time.
-    pub wall_clock_ahead_ms: i64,
+    held: Option<Vec<Event>>,
     /// Number of active faults that pause the node.
-    pub pauses: u64,
+    pauses: u64,
     /// Whether the node never starts again.
-    pub stays_down: bool,
+    stays_down: bool,
     /// Whether the whole disk was lost. Then the node can return only through a membership change.
-    pub is_empty: bool,
+    is_empty: bool,
     /// Whether the node was removed from the cluster and knows it.
-    pub has_left: bool,
+    has_left: bool,
     /// Crashes the node after this many more effects. The flag means a power failure.
-    pub crash_after: Option<(u64, bool)>,
+    crash_after: Option<(u64, bool)>,
     /// What a fault will start the leaderless replicas from.
-    pub old_copy: Option<OldCopy>,
+    old_copy: Option<OldCopy>,
 }
 
 /// The leaderless replicas on a disk at one time.
@@ -54,57 +58,18 @@ pub struct OldCopy {
     tables: LaggingEngine,
 }
 
-/// All hosts, by node id. A list, because every step looks them up many times.
-pub struct Hosts(Vec<Host>);
-
-impl Hosts {
-    #[must_use]
-    pub fn get(&self, id: NodeId) -> Option<&Host> {
-        self.0.get((id.0 as usize).checked_sub(1)?)
-    }
-
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = &Host> {
-        self.0.iter()
-    }
-}
-
-impl FromIterator<Host> for Hosts {
-    fn from_iter<I: IntoIterator<Item = Host>>(hosts: I) -> Self {
-        Hosts(hosts.into_iter().collect())
-    }
-}
-
-impl Index<&NodeId> for Hosts {
-    type Output = Host;
-
-    fn index(&self, id: &NodeId) -> &Host {
-        self.get(*id).expect("hosts are never removed")
-    }
-}
-
-impl IndexMut<&NodeId> for Hosts {
-    fn index_mut(&mut self, id: &NodeId) -> &mut Host {
-        self.0.get_mut(id.0 as usize - 1).expect("hosts are never removed")
-    }
-}
-
 impl Host {
     /// A host with an empty disk whose node has never started.
     #[must_use]
-    pub fn new(id: NodeId, clock: HostClock, disk_seed: u64) -> Host {
+    pub fn new(id: NodeId, env: &Environment) -> Host {
         Host {
             id,
-            clock,
-            disk: HostDisk::new(disk_seed),
+            clock: HostClock::new(env.scenario.settings.clocks[id.0 as usize - 1]),
+            wall_clock: WallClock::new(id, env),
+            disk: HostDisk::new(env.timeline.noise().of(Topic::Survivors, id.0, 0).next_u64()),
             running: None,
             life: 0,
             held: None,
-            wall_clock_ahead_ms: 0,
             pauses: 0,
             stays_down: false,
             is_empty: false,
@@ -118,6 +83,38 @@ impl Host {
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         Incarnation { node: self.id, life: self.life }
+    }
+
+    #[must_use]
+    pub fn life(&self) -> u64 {
+        self.life
+    }
+
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether the node is up, and has not restarted since `life`.
+    #[must_use]
+    pub fn lives(&self, life: u64) -> bool {
+        self.running.is_some() && self.life == life
+    }
+
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.held.is_some()
+    }
+
+    #[must_use]
+    pub fn can_start(&self) -> bool {
+        !self.stays_down && !self.has_left
+    }
+
+    /// Whether the node can take part in the cluster again.
+    #[must_use]
+    pub fn can_return(&self) -> bool {
+        self.can_start() && !self.is_empty
     }
 
     /// The running node.
@@ -163,23 +160,155 @@ impl Host {
         self.up().machine(group).queue(job, env);
     }
 
+    /// Begins a new life and opens the data. With `may_lose_power`, the power sometimes fails during a restart.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn start(&mut self, may_lose_power: bool, env: &mut Environment) -> Result<Opened, OpenError> {
+        let (now, id, is_restart) = (env.now(), self.id, self.life > 0);
+        self.life += 1;
+        if is_restart {
+            let base = MS * 1000 + env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
+            self.clock.restart(now, Time(base));
+        }
+        let mut seeds = env.timeline.decide(Topic::Start, id);
+        let interruption = (is_restart && may_lose_power).then(|| env.timeline.decide(Topic::StartCrash, id));
+        if let Some(mut rng) = interruption.filter(|rng| rng.clone().chance(1, START_CRASH_CHANCE)) {
+            rng.next_u64();
+            self.disk.cut_power_at(1 + rng.below(20));
+        }
+        // New members start without a member list. Their leader sends it.
+        let members = if id.0 <= env.scenario.nodes { env.initial_members() } else { Vec::new() };
+        self.open(env, &members, self.clock.local(now), &mut seeds)
+    }
+
+    /// Stops the node, which must be up. With `power`, unsynced data can be lost. Returns the clients that had a watch
+    /// stream.
+    pub fn stop(&mut self, power: bool, env: &mut Environment) -> Vec<u64> {
+        let mut rng = env.timeline.decide(Topic::Survivors, self.id);
+        let mut running = self.running.take().expect("callers check that the node is up");
+        let writes = running.log.is_writing();
+        if writes && power {
+            marks::TORN_WRITE.reach();
+            self.disk.cut_power_at(1 + rng.below(3));
+            running.log.interrupt();
+        } else if power && rng.chance(1, 2) {
+            self.disk.cut_power_at(1 + rng.below(6));
+            running.log.interrupt_maintenance();
+        } else if writes && rng.chance(1, 2) {
+            running.log.interrupt();
+        }
+        (self.held, self.pauses, self.crash_after) = (None, 0, None);
+        self.disk.set_last_batch(running.log.last_batch());
+        self.stays_down |= !self.disk.on_stopped();
+        let streams = running.streams.keys().copied().collect();
+        drop(running);
+        if power {
+            self.disk.lose_power(&mut rng);
+        } else {
+            self.disk.kill_processes();
+        }
+        streams
+    }
+
+    /// The node has refused to start.
+    pub fn keep_down(&mut self) {
+        self.stays_down = true;
+    }
+
+    /// The node has learned of its removal.
+    pub fn leave(&mut self) {
+        self.has_left = true;
+    }
+
+    /// Plans a crash after a number of effects, or cancels it. The flag means a power failure.
+    pub fn plan_crash(&mut self, after: Option<(u64, bool)>) {
+        self.crash_after = after;
+    }
+
+    /// Counts an effect of the node. If a planned crash is due, returns whether it is a power failure.
+    pub fn count_effect(&mut self) -> Option<bool> {
+        let (left, power) = self.crash_after.as_mut()?;
+        let is_due = *left == 0;
+        *left = left.saturating_sub(1);
+        is_due.then_some(*power)
+    }
+
+    pub fn pause(&mut self, env: &mut Environment) {
+        if self.is_up() {
+            self.pauses += 1;
+            self.held.get_or_insert_default();
+            env.checks.on_paused(env.now(), self.id);
+        }
+    }
+
+    /// Keeps an event until the paused node resumes.
+    pub fn hold(&mut self, event: Event) {
+        self.held.as_mut().expect("the node is paused").push(event);
+    }
+
+    /// Ends one pause. The node resumes after the last one.
+    pub fn resume(&mut self, env: &mut Environment) {
+        self.pauses = self.pauses.saturating_sub(1);
+        if self.pauses > 0 {
+            return;
+        }
+        // Messages that waited are handled before timers, as in a round of the executor.
+        let is_tick = |event: &Event| {
+            matches!(event, Event::Local { what: Local::Tick { .. } | Local::MachineTick { .. }, .. })
+        };
+        let (ticks, others): (Vec<_>, Vec<_>) = self.held.take().into_iter().flatten().partition(is_tick);
+        for event in others.into_iter().chain(ticks) {
+            env.timeline.schedule(0, event);
+        }
+    }
+
+    pub fn jump_clock(&mut self, by_ms: i64, env: &mut Environment) {
+        if env.scenario.redis.is_some() || env.checks.has_shards() {
+            // Redis data depends on wall clocks, which people and time servers can change. The monotonic clock for
+            // timers does not jump.
+            return self.wall_clock.jump(by_ms);
+        }
+        self.clock.jump(env.now(), by_ms);
+        self.reschedule_ticks(env);
+    }
+
+    /// See [`HostClock::set_drift`].
+    pub fn set_drift(&mut self, ppm: Option<i64>, env: &mut Environment) {
+        self.clock.set_drift(env.now(), ppm);
+        self.reschedule_ticks(env);
+    }
+
+    pub fn wipe(&mut self, what: Wiped, initial_members: u64) {
+        self.disk.wipe(what);
+        if what == Wiped::All {
+            // The node starts with its old flags and must not vote. It cannot detect the loss if it is the only
+            // initial member or joined later. Then it must not return.
+            self.is_empty = true;
+            self.stays_down = initial_members < 2 || self.id.0 > initial_members;
+        }
+    }
+
+    /// Ends all faults of the disk and the clocks, and all pauses.
+    pub fn heal(&mut self, env: &mut Environment) {
+        self.disk.heal();
+        (self.crash_after, self.pauses) = (None, 0);
+        self.clock.heal(env.now());
+        self.wall_clock.heal();
+        self.resume(env);
+    }
+
     /// Lets the cluster start at `first_index`: every node has applied the entries up to it, and no log contains them.
     ///
     /// # Errors
     /// [`OpenError`]; never on a disk without faults.
-    pub fn age(
-        &mut self,
-        settings: &Settings,
-        keyspaces: &Keyspaces,
-        members: &[NodeId],
-        now: Time,
-    ) -> Result<(), OpenError> {
-        let first = LogIndex(settings.first_index);
+    pub fn age(&mut self, env: &Environment) -> Result<(), OpenError> {
+        let (first, members, now) =
+            (LogIndex(env.scenario.settings.first_index), env.initial_members(), Time(MS));
         if first == LogIndex(0) {
             return Ok(());
         }
-        let Opened { mut log, groups, bootstrap, .. } =
-            self.open(settings, keyspaces, members, now, &mut Rng::new(0))?;
+        let Opened { mut log, groups, bootstrap, .. } = self.open(env, &members, now, &mut Rng::new(0))?;
         for OpenedGroup { group, mut machine, .. } in groups {
             let entry = |index| Entry { term: Term(1), index: LogIndex(index), payload: Payload::NoOp };
             let entries = MachineInput::Apply { entries: (1..=first.0).map(entry).collect() };
@@ -188,7 +317,7 @@ impl Host {
                 machine.step(at, input, &mut Vec::new()).expect("tables without faults");
             }
             machine.persist_handle().persist().expect("tables without faults");
-            let configuration = Configuration::of_voters(members.to_vec());
+            let configuration = Configuration::of_voters(members.clone());
             let snapshot = SnapshotMeta { index: first, term: Term(1), configuration };
             let hard_state = Some(HardState { term: Term(1), vote: None });
             log.append(group.id(), &LogWrite { reset: Some(snapshot), hard_state, entries: Vec::new() })?;
@@ -223,18 +352,30 @@ impl Host {
         Ok((wal, recovered.groups))
     }
 
-    /// Copies the leaderless replicas `groups`.
-    pub fn copy_replicas(&self, groups: &[GroupId], settings: &Settings) -> Option<OldCopy> {
-        let (_, mut logs) = self.open_log(&self.disk.files().copy(), settings).ok()?;
-        logs.retain(|group, _| groups.contains(group));
-        Some(OldCopy { logs, tables: self.disk.tables().copy() })
+    /// Copies the leaderless replicas, if the node is up.
+    pub fn copy_replicas(&mut self, env: &Environment) {
+        if self.is_up() {
+            let opened = self.open_log(&self.disk.files().copy(), &env.scenario.settings).ok();
+            self.old_copy = opened.map(|(_, mut logs)| {
+                logs.retain(|group, _| env.checks.shards().any(|shard| shard == *group));
+                OldCopy { logs, tables: self.disk.tables().copy() }
+            });
+        }
     }
 
-    /// Replaces them by a copy. The node must be down.
+    /// Removes the copy, and returns it if the node could start from it.
+    pub fn take_old_copy(&mut self) -> Option<OldCopy> {
+        self.old_copy.take().filter(|_| self.is_up() && !self.disk.is_harmed() && !self.disk.is_full())
+    }
+
+    /// Replaces the leaderless replicas by a copy. The node must be down. Returns false if it never starts again.
     ///
     /// # Errors
     /// [`WalError`]; never on a disk without faults.
-    pub fn revert_replicas(&self, copy: OldCopy, settings: &Settings) -> Result<(), WalError> {
+    pub fn revert_replicas(&self, copy: OldCopy, settings: &Settings) -> Result<bool, WalError> {
+        if self.stays_down {
+            return Ok(false);
+        }
         let (mut wal, _) = self.open_log(self.disk.files(), settings)?;
         for (group, RecoveredGroup { snapshot, entries, .. }) in copy.logs {
             wal.append(group, &LogWrite { reset: Some(snapshot), entries, ..LogWrite::default() })?;
@@ -243,29 +384,25 @@ impl Host {
         wal.sync()?;
         drop(wal);
         self.disk.kill_processes();
-        Ok(())
+        Ok(true)
     }
 
     /// Opens the data on the disk with the production code.
-    ///
-    /// # Errors
-    /// [`OpenError`].
-    pub fn open(
+    fn open(
         &self,
-        settings: &Settings,
-        keyspaces: &Keyspaces,
+        env: &Environment,
         members: &[NodeId],
         local: Time,
         seeds: &mut Rng,
     ) -> Result<Opened, OpenError> {
-        let name = format!("n{}", self.id);
+        let (name, settings) = (format!("n{}", self.id), &env.scenario.settings);
         let plan = Plan {
             cluster: CLUSTER,
             me: self.id,
             name: &name,
             members,
             bootstrap: self.new_directory(members),
-            declarations: &keyspaces.declarations,
+            declarations: &env.keyspaces.declarations,
             start: u32::try_from(self.life).expect("runs are short"),
             raft: settings.raft_config(self.id),
             leaderless: settings.leaderless_config(self.id),

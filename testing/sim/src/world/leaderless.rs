@@ -23,11 +23,11 @@ impl World {
         body: Request,
         timeout: Duration,
     ) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
         self.await_answer(node, group, request, !body.is_read());
-        let is_paused = self.is_paused(node);
+        let is_paused = self.hosts.is_paused(node);
         let (now, due) = (self.env.now(), self.due(timeout));
         let oracle = self.env.checks.shard(group).expect("every shard has one");
         oracle.on_request(now, (node, request), &body, due);

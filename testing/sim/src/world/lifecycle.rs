@@ -1,8 +1,7 @@
 //! Starts, stops, pauses and resumes nodes.
 
-use super::noise::Topic;
 use super::running::Running;
-use super::{Event, Local, MS, World, marks};
+use super::{Event, MS, World, marks};
 use crate::client::{Response, StreamEvent};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
@@ -11,43 +10,19 @@ use quorate_membership::Bootstrapper;
 use quorate_node::WallClocks;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_recovery::{Bootstrap, Opened, Registration};
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_types::{GroupId, NodeId};
 
-/// In phase one, the power fails during 1 of this many starts.
-const START_CRASH_CHANCE: u64 = 12;
-/// After a restart, a clock shows at most this.
-const CLOCK_BASE_MAX_NS: u64 = 100_000 * MS;
 /// Delay before a node that could not start tries again.
 const RETRY_NS: u64 = 50 * MS;
 
 impl World {
     /// Starts `id` if it is down and may return.
     pub(super) fn restart(&mut self, id: NodeId) {
-        if self.is_up(id) || self.hosts[&id].stays_down || self.hosts[&id].has_left {
+        if self.hosts.is_up(id) || !self.hosts[&id].can_start() {
             return;
         }
-        let now = self.env.now();
-        let mut members = self.env.initial_members();
-        // New members start without a member list. Their leader sends it.
-        members.retain(|_| id.0 <= self.env.scenario.nodes);
-        let settings = self.env.scenario.settings.clone();
-        let first_life = self.hosts[&id].life == 0;
-        if !first_life {
-            let base = MS * 1000 + self.env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
-            self.host(id).clock.restart(now, Time(base));
-        }
-        let mut seeds = self.env.timeline.decide(Topic::Start, id);
-        let may_fail = !first_life && self.healed_at.is_none();
-        let interruption = may_fail.then(|| self.env.timeline.decide(Topic::StartCrash, id));
-        let host = self.host(id);
-        host.life += 1;
-        if let Some(mut rng) = interruption.filter(|rng| rng.clone().chance(1, START_CRASH_CHANCE)) {
-            rng.next_u64();
-            host.disk.cut_power_at(1 + rng.below(20));
-        }
         self.counts.starts += 1;
-        let local = self.hosts[&id].clock.local(now);
-        match self.hosts[&id].open(&settings, &self.env.keyspaces, &members, local, &mut seeds) {
+        match self.hosts[&id].start(self.healed_at.is_none(), &mut self.env) {
             Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
             Ok(opened) => self.on_opened(id, opened),
             Err(_) if self.hosts[&id].disk.files().is_without_power() => {
@@ -69,8 +44,8 @@ impl World {
     /// does not take part in the cluster until then.
     fn on_pending(&mut self, id: NodeId, bootstrap: &Bootstrap) {
         let is_reached = |other: &NodeId| {
-            self.is_up(*other)
-                && !self.is_paused(*other)
+            self.hosts.is_up(*other)
+                && !self.hosts.is_paused(*other)
                 && !self.network.is_cut((id.0, other.0))
                 && !self.network.is_cut((other.0, id.0))
         };
@@ -133,7 +108,7 @@ impl World {
 
     fn on_refused(&mut self, id: NodeId, words: String) {
         self.counts.refused_starts += 1;
-        self.host(id).stays_down = true;
+        self.host(id).keep_down();
         if self.hosts[&id].disk.is_harmed() {
             marks::START_REFUSED.reach();
         } else {
@@ -147,39 +122,14 @@ impl World {
 
     /// Stops `id` now. With `power`, the power fails and unsynced data can be lost. Otherwise the process is killed.
     pub(super) fn crash(&mut self, id: NodeId, power: bool) {
-        if !self.is_up(id) {
+        if !self.hosts.is_up(id) {
             return;
         }
         if self.is_last_resort(id) {
             marks::LAST_RESORT_SPARED.reach();
             self.host(id).up().log.finish_all();
         }
-        let mut rng = self.env.timeline.decide(Topic::Survivors, id);
-        let writes = self.hosts[&id].running.as_ref().is_some_and(|running| running.log.is_writing());
-        if writes && power {
-            marks::TORN_WRITE.reach();
-            self.host(id).disk.cut_power_at(1 + rng.below(3));
-            self.host(id).up().log.interrupt();
-        } else if power && rng.chance(1, 2) {
-            self.host(id).disk.cut_power_at(1 + rng.below(6));
-            self.host(id).up().log.interrupt_maintenance();
-        } else if writes && rng.chance(1, 2) {
-            self.host(id).up().log.interrupt();
-        }
-        let host = self.host(id);
-        let running = host.running.take().expect("just looked");
-        host.held = None;
-        host.pauses = 0;
-        host.crash_after = None;
-        host.disk.set_last_batch(running.log.last_batch());
-        host.stays_down |= !host.disk.on_stopped();
-        let streams: Vec<u64> = running.streams.keys().copied().collect();
-        drop(running);
-        if power {
-            host.disk.lose_power(&mut rng);
-        } else {
-            host.disk.kill_processes();
-        }
+        let streams = self.hosts[&id].stop(power, &mut self.env);
         self.on_crashed(id, power, &streams);
     }
 
@@ -190,7 +140,7 @@ impl World {
     }
 
     fn is_last_resort_of(&self, id: NodeId, group: GroupId) -> bool {
-        let core = |id: &NodeId| Some(self.hosts[id].running.as_ref()?.group(group)?.raft());
+        let core = |id: &NodeId| Some(self.hosts.running(*id)?.group(group)?.raft());
         let cores = || self.hosts.iter().filter_map(|host| core(&host.id));
         // During membership changes, a new member can lack more than the entries that are in transit.
         let least = cores().map(Raft::commit).max().filter(|_| self.env.members_change()).unwrap_or_default();
@@ -225,32 +175,5 @@ impl World {
     pub(super) fn crash_and_restart(&mut self, id: NodeId, power: bool, after_ns: u64) {
         self.crash(id, power);
         self.env.timeline.schedule(after_ns, Event::Restart { node: id });
-    }
-
-    pub(super) fn pause(&mut self, id: NodeId) {
-        let host = self.host(id);
-        if host.running.is_some() {
-            host.pauses += 1;
-            host.held.get_or_insert_default();
-            let now = self.env.now();
-            self.env.checks.on_paused(now, id);
-        }
-    }
-
-    pub(super) fn resume(&mut self, id: NodeId) {
-        let host = self.host(id);
-        host.pauses = host.pauses.saturating_sub(1);
-        if host.pauses > 0 {
-            return;
-        }
-        let held = self.host(id).held.take().into_iter().flatten();
-        // Messages that waited are handled before timers, as in a round of the executor.
-        let is_tick = |event: &Event| {
-            matches!(event, Event::Local { what: Local::Tick { .. } | Local::MachineTick { .. }, .. })
-        };
-        let (ticks, others): (Vec<Event>, Vec<Event>) = held.partition(is_tick);
-        for event in others.into_iter().chain(ticks) {
-            self.env.timeline.schedule(0, event);
-        }
     }
 }

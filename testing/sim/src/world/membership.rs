@@ -75,7 +75,7 @@ impl World {
     /// The members that `id` knows when it starts.
     pub(super) fn known_at_start(&self, id: NodeId) -> KnownMembers {
         let is_initial = id.0 <= self.env.scenario.nodes;
-        let is_new = is_initial && self.hosts[&id].life == 1 && self.env.scenario.settings.first_index == 0;
+        let is_new = is_initial && self.hosts[&id].life() == 1 && self.env.scenario.settings.first_index == 0;
         KnownMembers::new(id, if is_initial { self.initial_list() } else { Vec::new() }, is_new)
     }
 
@@ -105,16 +105,16 @@ impl World {
 
     /// Whether `id` can reach a node that knows of its removal.
     fn gets_removal_notice(&self, id: NodeId) -> bool {
-        let known = |id: NodeId| self.hosts[&id].running.as_ref().map(|running| &running.known);
+        let known = |id: NodeId| self.hosts.running(id).map(|running| &running.known);
         let bootstrap_id = known(id).map_or(0, |known| known.list().bootstrap_id);
         let notifies = |to: &NodeId| {
             *to != id
-                && !self.is_paused(*to)
+                && !self.hosts.is_paused(*to)
                 && !self.network.is_cut((id.0, to.0))
                 && !self.network.is_cut((to.0, id.0))
                 && known(*to).is_some_and(|to| to.access(id, bootstrap_id) == Err(AccessRefusal::Removed))
         };
-        self.ids().iter().any(notifies)
+        self.hosts.ids().iter().any(notifies)
     }
 
     /// Schedules the next check of `id`: what its groups need, and whether it was removed.
@@ -123,7 +123,7 @@ impl World {
         let is_placed = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
         if self.env.members_change() || self.env.checks.has_shards() || is_placed {
             let late = self.env.timeline.decide(Topic::Look, id).below(LOOK_LATE_MAX_NS);
-            let life = self.hosts[&id].life;
+            let life = self.hosts[&id].life();
             self.env.timeline.schedule(LOOK_INTERVAL_NS + late, Event::CheckMembership { node: id, life });
         }
     }
@@ -131,10 +131,10 @@ impl World {
     /// Does what the driver's executor does regularly: it compares clocks, and stops a removed node permanently, unless
     /// it is still needed.
     pub(super) fn look_at_members(&mut self, id: NodeId, life: u64) {
-        if !self.is_up(id) || self.hosts[&id].life != life {
+        if !self.hosts[&id].lives(life) {
             return;
         }
-        if self.is_paused(id) {
+        if self.hosts.is_paused(id) {
             return self.schedule_look(id);
         }
         self.publish_version(id);
@@ -166,7 +166,7 @@ impl World {
         }
         marks::MEMBER_LEFT.reach();
         self.env.timeline.note(id, || "it was removed and stops".to_owned());
-        self.host(id).has_left = true;
+        self.host(id).leave();
         self.crash(id, false);
     }
 }

@@ -16,6 +16,7 @@ mod executor;
 mod faults;
 mod heal;
 mod host;
+mod hosts;
 mod keyspaces;
 mod leaderless;
 mod lifecycle;
@@ -25,7 +26,6 @@ pub mod marks;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod noise;
-mod old_copies;
 mod redis;
 mod requests;
 mod running;
@@ -39,14 +39,13 @@ use crate::outcome::Counts;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
-use clock::HostClock;
 use environment::Environment;
 use event::{Event, Local};
 use faults::ActiveFaults;
-use host::{Host, Hosts};
+use host::Host;
+use hosts::Hosts;
 use network::Network;
 use noise::Topic;
-use quorate_consensus::raft::Role;
 use quorate_types::{GroupId, NodeId, Time, VersionVector};
 use requests::Requests;
 use std::collections::BTreeMap;
@@ -79,13 +78,8 @@ impl World {
     pub fn new(scenario: Scenario, keep_events: bool) -> World {
         let env = Environment::new(scenario, Trace::new(keep_events));
         let (scenario, settings, noise) = (&env.scenario, &env.scenario.settings, env.timeline.noise());
-        let hosts = (1..=scenario.hosts()).map(|node| {
-            let clock = HostClock::new(settings.clocks[node as usize - 1]);
-            let seed = noise.of(Topic::Survivors, node, 0).next_u64();
-            Host::new(NodeId(node), clock, seed)
-        });
         let mut world = World {
-            hosts: hosts.collect(),
+            hosts: (1..=scenario.hosts()).map(|id| Host::new(NodeId(id), &env)).collect(),
             network: Network::new(settings.network.clone(), noise),
             faults: ActiveFaults::default(),
             clients: Clients::new(scenario),
@@ -97,21 +91,14 @@ impl World {
             counts: Counts::default(),
             env,
         };
-        for id in world.ids() {
-            world.host(id).wall_clock_ahead_ms = world.skew_ms(id);
-        }
         world.schedule_all();
         world
     }
 
     fn schedule_all(&mut self) {
-        for id in self.ids() {
-            let settings = self.env.scenario.settings.clone();
-            let initial_members = self.env.initial_members();
-            if initial_members.contains(&id) {
-                let host = &mut self.hosts[&id];
-                host.age(&settings, &self.env.keyspaces, &initial_members, Time(MS))
-                    .expect("a disk without faults");
+        for id in self.hosts.ids() {
+            if id.0 <= self.env.scenario.nodes {
+                self.hosts[&id].age(&self.env).expect("a disk without faults");
             }
             let delay = self.env.timeline.noise().of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
             self.env.timeline.schedule(delay, Event::Restart { node: id });
@@ -167,17 +154,17 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Message { to, .. } if self.is_paused(to) => self.hold(to, event),
-            Event::Local { node, life, .. } if self.is_paused(node) => {
-                if self.hosts[&node].life == life {
-                    self.hold(node, event);
+            Event::Message { to, .. } if self.hosts.is_paused(to) => self.host(to).hold(event),
+            Event::Local { node, life, .. } if self.hosts.is_paused(node) => {
+                if self.hosts[&node].life() == life {
+                    self.host(node).hold(event);
                 }
             }
             Event::Message { to, from, bootstrap_id, message, bytes, sent_at } => {
                 self.deliver(to, (from, bootstrap_id), message, (bytes, sent_at));
             }
             Event::Local { node, life, what } => {
-                if self.is_up(node) && self.hosts[&node].life == life {
+                if self.hosts[&node].lives(life) {
                     self.handle_local(node, what);
                 }
             }
@@ -195,26 +182,8 @@ impl World {
         }
     }
 
-    fn hold(&mut self, id: NodeId, event: Event) {
-        if let Some(held) = &mut self.host(id).held {
-            held.push(event);
-        }
-    }
-
-    fn ids(&self) -> Vec<NodeId> {
-        self.hosts.iter().map(|host| host.id).collect()
-    }
-
     fn host(&mut self, id: NodeId) -> &mut Host {
         &mut self.hosts[&id]
-    }
-
-    fn is_up(&self, id: NodeId) -> bool {
-        self.hosts.get(id).is_some_and(|host| host.running.is_some())
-    }
-
-    fn is_paused(&self, id: NodeId) -> bool {
-        self.hosts.get(id).is_some_and(|host| host.held.is_some())
     }
 
     fn raft_groups(&self) -> Vec<GroupId> {
@@ -223,16 +192,7 @@ impl World {
 
     /// The leader that faults affect.
     fn leader(&self) -> Option<NodeId> {
-        self.leader_of(self.env.keyspaces.main())
-    }
-
-    /// The leader of a group. If several nodes consider themselves leader, the one with the highest term.
-    fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let leaders = self.hosts.iter().filter_map(|host| {
-            let raft = host.running.as_ref()?.group(group)?.raft();
-            (raft.role() == Role::Leader).then_some((raft.term(), host.id))
-        });
-        leaders.max().map(|(_, id)| id)
+        self.hosts.leader_of(self.env.keyspaces.main())
     }
 
     fn schedule_local(&mut self, id: NodeId, at: Time, what: Local) {

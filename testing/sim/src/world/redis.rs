@@ -19,7 +19,7 @@ const CANCELLATION_MAX: Duration = Duration::from_secs(1);
 impl World {
     /// Sends a message to the Redis state machine of `id`.
     pub(super) fn send_to_redis(&mut self, id: NodeId, group: GroupId, message: ToMachine) {
-        let unix = self.unix(id);
+        let unix = self.hosts[&id].wall_clock.unix(self.env.now());
         self.hosts[&id].queue_machine(group, MachineInput::Redis { message, unix }, &mut self.env);
     }
 
@@ -31,7 +31,7 @@ impl World {
         (seen, max_staleness): (LogIndex, Option<Duration>),
         timeout: Option<Duration>,
     ) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
         let (group, body, seen, max_staleness) = match self.place(node, body) {
@@ -56,7 +56,7 @@ impl World {
         (part, body): (usize, Request),
         timeout: Duration,
     ) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
         let group = self.env.keyspaces.shards(Keyspace::Redis)[part];
@@ -101,7 +101,7 @@ impl World {
         if shards.len() == 1 {
             return Ok((shards[0], body));
         }
-        let running = self.hosts[&node].running.as_ref().expect("the node is up");
+        let running = self.hosts.running(node).expect("the node is up");
         let declared = self.env.keyspaces.declarations.get(Keyspace::Redis.name()).expect("it has shards");
         let can_commit = || declared.commits_across_parts(running.known.list().version);
         let (part, body) = self.env.keyspaces.parts(Keyspace::Redis).place(body, can_commit)?;
@@ -110,7 +110,7 @@ impl World {
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
     fn put_back(&mut self, request: RequestId, (node, command): (NodeId, Command), answered: RedisResponse) {
-        if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.is_up(node)) {
+        if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(node, body).expect("the element was taken from one key");
             let execution = RedisRequest {
@@ -128,7 +128,7 @@ impl World {
     /// Cancels the request of a client that has disconnected.
     pub(super) fn cancel_redis(&mut self, node: NodeId, request: RequestId) {
         if let Some((_, group)) = self.forget_waiting(request)
-            && self.is_up(node)
+            && self.hosts.is_up(node)
         {
             self.requests.canceled_at = self.env.now();
             self.env.oracle(group).on_redis_cancel(request);

@@ -187,7 +187,7 @@ impl World {
     }
 
     fn write(&mut self, node: NodeId, request: RequestId, mut envelope: Envelope, timeout: Duration) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
         quorate_kv::validate(&envelope.command).expect("clients send only valid commands");
@@ -202,7 +202,7 @@ impl World {
     }
 
     fn read(&mut self, node: NodeId, request: RequestId, (timeout, max_staleness): (Duration, Duration)) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             return self.respond(request, Response::Gone { sent: false });
         }
         let (now, due) = (self.env.now(), self.due(timeout));
@@ -210,7 +210,7 @@ impl World {
         self.requests.waiting.insert(request, Waiting { node, group: DEFAULT_GROUP, is_write: false });
         let local = self.hosts[&node].clock.local(now);
         let staleness = self.host(node).up().machine(DEFAULT_GROUP).staleness;
-        if staleness.is_fresh(local, max_staleness) && !self.is_paused(node) {
+        if staleness.is_fresh(local, max_staleness) && !self.hosts.is_paused(node) {
             return self.on_readable(node, request);
         }
         let (deadline, require_leader) = (local + timeout, self.requires_leader(node, request));
@@ -254,7 +254,7 @@ impl World {
     }
 
     fn look(&mut self, node: NodeId, request: RequestId) {
-        let running = self.hosts[&node].running.as_ref().filter(|_| !self.is_paused(node));
+        let running = self.hosts.running(node).filter(|_| !self.hosts.is_paused(node));
         let Some(running) = running else {
             return self.respond(request, Response::Gone { sent: false });
         };
@@ -350,7 +350,7 @@ impl World {
     }
 
     fn open_stream(&mut self, node: NodeId, client: u64) {
-        if !self.is_up(node) {
+        if !self.hosts.is_up(node) {
             let requests = self.notify_stream(client, StreamEvent::Gone);
             return self.queue_requests(requests);
         }

@@ -56,7 +56,7 @@ impl World {
             return;
         }
         let node = self.responder.unwrap_or(node);
-        let running = self.hosts[&node].running.as_ref();
+        let running = self.hosts.running(node);
         let core = running.and_then(|running| running.replica(group)).map(Replica::core);
         if let Some(core) = core.filter(|core| !core.covers(&seen)) {
             let version = core.version();
@@ -73,7 +73,7 @@ impl World {
         if self.env.members_change() || core.len() < self.hosts.len() {
             return;
         }
-        let nodes = || core.iter().filter_map(|id| Some((*id, self.hosts[id].running.as_ref()?)));
+        let nodes = || core.iter().filter_map(|id| Some((*id, self.hosts.running(*id)?)));
         let is_durable = |group: GroupId| self.durability_seen(group) == Some(Durability::Disk);
         let lacking = self.sessions.iter().filter(|((_, group), _)| is_durable(*group)).find_map(
             |((client, group), seen)| {
