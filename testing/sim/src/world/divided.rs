@@ -1,15 +1,12 @@
 //! Requests to partitioned keyspaces. As in the production front end, each partition receives its commands, and the
 //! replies are merged into one response.
 
-use super::World;
 use crate::client::{RequestId, Response};
-use crate::scenario::Keyspace;
-use quorate_node::{Division, RedisResponse};
-use quorate_redis_data::{Request, Response as Replies};
+use quorate_node::{Division, Parts, RedisResponse};
+use quorate_redis_data::{Command, Request, Response as Replies};
 use quorate_resp::Reply;
-use quorate_types::{LogIndex, NodeId, RequestFailure};
+use quorate_types::{LogIndex, RequestFailure};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Requests to a single partition have ids above this number. All others have lower ids.
 pub(super) const FIRST_PART: RequestId = 1 << 42;
@@ -41,43 +38,33 @@ impl DividedRequests {
     pub(super) fn whole(&self, request: RequestId) -> RequestId {
         self.parts.get(&request).map_or(request, |part| part.of)
     }
-}
 
-impl World {
-    /// Sends commands to a leaderless keyspace.
-    pub(super) fn request_leaderless(
+    /// Divides the commands of a request. Returns the partitions, each with the id and the body of its request.
+    pub(super) fn divide(
         &mut self,
-        node: NodeId,
-        keyspace: Keyspace,
         request: RequestId,
-        body: Request,
-        timeout: Duration,
-    ) {
-        let shards = self.env.keyspaces.shards(keyspace).to_vec();
-        let (commands, shards) = match (body, &shards[..]) {
-            (body, [shard]) => {
-                return self.request_replica(node, *shard, request, body, timeout);
-            }
-            (Request::Commands(commands), shards) => (commands, shards),
-            (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
-        };
-        let mut division = Division::new(commands, self.env.keyspaces.parts(keyspace));
+        commands: Vec<Command>,
+        parts: Parts,
+    ) -> Vec<(usize, RequestId, Request)> {
+        let mut division = Division::new(commands, parts);
         let parts = division.take_commands();
-        let divided = Divided { division, missing: parts.len(), outcomes: BTreeMap::new() };
-        self.requests.divided.open.insert(request, divided);
-        for (part, commands) in parts {
-            let divided = &mut self.requests.divided;
-            divided.last += 1;
-            let id = FIRST_PART + divided.last;
-            divided.parts.insert(id, Part { of: request, part, commands: commands.len() });
-            self.request_replica(node, shards[part], id, Request::Commands(commands), timeout);
-        }
+        self.open.insert(request, Divided { division, missing: parts.len(), outcomes: BTreeMap::new() });
+        let requests = parts.into_iter().map(|(part, commands)| {
+            self.last += 1;
+            let id = FIRST_PART + self.last;
+            self.parts.insert(id, Part { of: request, part, commands: commands.len() });
+            (part, id, Request::Commands(commands))
+        });
+        requests.collect()
     }
 
-    /// Handles the response of a partition. After the last one, the client gets its response.
-    pub(super) fn on_part_response(&mut self, request: RequestId, response: Response) {
-        let divided = &mut self.requests.divided;
-        let Part { of, part, commands } = divided.parts.remove(&request).expect("each part responds once");
+    /// Handles the response of a partition. After the last one, returns the request of the client and its response.
+    pub(super) fn on_response(
+        &mut self,
+        request: RequestId,
+        response: Response,
+    ) -> Option<(RequestId, Response)> {
+        let Part { of, part, commands } = self.parts.remove(&request).expect("each part responds once");
         let failed = |failure| vec![Err(failure); commands];
         let outcomes = match response {
             Response::Redis(RedisResponse { body: Replies::Replies(replies), .. }) => {
@@ -87,13 +74,13 @@ impl World {
             Response::Gone { sent: true } => failed(RequestFailure::TimedOut),
             _ => failed(RequestFailure::TimedOutUnsent),
         };
-        let whole = divided.open.get_mut(&of).expect("the request waits for this partition");
+        let whole = self.open.get_mut(&of).expect("the request waits for this partition");
         whole.outcomes.insert(part, outcomes);
         whole.missing -= 1;
         if whole.missing > 0 {
-            return;
+            return None;
         }
-        let Divided { division, outcomes, .. } = divided.open.remove(&of).expect("just found");
+        let Divided { division, outcomes, .. } = self.open.remove(&of).expect("just found");
         let outcomes = division.merge(&outcomes);
         let failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         let response = match failures.max_by_key(|failure| failure.may_be_done()) {
@@ -103,6 +90,6 @@ impl World {
                 Response::Redis(RedisResponse { body, seen: LogIndex(0) })
             }
         };
-        self.respond(of, response);
+        Some((of, response))
     }
 }

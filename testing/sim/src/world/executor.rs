@@ -10,7 +10,7 @@ use crate::world::event::LogJob;
 use quorate_consensus::raft::{Role, WriteId};
 use quorate_membership::Access;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisMessage};
+use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, NodeId, Time};
@@ -39,7 +39,10 @@ impl World {
                 }
             }
             Local::LogReport { writes, then } => self.on_log_report(id, writes, then),
-            Local::Round => self.finish_round(id),
+            Local::Round => {
+                let input = running.connections.take_round();
+                self.step(id, input);
+            }
             Local::Housekeeping => running.log.on_housekeeping(disk, env),
             Local::MachineDone { group } => {
                 let Some(job) = running.machine(group).take_job(env) else { return };
@@ -67,7 +70,7 @@ impl World {
                 let input = running.machine(group).read_snapshot(&request);
                 self.step(id, input);
             }
-            Local::Watched { client, stream, message } => self.on_watched(id, client, stream, message),
+            Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
         }
     }
 
@@ -96,12 +99,7 @@ impl World {
         if !self.hosts.is_up(id) {
             return;
         }
-        self.responder = match &input {
-            Input::Peer { from, message: PeerMessage::Redis(RedisMessage::Response { .. }), .. } => {
-                Some(*from)
-            }
-            _ => None,
-        };
+        self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
         let (now, life) = (self.env.now(), host.life());
         let (local, node) = (host.clock.local(now), &mut host.up().node);
@@ -157,22 +155,20 @@ impl World {
             Effect::Apply { group, entries } => {
                 host.queue_machine(group, MachineInput::Apply { entries }, env);
             }
-            Effect::ChangeMembers { command } => {
-                self.propose(id, command);
-            }
+            Effect::ChangeMembers { command } => self.kv(id).propose(command),
             Effect::StoreSnapshot { group, piece } => {
                 host.queue_machine(group, MachineInput::StoreSnapshot { piece }, env);
             }
             Effect::ReadReady { group, sequences, staleness } => {
                 host.up().machine(group).staleness = staleness;
                 for sequence in sequences {
-                    self.on_readable(id, sequence);
+                    self.kv(id).on_readable(sequence);
                 }
             }
             Effect::Fail { sequence, failure } if self.requests.is_of_redis(sequence) => {
-                self.on_redis_response(sequence, Err(failure));
+                self.redis().on_response(sequence, Err(failure));
             }
-            Effect::Fail { sequence, failure } => self.on_request_failed(sequence, failure),
+            Effect::Fail { sequence, failure } => self.kv(id).on_failed(sequence, failure),
             Effect::ReadSnapshot { group, request } => {
                 let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
                 env.timeline.schedule_local(
@@ -191,9 +187,9 @@ impl World {
                 env.oracle(group).on_became(now, id, role, term, &host.up().node);
                 host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
             }
-            Effect::Respond { sequence, response } => self.on_redis_response(sequence, Ok(response)),
+            Effect::Respond { sequence, response } => self.redis().on_response(sequence, Ok(response)),
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
-            Effect::Redis { group, message } => self.send_to_redis(id, group, message),
+            Effect::Redis { group, message } => host.send_to_redis(group, message, env),
             Effect::Ignored { from, what, .. } => {
                 env.break_promise(
                     Invariant::Assertion,
@@ -230,15 +226,17 @@ impl World {
     }
 
     fn execute_machine(&mut self, id: NodeId, group: GroupId, effect: MachineEffect) {
-        let (worker, env) = (self.hosts[&id].up().machine(group), &mut self.env);
+        let (running, env) = (self.hosts[&id].up(), &mut self.env);
         match effect {
-            MachineEffect::Publish { view, .. } => worker.on_published(view, env),
-            MachineEffect::Stored(state) => worker.on_stored(state, env),
-            MachineEffect::Answer { sequence, answer } => self.on_answer(id, sequence, answer),
-            MachineEffect::ToNode(input) => worker.report(input, env),
+            MachineEffect::Publish { view, .. } => running.machine(group).on_published(view, env),
+            MachineEffect::Stored(state) => running.machine(group).on_stored(state, env),
+            MachineEffect::Answer { sequence, answer } => self.kv(id).on_answer(sequence, answer),
+            MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
-            MachineEffect::Respond { sequence, response } => self.on_redis_response(sequence, response),
-            MachineEffect::Watch { stream, message } => self.on_watch_message(id, stream, message),
+            MachineEffect::Respond { sequence, response } => self.redis().on_response(sequence, response),
+            MachineEffect::Watch { stream, message } => {
+                running.connections.send(stream, message, &mut env.timeline)
+            }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
             MachineEffect::Skipped { index, source } => {

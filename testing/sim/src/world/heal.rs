@@ -3,17 +3,22 @@
 use super::host::Host;
 use super::keyspaces::region_name;
 use super::machine_worker::MachineWorker;
+use super::requests::{FIRST_PROBE, PROBE_TIMEOUT};
 use super::running::Running;
 use super::wall_clocks::true_unix_ms;
 use super::{Event, MS, World, marks};
-use crate::client::{RequestId, Response};
+use crate::client::RequestId;
+use crate::scenario::Keyspace;
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
+use quorate_kv::PutRequest;
 use quorate_membership::{ClusterVersion, GroupPlacement};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_redis_data::{Command, Request};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Maximum response time of a healed cluster, without network and disk latency.
 const SETTLING_MS: u64 = 400;
@@ -36,6 +41,9 @@ const MEMBERS_SETTLE_MS: u64 = 10_000;
 
 /// In the end, the time of a replica may differ from the right one by this much.
 const DIFFERENCE_MAX_MS: u64 = 1_000;
+
+/// Each part has some of so many keys.
+const PROBE_KEYS: u64 = 10_000;
 
 impl World {
     /// The nodes that must work in phase two, without those that never return.
@@ -86,9 +94,7 @@ impl World {
             self.hosts.ids().into_iter().filter(|id| self.hosts.is_paused(*id)).collect();
         for id in outside {
             // Clients of a paused node do not wait for its response.
-            for request in self.requests.take_of(id) {
-                self.respond(request, Response::Gone { sent: true });
-            }
+            self.requests.abort_at(id, &mut self.env);
             let now = self.env.now();
             self.env.checks.on_crashed(now, id);
         }
@@ -112,7 +118,9 @@ impl World {
             return;
         }
         let mut until = until;
-        if self.stop_clients() {
+        let have_left = self.requests.stop_clients(&mut self.env);
+        self.drain_requests();
+        if have_left {
             // The leader can still remove elements for stopped clients until it learns that they have disconnected.
             until = Time(until.0 + self.settling_ns());
             self.run_until(until);
@@ -127,13 +135,15 @@ impl World {
         }
         until = Time(until.0 + self.replicas_settling_ns());
         self.run_until(until);
+        let mut first = FIRST_PROBE;
         for id in &core {
             if !self.hosts.is_up(*id) {
                 return self
                     .env
                     .break_promise(Invariant::Liveness, format!("node {id} is healed but not running"));
             }
-            let probe = self.probe(*id, &core);
+            let probe = self.probe(*id, first, &core);
+            first += probe.len() as u64;
             self.settle_requests(*id, &probe, &mut until);
             if self.env.checks.violation().is_some() {
                 return;
@@ -158,7 +168,7 @@ impl World {
         }
         self.check_leader_region(&core);
         self.check_clocks(&core);
-        self.check_sessions(&core);
+        self.sessions.check(&core, &self.hosts, &mut self.env);
         if self.env.checks.violation().is_some() {
             return;
         }
@@ -283,6 +293,74 @@ impl World {
                 "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
             );
             self.env.break_promise(Invariant::CommonTime, words);
+        }
+    }
+
+    /// Sends a write and a read to each keyspace at `node` and returns their ids. Skips leaderless keyspaces for which
+    /// too few nodes are `healed`.
+    fn probe(&mut self, node: NodeId, first: RequestId, healed: &[NodeId]) -> Vec<RequestId> {
+        let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
+        self.kv(node).write(first, quorate_kv::Command::Put(put).into(), PROBE_TIMEOUT);
+        self.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
+        let mut last = first + 2;
+        for (keyspace, group) in self.env.keyspaces.all().collect::<Vec<_>>() {
+            let requests = [last, last + 1];
+            match keyspace {
+                Keyspace::Default => continue,
+                Keyspace::Redis => self.probe_redis(node, group, requests),
+                Keyspace::Causal | Keyspace::Eventual if !self.can_serve(keyspace, group, healed) => {
+                    continue;
+                }
+                Keyspace::Causal | Keyspace::Eventual => self.probe_replica(node, group, requests),
+            }
+            last += 2;
+        }
+        (first..last).collect()
+    }
+
+    /// Sends the last requests of a run to one group: writes, and a read. No client waits for elements of queues any
+    /// more, so new elements must stay there.
+    fn probe_redis(&mut self, node: NodeId, group: GroupId, requests: [RequestId; 2]) {
+        let parts = self.env.keyspaces.parts(Keyspace::Redis);
+        let is_here =
+            |key: &&str| self.env.keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
+        let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
+        let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
+        let mut others = others.iter().map(String::as_str);
+        let mut other = || others.next().expect("each part has some of so many keys");
+        let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
+        let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
+        let lists = if queues.is_empty() { vec![other()] } else { queues };
+        let put = |list| [["RPUSH", list, "last"].to_vec(), ["LLEN", list].to_vec()];
+        let put = lists.into_iter().flat_map(put).collect();
+        for (request, commands) in requests.into_iter().zip([put, vec![vec!["GET", read]]]) {
+            let command = |words: Vec<&str>| {
+                let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
+                Command::parse(words.collect(), 0).expect("all are commands")
+            };
+            let body = Request::Commands(commands.into_iter().map(command).collect());
+            self.redis().request(node, request, body, (LogIndex(0), None), Some(PROBE_TIMEOUT));
+        }
+    }
+
+    /// Whether enough replicas of a shard are in `healed`. A partitioned keyspace needs all of them, because a node can
+    /// still send requests to one that is down.
+    fn can_serve(&self, keyspace: Keyspace, group: GroupId, healed: &[NodeId]) -> bool {
+        let Some(placement) = self.env.checks.members().replicas.get(&group) else {
+            return false;
+        };
+        let nodes = placement.replicas.next.keys();
+        let working = nodes.clone().filter(|node| healed.contains(node)).count();
+        let needed = self.env.keyspaces.needed(keyspace).min(nodes.len());
+        working >= if placement.copies.is_some() { nodes.len() } else { needed }
+    }
+
+    /// Sends the last requests of a run: a write and a read.
+    fn probe_replica(&mut self, node: NodeId, group: GroupId, requests: [RequestId; 2]) {
+        for (request, words) in requests.into_iter().zip([&["SET", "probe", "last"][..], &["GET", "probe"]]) {
+            let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+            let body = Request::Commands(vec![Command::parse(words, 0).expect("both are commands")]);
+            self.redis().request_replica(node, group, request, body, PROBE_TIMEOUT);
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::world::wall_clocks::WallClock;
 use crate::world::{MS, marks};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
 use quorate_kv::watch::HubOptions;
-use quorate_node::MachineInput;
+use quorate_node::{MachineInput, ToMachine};
 use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
 use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions};
 use quorate_table::{Engine, LaggingEngine};
@@ -160,6 +160,12 @@ impl Host {
         self.up().machine(group).queue(job, env);
     }
 
+    /// Sends a message to the Redis state machine of `group`.
+    pub fn send_to_redis(&mut self, group: GroupId, message: ToMachine, env: &mut Environment) {
+        let unix = self.wall_clock.unix(env.now());
+        self.queue_machine(group, MachineInput::Redis { message, unix }, env);
+    }
+
     /// Begins a new life and opens the data. With `may_lose_power`, the power sometimes fails during a restart.
     ///
     /// # Errors
@@ -201,7 +207,7 @@ impl Host {
         (self.held, self.pauses, self.crash_after) = (None, 0, None);
         self.disk.set_last_batch(running.log.last_batch());
         self.stays_down |= !self.disk.on_stopped();
-        let streams = running.streams.keys().copied().collect();
+        let streams = running.connections.watchers();
         drop(running);
         if power {
             self.disk.lose_power(&mut rng);

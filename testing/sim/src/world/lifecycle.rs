@@ -2,7 +2,7 @@
 
 use super::running::Running;
 use super::{Event, MS, World, marks};
-use crate::client::{Response, StreamEvent};
+use crate::client::StreamEvent;
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Raft;
@@ -163,12 +163,9 @@ impl World {
         for client in streams {
             marks::WATCH_CUT.reach();
             self.env.oracle(DEFAULT_GROUP).on_stream_gone(*client);
-            let requests = self.notify_stream(*client, StreamEvent::Gone);
-            self.queue_requests(requests);
+            self.requests.notify_stream(*client, StreamEvent::Gone, &mut self.env);
         }
-        for request in self.requests.take_of(id) {
-            self.respond(request, Response::Gone { sent: true });
-        }
+        self.requests.abort_at(id, &mut self.env);
     }
 
     /// Stops `id` and restarts it after `after_ns`.

@@ -68,7 +68,7 @@ impl World {
         let own = Member { version: ClusterVersion::SUPPORTED, ..listed.clone() };
         if let Some(command) = MemberCommand::to_update(listed, &own) {
             running.published_at = Some(now);
-            self.propose(id, command);
+            self.kv(id).propose(command);
         }
     }
 

@@ -8,6 +8,7 @@
 
 mod checks;
 pub(crate) mod clock;
+mod connections;
 mod disk;
 mod divided;
 mod environment;
@@ -18,7 +19,7 @@ mod heal;
 mod host;
 mod hosts;
 mod keyspaces;
-mod leaderless;
+mod kv;
 mod lifecycle;
 mod log_worker;
 mod machine_worker;
@@ -34,7 +35,7 @@ mod timeline;
 mod wall_clocks;
 pub(crate) mod words;
 
-use crate::client::Clients;
+use crate::client::{ClientRequest, Clients, RequestKind};
 use crate::outcome::Counts;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
@@ -44,11 +45,13 @@ use event::{Event, Local};
 use faults::ActiveFaults;
 use host::Host;
 use hosts::Hosts;
+use kv::KvFrontEnd;
 use network::Network;
 use noise::Topic;
-use quorate_types::{GroupId, NodeId, Time, VersionVector};
+use quorate_types::{GroupId, NodeId, Time};
+use redis::RedisFrontEnd;
 use requests::Requests;
-use std::collections::BTreeMap;
+use sessions::Sessions;
 
 const MS: u64 = 1_000_000;
 /// Far more than any correct run takes. A cluster that never becomes idle has a bug.
@@ -61,13 +64,8 @@ pub struct World {
     hosts: Hosts,
     network: Network<Event>,
     faults: ActiveFaults,
-    clients: Clients,
-    clients_at: Option<Time>,
     requests: Requests,
-    /// What each client with a session token has seen of each shard.
-    sessions: BTreeMap<(u64, GroupId), VersionVector>,
-    /// The node whose response is being forwarded to a client in the current step.
-    responder: Option<NodeId>,
+    sessions: Sessions,
     healed_at: Option<Time>,
     counts: Counts,
 }
@@ -82,11 +80,8 @@ impl World {
             hosts: (1..=scenario.hosts()).map(|id| Host::new(NodeId(id), &env)).collect(),
             network: Network::new(settings.network.clone(), noise),
             faults: ActiveFaults::default(),
-            clients: Clients::new(scenario),
-            clients_at: None,
-            requests: Requests::default(),
-            sessions: BTreeMap::new(),
-            responder: None,
+            requests: Requests::new(scenario),
+            sessions: Sessions::default(),
             healed_at: None,
             counts: Counts::default(),
             env,
@@ -106,7 +101,7 @@ impl World {
         for (fault, planned) in self.env.scenario.faults.iter().enumerate() {
             self.env.timeline.schedule(1000 * planned.at_us, Event::BeginFault { fault });
         }
-        self.schedule_clients();
+        self.requests.schedule_clients(&mut self.env);
     }
 
     /// Runs both phases and checks the final state.
@@ -132,7 +127,7 @@ impl World {
 
     #[must_use]
     pub fn into_parts(self) -> (Clients, Trace, Counts) {
-        (self.clients, self.env.timeline.into_trace(), self.counts)
+        (self.requests.into_clients(), self.env.timeline.into_trace(), self.counts)
     }
 
     /// Simulated time.
@@ -173,13 +168,45 @@ impl World {
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),
-            Event::Clients => {
-                if self.clients_at == Some(self.env.now()) {
-                    self.clients_at = None;
-                    self.call_clients();
+            Event::Clients => self.requests.on_timer(&mut self.env),
+        }
+    }
+
+    /// Handles the queued requests, and those that clients send immediately after a response.
+    fn drain_requests(&mut self) {
+        while let Some(ClientRequest { node, what }) = self.requests.take_queued(&mut self.env) {
+            match what {
+                RequestKind::Write { request, envelope, timeout } => {
+                    self.kv(node).write(request, envelope, timeout)
                 }
+                RequestKind::Read { request, timeout, max_staleness } => {
+                    self.kv(node).read(request, timeout, max_staleness)
+                }
+                RequestKind::Look { request } => self.kv(node).look(request),
+                RequestKind::OpenStream { client } => self.kv(node).open_stream(client),
+                RequestKind::Watch { client, request } => self.kv(node).watch(client, request),
+                RequestKind::CloseStream { client } => self.kv(node).close_stream(client),
+                RequestKind::Redis { request, keyspace, body, seen, max_staleness, timeout } => match timeout
+                {
+                    Some(timeout) if !keyspace.has_leader() => {
+                        self.redis().request_leaderless(node, keyspace, request, body, timeout);
+                    }
+                    _ => self.redis().request(node, request, body, (seen, max_staleness), timeout),
+                },
+                RequestKind::Part { request, part, body, timeout } => {
+                    self.redis().request_part(node, request, (part, body), timeout);
+                }
+                RequestKind::Leave { request } => self.redis().cancel(node, request),
             }
         }
+    }
+
+    fn kv(&mut self, id: NodeId) -> KvFrontEnd<'_> {
+        KvFrontEnd::new(&mut self.hosts[&id], &mut self.requests, &mut self.env)
+    }
+
+    fn redis(&mut self) -> RedisFrontEnd<'_> {
+        RedisFrontEnd::new(&mut self.hosts, &mut self.requests, &mut self.sessions, &mut self.env)
     }
 
     fn host(&mut self, id: NodeId) -> &mut Host {
@@ -193,10 +220,6 @@ impl World {
     /// The leader that faults affect.
     fn leader(&self) -> Option<NodeId> {
         self.hosts.leader_of(self.env.keyspaces.main())
-    }
-
-    fn schedule_local(&mut self, id: NodeId, at: Time, what: Local) {
-        self.env.timeline.schedule_local_at(self.hosts[&id].incarnation(), at, what);
     }
 
     fn count_step(&mut self) {

@@ -1,29 +1,49 @@
-//! Redis requests between clients and nodes. As in the driver, they go directly to the state machine.
+//! Redis requests between clients and nodes. As in the driver, they go directly to the state machine, or to the
+//! executor if the keyspace has no leader.
 
-use super::World;
-use super::requests::PROBE_TIMEOUT;
+use super::MS;
+use super::environment::Environment;
+use super::event::Local;
+use super::hosts::Hosts;
+use super::noise::Topic;
+use super::requests::{PROBE_TIMEOUT, Requests, due};
+use super::sessions::{Sessions, durability_seen};
 use crate::client::{RequestId, Response};
 use crate::scenario::Keyspace;
-use crate::violation::Invariant;
-use quorate_node::{MachineInput, Origin, RedisRequest, RedisResponse, ToMachine};
+use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Command, Request};
 use quorate_resp::Reply;
-use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
 use std::time::Duration;
 
-/// Each part has some of so many keys.
-const PROBE_KEYS: u64 = 10_000;
-/// Maximum time until the leader knows that a client has disconnected, without faults.
-const CANCELLATION_MAX: Duration = Duration::from_secs(1);
+/// Maximum time until a request reaches the executor.
+const REQUEST_MAX_NS: u64 = MS;
 
-impl World {
-    /// Sends a message to the Redis state machine of `id`.
-    pub(super) fn send_to_redis(&mut self, id: NodeId, group: GroupId, message: ToMachine) {
-        let unix = self.hosts[&id].wall_clock.unix(self.env.now());
-        self.hosts[&id].queue_machine(group, MachineInput::Redis { message, unix }, &mut self.env);
+/// A request of a client at this node, without a limit on staleness.
+fn execution(request: RequestId, body: Request, deadline: Time) -> RedisRequest {
+    let origin = Origin::Here(request);
+    RedisRequest { origin, body, deadline, seen: LogIndex(0), max_staleness: None, is_repeated: false }
+}
+
+/// The front ends of all hosts.
+pub struct RedisFrontEnd<'a> {
+    hosts: &'a mut Hosts,
+    requests: &'a mut Requests,
+    sessions: &'a mut Sessions,
+    env: &'a mut Environment,
+}
+
+impl<'a> RedisFrontEnd<'a> {
+    pub fn new(
+        hosts: &'a mut Hosts,
+        requests: &'a mut Requests,
+        sessions: &'a mut Sessions,
+        env: &'a mut Environment,
+    ) -> Self {
+        RedisFrontEnd { hosts, requests, sessions, env }
     }
 
-    pub(super) fn request_redis(
+    pub fn request(
         &mut self,
         node: NodeId,
         request: RequestId,
@@ -32,7 +52,7 @@ impl World {
         timeout: Option<Duration>,
     ) {
         if !self.hosts.is_up(node) {
-            return self.respond(request, Response::Gone { sent: false });
+            return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let (group, body, seen, max_staleness) = match self.place(node, body) {
             Ok((group, body)) if self.env.keyspaces.shards(Keyspace::Redis).len() == 1 => {
@@ -42,14 +62,18 @@ impl World {
             Ok((group, body)) => (group, body, LogIndex(0), None),
             Err(refusal) => {
                 let body = quorate_redis_data::Response::Replies(vec![refusal]);
-                return self.respond(request, Response::Redis(RedisResponse { body, seen }));
+                return self.requests.respond(
+                    request,
+                    Response::Redis(RedisResponse { body, seen }),
+                    self.env,
+                );
             }
         };
-        self.send_redis((node, request), group, body, (seen, max_staleness), timeout);
+        self.send((node, request), group, body, (seen, max_staleness), timeout);
     }
 
     /// Sends a request without keys to one part.
-    pub(super) fn request_part(
+    pub fn request_part(
         &mut self,
         node: NodeId,
         request: RequestId,
@@ -57,13 +81,13 @@ impl World {
         timeout: Duration,
     ) {
         if !self.hosts.is_up(node) {
-            return self.respond(request, Response::Gone { sent: false });
+            return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let group = self.env.keyspaces.shards(Keyspace::Redis)[part];
-        self.send_redis((node, request), group, body, (LogIndex(0), None), Some(timeout));
+        self.send((node, request), group, body, (LogIndex(0), None), Some(timeout));
     }
 
-    fn send_redis(
+    fn send(
         &mut self,
         (node, request): (NodeId, RequestId),
         group: GroupId,
@@ -72,9 +96,9 @@ impl World {
         timeout: Option<Duration>,
     ) {
         let now = self.env.now();
-        self.await_answer(node, group, request, !body.is_read());
-        let is_served = !self.host(node).up().machine(group).has_failed();
-        let due = timeout.filter(|_| is_served).map(|timeout| self.due(timeout));
+        self.requests.add(request, node, group, !body.is_read());
+        let is_served = !self.hosts[&node].up().machine(group).has_failed();
+        let due = timeout.filter(|_| is_served).map(|timeout| due(now, timeout));
         self.env.oracle(group).on_redis_request(now, (node, request), (&body, seen, max_staleness), due);
         // Blocking commands have their own timeout.
         let patience =
@@ -82,17 +106,10 @@ impl World {
         let local = self.hosts[&node].clock.local(now);
         let deadline = patience.map_or(Time(u64::MAX), |patience| local + patience);
         if let Some(command) = body.waiting() {
-            self.requests.takers.insert(request, (node, command.clone()));
+            self.requests.add_taker(request, node, command.clone());
         }
-        let execution = RedisRequest {
-            origin: Origin::Here(request),
-            body,
-            deadline,
-            seen,
-            max_staleness,
-            is_repeated: false,
-        };
-        self.send_to_redis(node, group, ToMachine::Execute { requests: vec![execution] });
+        let requests = vec![RedisRequest { seen, max_staleness, ..execution(request, body, deadline) }];
+        self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
     }
 
     /// The group that executes a request at `node`, as in production.
@@ -113,84 +130,96 @@ impl World {
         if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(node, body).expect("the element was taken from one key");
-            let execution = RedisRequest {
-                origin: Origin::Here(request),
-                body,
-                deadline,
-                seen: LogIndex(0),
-                max_staleness: None,
-                is_repeated: false,
-            };
-            self.send_to_redis(node, group, ToMachine::Execute { requests: vec![execution] });
+            let requests = vec![execution(request, body, deadline)];
+            self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
         }
     }
 
     /// Cancels the request of a client that has disconnected.
-    pub(super) fn cancel_redis(&mut self, node: NodeId, request: RequestId) {
-        if let Some((_, group)) = self.forget_waiting(request)
+    pub fn cancel(&mut self, node: NodeId, request: RequestId) {
+        if let Some((_, group)) = self.requests.remove(request)
             && self.hosts.is_up(node)
         {
-            self.requests.canceled_at = self.env.now();
+            self.requests.on_canceled(self.env.now());
             self.env.oracle(group).on_redis_cancel(request);
-            self.send_to_redis(node, group, ToMachine::Cancel { origin: Origin::Here(request) });
+            self.hosts[&node].send_to_redis(
+                group,
+                ToMachine::Cancel { origin: Origin::Here(request) },
+                self.env,
+            );
         }
     }
 
     /// Handles the result of a request.
-    pub(super) fn on_redis_response(
-        &mut self,
-        request: RequestId,
-        mut answer: Result<RedisResponse, RequestFailure>,
-    ) {
-        let taker = self.requests.takers.remove(&request);
-        if let Some((node, group)) = self.forget_waiting(request) {
+    pub fn on_response(&mut self, request: RequestId, mut answer: Result<RedisResponse, RequestFailure>) {
+        let taker = self.requests.remove_taker(request);
+        if let Some((node, group)) = self.requests.remove(request) {
             let now = self.env.now();
-            if let Ok(response) = &mut answer {
-                self.note_seen(node, group, request, response);
+            if let Ok(response) = &mut answer
+                && let Some(client) = self.requests.client(request, &self.env.scenario)
+            {
+                self.sessions.take_token((client, group), &mut response.body, node, self.hosts, self.env);
             }
-            self.env.checks.on_redis_response(now, group, (request, self.responder), &answer);
-            self.respond(request, answer.map_or_else(Response::Failed, Response::Redis));
+            self.env.checks.on_redis_response(now, group, (request, self.sessions.responder()), &answer);
+            self.requests.respond(request, answer.map_or_else(Response::Failed, Response::Redis), self.env);
         } else if let (Some(taker), Ok(answered)) = (taker, answer) {
             self.put_back(request, taker, answered);
         }
     }
 
-    /// Sends the last requests of a run to one group: writes, and a read. No client waits for elements of queues any
-    /// more, so new elements must stay there.
-    pub(super) fn probe_redis(&mut self, node: NodeId, group: GroupId, requests: [RequestId; 2]) {
-        let parts = self.env.keyspaces.parts(Keyspace::Redis);
-        let is_here =
-            |key: &&str| self.env.keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
-        let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
-        let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
-        let mut others = others.iter().map(String::as_str);
-        let mut other = || others.next().expect("each part has some of so many keys");
-        let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
-        let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
-        let lists = if queues.is_empty() { vec![other()] } else { queues };
-        let put = |list| [["RPUSH", list, "last"].to_vec(), ["LLEN", list].to_vec()];
-        let put = lists.into_iter().flat_map(put).collect();
-        for (request, commands) in requests.into_iter().zip([put, vec![vec!["GET", read]]]) {
-            let command = |words: Vec<&str>| {
-                let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
-                Command::parse(words.collect(), 0).expect("all are commands")
-            };
-            let body = Request::Commands(commands.into_iter().map(command).collect());
-            self.request_redis(node, request, body, (LogIndex(0), None), Some(PROBE_TIMEOUT));
+    /// Sends commands to a leaderless keyspace.
+    pub fn request_leaderless(
+        &mut self,
+        node: NodeId,
+        keyspace: Keyspace,
+        request: RequestId,
+        body: Request,
+        timeout: Duration,
+    ) {
+        let commands = match (body, self.env.keyspaces.shards(keyspace)) {
+            (body, &[shard]) => return self.request_replica(node, shard, request, body, timeout),
+            (Request::Commands(commands), _) => commands,
+            (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
+        };
+        for (part, id, body) in
+            self.requests.divided.divide(request, commands, self.env.keyspaces.parts(keyspace))
+        {
+            self.request_replica(node, self.env.keyspaces.shards(keyspace)[part], id, body, timeout);
         }
     }
 
-    /// Checks the response to a last request. If a client has just disconnected, the leader may not know it yet. Then
-    /// it takes an element for this client, which is put back later.
-    pub(super) fn on_probe_response(&mut self, answer: &RedisResponse) {
-        let healed = Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms);
-        if healed.since(self.requests.canceled_at) < CANCELLATION_MAX {
-            return;
+    pub fn request_replica(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        request: RequestId,
+        body: Request,
+        timeout: Duration,
+    ) {
+        if !self.hosts.is_up(node) {
+            return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let quorate_redis_data::Response::Replies(replies) = &answer.body else { return };
-        if replies.chunks(2).any(|pair| matches!(pair, [pushed, len] if pushed != len)) {
-            let words = "an element was removed from a queue for a waiting client, although all clients have disconnected";
-            self.env.break_promise(Invariant::ExactlyOnce, words.to_owned());
+        self.requests.add(request, node, group, !body.is_read());
+        let is_paused = self.hosts.is_paused(node);
+        let (now, due) = (self.env.now(), due(self.env.now(), timeout));
+        let oracle = self.env.checks.shard(group).expect("every shard has one");
+        oracle.on_request(now, (node, request), &body, due);
+        if is_paused {
+            oracle.on_paused(node);
         }
+        if self.hosts[&node].disk.is_slow() {
+            oracle.on_slow_disk(node);
+        }
+        let deadline = self.hosts[&node].clock.local(now) + timeout;
+        let client =
+            durability_seen(group, self.env).and_then(|_| self.requests.client(request, &self.env.scenario));
+        let body = match client {
+            Some(client) => self.sessions.add_token((client, group), body),
+            None => body,
+        };
+        let request = execution(request, body, deadline);
+        let delay = self.env.timeline.decide(Topic::Round, node).below(REQUEST_MAX_NS);
+        let input = Input::Redis { group, requests: vec![request], quorum: Quorum::default() };
+        self.env.timeline.schedule_local(self.hosts[&node].incarnation(), delay, Local::Report(input));
     }
 }

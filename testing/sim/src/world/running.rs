@@ -1,6 +1,7 @@
 //! A running node with its threads and timers: everything on a host that a crash destroys.
 
 use super::clock::HostClock;
+use super::connections::Connections;
 use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, Timer};
@@ -10,9 +11,8 @@ use super::noise::Topic;
 use super::timeline::Timeline;
 use super::{MS, marks};
 use crate::violation::Invariant;
-use quorate_kv::watch::StreamId;
 use quorate_membership::KnownMembers;
-use quorate_node::{Group, Input, Node, ReadRequest, Replica, Shard, WallClocks, WriteRequest};
+use quorate_node::{Group, Input, Node, Replica, Shard, WallClocks};
 use quorate_recovery::{Bootstrap, Opened, OpenedGroup, OpenedReplica};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
@@ -37,11 +37,7 @@ pub struct Running {
     pub published_at: Option<Time>,
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
     pub bootstrap: Bootstrap,
-    /// The watch stream of each client, and the earliest time for its next message.
-    pub streams: BTreeMap<u64, (StreamId, Time)>,
-    pub last_stream: u64,
-    /// Collected requests to the default keyspace, for the next step of the node.
-    pub round: (Vec<WriteRequest>, Vec<ReadRequest>),
+    pub connections: Connections,
     owner: Incarnation,
     /// The state machine of each Raft group.
     machines: BTreeMap<GroupId, MachineWorker>,
@@ -85,9 +81,7 @@ impl Running {
             log: LogWorker::new(owner, log, last_batch, env.now()),
             timer: Timer::default(),
             bootstrap,
-            streams: BTreeMap::new(),
-            last_stream: 0,
-            round: Default::default(),
+            connections: Connections::new(owner),
         }
     }
 

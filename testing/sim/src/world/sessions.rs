@@ -1,81 +1,95 @@
 //! Session tokens of leaderless keyspaces, as in the driver. A request contains what its client has seen, and the
 //! response contains what it sees now.
 
-use super::World;
-use super::requests::FIRST_PROBE;
-use crate::client::{RequestId, client_of};
+use super::environment::Environment;
+use super::hosts::Hosts;
 use crate::violation::Invariant;
 use quorate_leaderless::Leaderless;
 use quorate_node::declaration::Durability;
-use quorate_node::{RedisResponse, Replica};
+use quorate_node::{Input, PeerMessage, RedisMessage, Replica};
 use quorate_redis_data::{Request, Response};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, NodeId, VersionVector};
+use std::collections::BTreeMap;
 
-impl World {
-    /// The durability of a shard whose clients use session tokens. `None` if they do not.
-    fn durability_seen(&self, group: GroupId) -> Option<Durability> {
-        let mut with_tokens = self.env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
-        let settings = with_tokens.find(|of| self.env.keyspaces.shards(of.keyspace()).contains(&group))?;
-        Some(settings.durability)
+/// The durability of a shard whose clients use session tokens. `None` if they do not.
+#[must_use]
+pub fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
+    let mut with_tokens = env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
+    let settings = with_tokens.find(|of| env.keyspaces.shards(of.keyspace()).contains(&group))?;
+    Some(settings.durability)
+}
+
+/// A client and a shard.
+type Session = (u64, GroupId);
+
+#[derive(Default)]
+pub struct Sessions {
+    /// What each client with a session token has seen of each shard.
+    seen: BTreeMap<Session, VersionVector>,
+    responder: Option<NodeId>,
+}
+
+impl Sessions {
+    /// Called before any node handles an input.
+    pub fn on_input(&mut self, input: &Input) {
+        self.responder = match input {
+            Input::Peer { from, message: PeerMessage::Redis(RedisMessage::Response { .. }), .. } => {
+                Some(*from)
+            }
+            _ => None,
+        };
     }
 
-    /// The client of a request, unless the simulator itself sent it.
-    fn client(&self, request: RequestId) -> Option<u64> {
-        let request = self.requests.divided.whole(request);
-        (request < FIRST_PROBE).then(|| client_of(&self.env.scenario.operations, request))
+    /// The node whose response is being forwarded to a client in the current step.
+    #[must_use]
+    pub fn responder(&self) -> Option<NodeId> {
+        self.responder
     }
 
-    /// Adds the session token of the client to a request, if it has one.
-    pub(super) fn in_session(&self, group: GroupId, request: RequestId, body: Request) -> Request {
-        let client = self.durability_seen(group).and_then(|_| self.client(request));
-        let Some(client) = client else { return body };
-        let seen = self.sessions.get(&(client, group)).cloned().unwrap_or_default();
+    #[must_use]
+    pub fn add_token(&self, session: Session, body: Request) -> Request {
+        let seen = self.seen.get(&session).cloned().unwrap_or_default();
         Request::Session { seen, request: Box::new(body) }
     }
 
-    /// Checks and updates the session of a client when it gets a response. The responding node, which can be a
-    /// different one than `node`, must have everything that the client has seen before.
-    pub(super) fn note_seen(
+    /// Moves the token of a response to its session, if there is one. The responding node, which can be a different one
+    /// than `node`, must have everything that the client has seen before.
+    pub fn take_token(
         &mut self,
+        (client, group): Session,
+        body: &mut Response,
         node: NodeId,
-        group: GroupId,
-        request: RequestId,
-        answer: &mut RedisResponse,
+        hosts: &Hosts,
+        env: &mut Environment,
     ) {
-        let Some(client) = self.client(request) else { return };
-        let body = std::mem::replace(&mut answer.body, Response::Replies(Vec::new()));
-        let Response::Session { shown, response } = body else {
-            answer.body = body;
-            return;
-        };
-        answer.body = *response;
-        let seen = self.sessions.insert((client, group), shown).unwrap_or_default();
+        let Response::Session { shown, response } = body else { return };
+        let seen = self.seen.insert((client, group), std::mem::take(shown)).unwrap_or_default();
+        *body = std::mem::replace(response, Response::Replies(Vec::new()));
         // The other node may have crashed since it responded.
-        let is_here = self.responder.is_none() || self.durability_seen(group) == Some(Durability::Disk);
-        if self.env.members_change() || !is_here {
+        let is_here = self.responder.is_none() || durability_seen(group, env) == Some(Durability::Disk);
+        if env.members_change() || !is_here {
             return;
         }
         let node = self.responder.unwrap_or(node);
-        let running = self.hosts.running(node);
-        let core = running.and_then(|running| running.replica(group)).map(Replica::core);
+        let core = hosts.running(node).and_then(|running| running.replica(group)).map(Replica::core);
         if let Some(core) = core.filter(|core| !core.covers(&seen)) {
             let version = core.version();
             let words = format!(
                 "client {client} has seen {seen}, but node {node} responds although it has {version}"
             );
-            self.env.break_promise(Invariant::Sessions, words);
+            env.break_promise(Invariant::Sessions, words);
         }
     }
 
     /// Checks that no session refers to lost data: if no node is lost, all replicas have everything that any session
     /// has seen.
-    pub(super) fn check_sessions(&mut self, core: &[NodeId]) {
-        if self.env.members_change() || core.len() < self.hosts.len() {
+    pub fn check(&self, core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
+        if env.members_change() || core.len() < hosts.len() {
             return;
         }
-        let nodes = || core.iter().filter_map(|id| Some((*id, self.hosts.running(*id)?)));
-        let is_durable = |group: GroupId| self.durability_seen(group) == Some(Durability::Disk);
-        let lacking = self.sessions.iter().filter(|((_, group), _)| is_durable(*group)).find_map(
+        let nodes = || core.iter().filter_map(|id| Some((*id, hosts.running(*id)?)));
+        let is_durable = |group: GroupId| durability_seen(group, env) == Some(Durability::Disk);
+        let lacking = self.seen.iter().filter(|((_, group), _)| is_durable(*group)).find_map(
             |((client, group), seen)| {
                 let replicas = nodes().filter_map(|(id, node)| Some((id, node.replica(*group)?.core())));
                 let lacks = |core: &Leaderless| core.has_data() && !core.covers(seen);
@@ -85,7 +99,7 @@ impl World {
             },
         );
         if let Some(words) = lacking {
-            self.env.break_promise(Invariant::Sessions, words);
+            env.break_promise(Invariant::Sessions, words);
         }
     }
 }
