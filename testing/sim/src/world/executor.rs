@@ -1,4 +1,4 @@
-//! Passes inputs to a node and carries out its effects.
+//! Passes inputs to a node and its state machines, and carries out their effects.
 
 use super::machine_worker::installs_snapshot;
 use super::network::Fate;
@@ -144,7 +144,7 @@ impl World {
                 host.queue_log(LogJob::Append { group, write, log, then }, env);
             }
             Effect::Persist { group, index } => {
-                host.up().schedule_persist_replica(group, index, &mut env.timeline)
+                host.up().schedule_persist_replica(group, index, &mut env.timeline);
             }
             Effect::TablesFailed { detail, .. } => {
                 let (running, disk) = host.up_with_disk();
@@ -235,7 +235,7 @@ impl World {
             MachineEffect::Members { list } => self.on_members(id, &list),
             MachineEffect::Respond { sequence, response } => self.redis().on_response(sequence, response),
             MachineEffect::Watch { stream, message } => {
-                running.connections.send(stream, message, &mut env.timeline)
+                running.connections.send(stream, message, &mut env.timeline);
             }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}

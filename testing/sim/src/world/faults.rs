@@ -1,8 +1,9 @@
-//! Starts and ends faults.
+//! Starts and ends faults, and heals a core of nodes for phase two.
 
 use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
+use super::running::Running;
 use super::{Event, MS, World, marks};
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
@@ -18,13 +19,6 @@ pub struct ActiveFaults {
     active: BTreeMap<usize, Active>,
     /// Those that wait for the next membership change.
     await_change: Vec<usize>,
-}
-
-impl ActiveFaults {
-    /// Drops the faults that still wait.
-    pub fn drop_waiting(&mut self) {
-        self.await_change.clear();
-    }
 }
 
 /// An active fault.
@@ -178,7 +172,7 @@ impl World {
             }
             (FaultKind::Degrade { .. }, _) => self.network.restore(fault),
             (FaultKind::Pause { .. }, Some(id)) if self.hosts[&id].life() == life => {
-                self.hosts[&id].resume(&mut self.env)
+                self.hosts[&id].resume(&mut self.env);
             }
             (FaultKind::SlowDisk { .. }, Some(id)) => {
                 self.host(id).disk.end_slow(fault);
@@ -200,12 +194,12 @@ impl World {
 
     /// Restarts a node that has failed, as an operator would.
     fn operate(&mut self, id: NodeId) {
-        if self.hosts.running(id).is_some_and(super::running::Running::has_failed) {
+        if self.hosts.running(id).is_some_and(Running::has_failed) {
             self.crash_and_restart(id, false, 20 * MS);
         }
     }
 
-    pub(super) fn release_clogged(&mut self) {
+    fn release_clogged(&mut self) {
         for (at, event) in self.network.release() {
             self.env.timeline.schedule(at, event);
         }
@@ -266,5 +260,51 @@ impl World {
         let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
         let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
         self.env.timeline.schedule((behind_ms.unsigned_abs() + 1) * MS, Event::Restart { node: id });
+    }
+
+    /// Ends all faults in the core. The other nodes stay broken and isolated.
+    pub(super) fn heal(&mut self) {
+        self.env.timeline.record(
+            Actor::World,
+            EventKind::Note { words: "phase two: all faults in the core end".to_owned() },
+        );
+        self.healed_at = Some(self.env.now());
+        let core = self.hosts.core(&self.env.scenario);
+        if core.len() < self.hosts.len() && self.hosts.is_majority(&core) {
+            marks::BARE_QUORUM.reach();
+        }
+        self.env.timeline.retain(|event| match event {
+            Event::BeginFault { .. } | Event::EndFault { .. } | Event::Strobe { .. } => false,
+            Event::Restart { node } => core.contains(node),
+            _ => true,
+        });
+        let numbers: Vec<u64> = core.iter().map(|id| id.0).collect();
+        let all: Vec<u64> = self.hosts.ids().iter().map(|id| id.0).collect();
+        self.faults.await_change.clear();
+        self.network.heal(&numbers, &all);
+        self.release_clogged();
+        for id in core {
+            self.heal_host(id);
+        }
+        let outside: Vec<NodeId> =
+            self.hosts.ids().into_iter().filter(|id| self.hosts.is_paused(*id)).collect();
+        for id in outside {
+            // Clients of a paused node do not wait for its response.
+            self.requests.abort_at(id, &mut self.env);
+            let now = self.env.now();
+            self.env.checks.on_crashed(now, id);
+        }
+    }
+
+    fn heal_host(&mut self, id: NodeId) {
+        self.hosts[&id].heal(&mut self.env);
+        if self.hosts.running(id).is_some_and(Running::has_failed) {
+            self.crash(id, false);
+        }
+        if self.hosts.is_up(id) {
+            self.hosts[&id].reschedule_ticks(&mut self.env);
+        } else {
+            self.env.timeline.schedule(0, Event::Restart { node: id });
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A host: a node, the disk and the clock that survive its restarts, and its threads as job queues.
+//! A host: a node, and the disk and the clocks that survive its restarts.
 
 use crate::scenario::{Settings, Wiped};
 use crate::world::clock::HostClock;

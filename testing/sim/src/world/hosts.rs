@@ -2,6 +2,7 @@
 
 use super::host::Host;
 use super::running::Running;
+use crate::scenario::Scenario;
 use quorate_consensus::raft::Role;
 use quorate_types::{GroupId, NodeId};
 use std::ops::{Index, IndexMut};
@@ -43,6 +44,18 @@ impl Hosts {
     #[must_use]
     pub fn is_paused(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(Host::is_paused)
+    }
+
+    /// The nodes that must work in phase two, without those that never return.
+    #[must_use]
+    pub fn core(&self, scenario: &Scenario) -> Vec<NodeId> {
+        let core = scenario.core.iter().map(|id| NodeId(*id));
+        core.filter(|id| self.get(*id).is_some_and(Host::can_return)).collect()
+    }
+
+    #[must_use]
+    pub fn is_majority(&self, nodes: &[NodeId]) -> bool {
+        2 * nodes.len() > self.0.len()
     }
 
     /// The leader of a group. If several nodes consider themselves leader, the one with the highest term.

@@ -1,4 +1,4 @@
-//! Starts, stops, pauses and resumes nodes.
+//! Starts and stops nodes.
 
 use super::running::Running;
 use super::{Event, MS, World, marks};
@@ -93,7 +93,7 @@ impl World {
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { words });
         self.hosts[&id].schedule_ticks(&mut self.env);
-        for group in self.raft_groups() {
+        for group in self.env.checks.groups().collect::<Vec<_>>() {
             self.hosts[&id].up().machine(group).schedule_persist(&mut self.env);
         }
         let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();

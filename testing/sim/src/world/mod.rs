@@ -4,6 +4,10 @@
 //! out the effects of nodes and state machines like the threads of the driver, each with its own delay. It makes no
 //! decision that production code makes.
 //!
+//! [`World`] runs the event loop and does what affects several parts: it carries out effects (`executor`), starts and
+//! stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The parts do not know it. Each one keeps its
+//! own state, and gets the `Environment` as an argument. Only `liveness` drives the world, at the end of a run.
+//!
 //! **Invariant:** everything that happens follows from the scenario.
 
 mod checks;
@@ -15,18 +19,19 @@ mod environment;
 pub(crate) mod event;
 mod executor;
 mod faults;
-mod heal;
 mod host;
 mod hosts;
 mod keyspaces;
 mod kv;
 mod lifecycle;
+mod liveness;
 mod log_worker;
 mod machine_worker;
 pub mod marks;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod noise;
+mod probes;
 mod redis;
 mod requests;
 mod running;
@@ -46,9 +51,10 @@ use faults::ActiveFaults;
 use host::Host;
 use hosts::Hosts;
 use kv::KvFrontEnd;
+use liveness::LivenessCheck;
 use network::Network;
 use noise::Topic;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_types::{NodeId, Time};
 use redis::RedisFrontEnd;
 use requests::Requests;
 use sessions::Sessions;
@@ -115,7 +121,7 @@ impl World {
         self.heal();
         self.run_until(healing);
         if self.violation().is_none() {
-            self.check_liveness(healing);
+            LivenessCheck::new(self).run();
         }
     }
 
@@ -177,10 +183,10 @@ impl World {
         while let Some(ClientRequest { node, what }) = self.requests.take_queued(&mut self.env) {
             match what {
                 RequestKind::Write { request, envelope, timeout } => {
-                    self.kv(node).write(request, envelope, timeout)
+                    self.kv(node).write(request, envelope, timeout);
                 }
                 RequestKind::Read { request, timeout, max_staleness } => {
-                    self.kv(node).read(request, timeout, max_staleness)
+                    self.kv(node).read(request, timeout, max_staleness);
                 }
                 RequestKind::Look { request } => self.kv(node).look(request),
                 RequestKind::OpenStream { client } => self.kv(node).open_stream(client),
@@ -211,10 +217,6 @@ impl World {
 
     fn host(&mut self, id: NodeId) -> &mut Host {
         &mut self.hosts[&id]
-    }
-
-    fn raft_groups(&self) -> Vec<GroupId> {
-        self.env.checks.groups().collect()
     }
 
     /// The leader that faults affect.

@@ -1,0 +1,275 @@
+//! The end of a run: checks that the healed nodes serve requests and converge.
+
+use super::environment::Environment;
+use super::hosts::Hosts;
+use super::keyspaces::region_name;
+use super::machine_worker::MachineWorker;
+use super::requests::{FIRST_PROBE, PROBE_TIMEOUT};
+use super::wall_clocks::true_unix_ms;
+use super::{MS, World, probes};
+use crate::client::RequestId;
+use crate::scenario::{Keyspace, Settings};
+use crate::violation::Invariant;
+use quorate_consensus::raft::Configuration;
+use quorate_kv::{Command, PutRequest};
+use quorate_membership::{ClusterVersion, GroupPlacement};
+use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_types::{GroupId, LogIndex, NodeId, Time};
+use std::time::Duration;
+
+/// Maximum response time of a healed cluster, without network and disk latency.
+const SETTLING_MS: u64 = 400;
+
+/// How often it may take that long while a state machine has other work.
+const BUSY_ROUNDS_MAX: u32 = 8;
+
+/// Leaders of different groups can hand over one after the other.
+const HANDOVERS_MAX: usize = 4;
+
+/// Calls that are pending at the end of phase two end within this time. It is longer than the timeout of any client.
+const LAST_CALLS_MS: u64 = 4000;
+
+/// Healed leaderless replicas converge within this time. They announce their versions every 500 ms and repeat a lost
+/// request after 1 s.
+const REPLICAS_SETTLE_MS: u64 = 2500;
+
+/// The members of every healed group match the member list within this time, however many changes that takes.
+const MEMBERS_SETTLE_MS: u64 = 10_000;
+
+/// In the end, the time of a replica may differ from the right one by this much.
+const DIFFERENCE_MAX_MS: u64 = 1_000;
+
+/// Lets the world run, sends requests like a client, and looks at the nodes.
+pub struct LivenessCheck<'a> {
+    world: &'a mut World,
+    /// How far the world was asked to run. A violation stops it earlier.
+    until: Time,
+    /// Maximum response time.
+    settling_ns: u64,
+    next_probe: RequestId,
+}
+
+impl<'a> LivenessCheck<'a> {
+    pub fn new(world: &'a mut World) -> Self {
+        let (until, settling_ns) = (world.now(), settling_ns(&world.env.scenario.settings));
+        LivenessCheck { world, until, settling_ns, next_probe: FIRST_PROBE }
+    }
+
+    /// Checks that a healed cluster serves a write and a read at each node of its core, and that all replicas converge.
+    pub fn run(mut self) {
+        let World { hosts, env, requests, .. } = self.world;
+        let (core, members_change) = (hosts.core(&env.scenario), env.members_change());
+        if !members_change && !hosts.is_majority(&core) || !groups_have_quorums(&core, env) {
+            return;
+        }
+        let replicas_settling_ns = if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
+        let have_left = requests.stop_clients(env);
+        self.world.drain_requests();
+        if have_left {
+            // The leader can still remove elements for stopped clients until it learns that they have disconnected.
+            self.wait(self.settling_ns);
+        }
+        if self.world.requests.are_open() {
+            self.wait(LAST_CALLS_MS * MS);
+        }
+        let core = if members_change {
+            self.settle_members()
+        } else {
+            self.world.hosts.core(&self.world.env.scenario)
+        };
+        if self.world.violation().is_some() {
+            return;
+        }
+        self.wait(replicas_settling_ns);
+        for id in &core {
+            self.check_serves(*id, &core);
+            if self.world.violation().is_some() {
+                return;
+            }
+        }
+        // Watchers read the remaining messages, and all nodes learn what is committed.
+        self.wait(self.settling_ns + replicas_settling_ns);
+        for _ in 0..HANDOVERS_MAX {
+            if !is_handing_over(&core, &self.world.hosts, &self.world.env) {
+                break;
+            }
+            self.wait(self.settling_ns);
+        }
+        self.check_final_state(&core);
+    }
+
+    fn wait(&mut self, for_ns: u64) {
+        self.until = Time(self.until.0 + for_ns);
+        self.world.run_until(self.until);
+    }
+
+    /// Waits until the members of all groups match the member list and no data is moving. Returns these members, which
+    /// must work in the end. Removed hosts may have stopped, and hosts that were never added know nothing.
+    fn settle_members(&mut self) -> Vec<NodeId> {
+        let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
+        loop {
+            let World { hosts, env, .. } = self.world;
+            let members = env.checks.members();
+            let listed = members.configuration(DEFAULT_GROUP);
+            let moving = members.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
+            let configuration = |group| {
+                let leader = hosts.running(hosts.leader_of(group)?)?;
+                Some(leader.group(group)?.raft().configuration().clone())
+            };
+            let present: Vec<_> = env.checks.groups().map(|group| (group, configuration(group))).collect();
+            let is_as_listed = |(group, present): &(GroupId, Option<Configuration>)| {
+                *present == members.configuration(*group)
+            };
+            if listed.is_some() && moving == 0 && present.iter().all(is_as_listed) {
+                return listed.iter().flat_map(Configuration::members).collect();
+            }
+            if env.checks.violation().is_some() {
+                return Vec::new();
+            }
+            if self.until >= deadline {
+                let words = format!(
+                    "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, and {moving} sets of data are still moving"
+                );
+                env.break_promise(Invariant::Liveness, words);
+                return Vec::new();
+            }
+            self.wait(self.settling_ns);
+        }
+    }
+
+    /// Checks that `id` responds to the last requests. If jobs are slow, many watchers that catch up keep its state
+    /// machine busy, so it gets more time.
+    fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
+        if !self.world.hosts.is_up(id) {
+            let words = format!("node {id} is healed but not running");
+            return self.world.env.break_promise(Invariant::Liveness, words);
+        }
+        let requests = self.probe(id, core);
+        for _ in 0..BUSY_ROUNDS_MAX {
+            self.wait(self.settling_ns);
+            let is_busy = self
+                .world
+                .hosts
+                .running(id)
+                .is_some_and(|running| running.machines().values().any(MachineWorker::has_waiting_jobs));
+            if !is_busy || self.world.requests.open_among(&requests).is_none() {
+                break;
+            }
+        }
+        if let Some(open) = self.world.requests.open_among(&requests) {
+            let ms = self.settling_ns / MS;
+            let words = format!("after healing, node {id} does not answer its {open} within {ms} ms");
+            self.world.env.break_promise(Invariant::Liveness, words);
+        }
+    }
+
+    /// Sends a write and a read to each keyspace at `node` and returns their ids. Skips leaderless keyspaces for which
+    /// too few nodes are `healed`.
+    fn probe(&mut self, node: NodeId, healed: &[NodeId]) -> Vec<RequestId> {
+        let (world, first) = (&mut *self.world, self.next_probe);
+        let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
+        world.kv(node).write(first, Command::Put(put).into(), PROBE_TIMEOUT);
+        world.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
+        self.next_probe += 2;
+        for (keyspace, group) in world.env.keyspaces.all().collect::<Vec<_>>() {
+            let bodies = match keyspace {
+                Keyspace::Default => continue,
+                Keyspace::Redis => probes::for_group(group, &world.env.keyspaces),
+                _ if probes::can_serve(keyspace, group, healed, &world.env) => probes::for_replica(),
+                Keyspace::Causal | Keyspace::Eventual => continue,
+            };
+            for (request, body) in (self.next_probe..).zip(bodies) {
+                if keyspace == Keyspace::Redis {
+                    world.redis().request(node, request, body, (LogIndex(0), None), Some(PROBE_TIMEOUT));
+                } else {
+                    world.redis().request_replica(node, group, request, body, PROBE_TIMEOUT);
+                }
+            }
+            self.next_probe += 2;
+        }
+        (first..self.next_probe).collect()
+    }
+
+    fn check_final_state(self, core: &[NodeId]) {
+        let World { hosts, env, sessions, healed_at, .. } = self.world;
+        check_leader_region(core, hosts, env);
+        check_clocks(core, hosts, env);
+        sessions.check(core, hosts, env);
+        if env.checks.violation().is_some() {
+            return;
+        }
+        let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.node))).collect();
+        let view = |id, group| hosts.running(id).expect("the node is up").machines()[&group].view().as_ref();
+        env.checks.on_end(env.now(), healed_at.unwrap_or_default(), &nodes, view);
+        env.checks.look();
+    }
+}
+
+fn settling_ns(settings: &Settings) -> u64 {
+    let network = &settings.network;
+    let far = network.regions.iter().max().copied().unwrap_or_default();
+    let there_and_back_us = 6 * (network.base_us + network.jitter_us + 2 * far * network.region_us);
+    let disk_us = 4 * settings.disk.sync_max_us;
+    let machine_us = 2 * settings.apply_max_us;
+    SETTLING_MS * MS + 1000 * (there_and_back_us + disk_us + machine_us)
+}
+
+/// Whether the core contains a quorum of each group that only some nodes keep.
+fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
+    let members = env.checks.members();
+    let mut placements = env.checks.groups().filter_map(|group| members.placement(group));
+    let here = |placement: &GroupPlacement| placement.nodes.iter().filter(|id| core.contains(id)).count();
+    placements.all(|placement| 2 * here(placement) > placement.nodes.len())
+}
+
+/// Whether the nodes do not agree on the leader of a group. For a moment, this is so if one hands over to the
+/// member that should lead.
+fn is_handing_over(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
+    env.checks.groups().any(|group| {
+        let mut known = core.iter().filter_map(|id| {
+            let raft = hosts.running(*id)?.group(group).filter(|group| !group.is_elsewhere())?.raft();
+            Some((raft.term(), raft.leader()))
+        });
+        let first = known.next();
+        first.is_some_and(|first| first.1.is_none() || known.any(|other| other != first))
+    })
+}
+
+/// Checks that the leader of the Redis data is in the preferred region, if a node there can lead.
+fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
+    let declared = env.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
+    let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else { return };
+    let members = &env.checks.members().present;
+    let placement = env.checks.members().placement(env.keyspaces.main());
+    let is_there = |id: &NodeId| {
+        members.get(id).is_some_and(|member| member.region == region)
+            && placement.is_none_or(|placement| placement.nodes.contains(id))
+    };
+    if !is_there(&leader) && core.iter().any(is_there) {
+        let words =
+            format!("after healing, node {leader} leads, but the leader should be in region {region}");
+        env.break_promise(Invariant::Liveness, words);
+    }
+}
+
+/// Checks that the replicas of healed nodes use the right time, if most clocks show it.
+fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
+    let members = env.checks.members();
+    let is_right = |id: &&NodeId| hosts[id].wall_clock.is_right();
+    let is_known = 2 * core.iter().filter(is_right).count() > members.present.len();
+    if !is_known || members.version < ClusterVersion::WALL_CLOCKS {
+        return;
+    }
+    let times = core.iter().filter_map(|id| {
+        let host = &hosts[id];
+        let replica = host.running.as_ref()?.node.replicas().next()?;
+        Some((id, replica.unix(host.clock.local(env.now())).0 - true_unix_ms(env.now())))
+    });
+    let wrong = times.into_iter().find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
+    if let Some((id, ahead_ms)) = wrong {
+        let words = format!(
+            "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
+        );
+        env.break_promise(Invariant::CommonTime, words);
+    }
+}

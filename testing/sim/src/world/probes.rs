@@ -1,0 +1,53 @@
+//! The last requests of a run: a write and a read for each shard of Redis data.
+
+use super::environment::Environment;
+use super::keyspaces::Keyspaces;
+use crate::scenario::Keyspace;
+use quorate_redis_data::{Command, Request};
+use quorate_types::{Bytes, GroupId, NodeId};
+
+/// Each part has some of so many keys.
+const PROBE_KEYS: u64 = 10_000;
+
+/// The requests for a Raft group. No client waits for elements of queues any more, so new elements must stay there.
+#[must_use]
+pub fn for_group(group: GroupId, keyspaces: &Keyspaces) -> [Request; 2] {
+    let parts = keyspaces.parts(Keyspace::Redis);
+    let is_here = |key: &&str| keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
+    let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
+    let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
+    let mut others = others.iter().map(String::as_str);
+    let mut other = || others.next().expect("each part has some of so many keys");
+    let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
+    let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
+    let lists = if queues.is_empty() { vec![other()] } else { queues };
+    let put = |list| [["RPUSH", list, "last"].to_vec(), ["LLEN", list].to_vec()];
+    [request(lists.into_iter().flat_map(put)), request([vec!["GET", read]])]
+}
+
+/// The requests for a shard of a leaderless keyspace.
+#[must_use]
+pub fn for_replica() -> [Request; 2] {
+    [request([vec!["SET", "probe", "last"]]), request([vec!["GET", "probe"]])]
+}
+
+fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
+    let command = |words: Vec<&str>| {
+        let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
+        Command::parse(words.collect(), 0).expect("all are commands")
+    };
+    Request::Commands(commands.into_iter().map(command).collect())
+}
+
+/// Whether enough replicas of a shard are in `healed`. A partitioned keyspace needs all of them, because a node can
+/// still send requests to one that is down.
+#[must_use]
+pub fn can_serve(keyspace: Keyspace, group: GroupId, healed: &[NodeId], env: &Environment) -> bool {
+    let Some(placement) = env.checks.members().replicas.get(&group) else {
+        return false;
+    };
+    let nodes = placement.replicas.next.keys();
+    let working = nodes.clone().filter(|node| healed.contains(node)).count();
+    let needed = env.keyspaces.needed(keyspace).min(nodes.len());
+    working >= if placement.copies.is_some() { nodes.len() } else { needed }
+}
