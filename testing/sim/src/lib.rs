@@ -19,7 +19,8 @@
 //! | [`judge`](mod@judge) | checks the histories against the declared consistency levels |
 //! | [`run`](mod@run) | runs a scenario |
 //! | [`compare`](mod@compare) | compares the protocols |
-//! | `protocol` | runs a single consensus protocol, to compare it with others |
+//! | [`protocols`] | Multi-Paxos, Viewstamped Replication, ZAB and PBFT |
+//! | `protocol_world` | runs a single consensus protocol, to compare it with others |
 //! | [`coverage`] | the rare situations that a campaign must reach |
 //! | [`outcome`] | the result of a run |
 //! | [`explain`] | shows a run as text or as an HTML page |
@@ -37,7 +38,8 @@ pub mod explain;
 pub mod judge;
 pub mod oracle;
 pub mod outcome;
-mod protocol;
+mod protocol_world;
+pub mod protocols;
 pub mod run;
 pub mod scenario;
 pub mod shrink;
@@ -47,7 +49,6 @@ mod world;
 
 pub use coverage::{BEYOND, MARKS, RARE};
 pub use outcome::{Counts, Outcome};
-pub use quorate_protocols as protocols;
 pub use run::run;
 pub use scenario::Scenario;
 pub use violation::{Invariant, Violation};

@@ -50,7 +50,7 @@ pub fn run(scenario: &Scenario, keep_events: bool) -> Outcome {
     bug::inject(scenario.bug.as_deref().and_then(Bug::named));
     let outcome = match scenario.protocol {
         Some(protocol) => {
-            crate::protocol::run(scenario, protocol, Trace::new(keep_events), &failed_assertion)
+            crate::protocol_world::run(scenario, protocol, Trace::new(keep_events), &failed_assertion)
         }
         None => run_product(scenario, keep_events),
     };

@@ -41,7 +41,7 @@ const PURE: [&str; 13] = [
     "services/resilience",
     "services/saga",
     "testing/check",
-    "testing/protocols",
+    "testing/sim/src/protocols",
 ];
 /// See [`PURE`].
 const PURE_LIBRARIES: [&str; 15] = [

@@ -1,7 +1,7 @@
 //! Turns the content of a Redis dump file into commands that write the same data.
 
 use bytes::Bytes;
-use quorate_rdb::{Key, Kind, Part};
+use quorate_redis_data::rdb::{Key, Kind, Part};
 
 /// Maximum number of words in a command,
 const WORDS_MAX: usize = 1024;

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::output::counted;
 use bytes::Bytes;
 use quorate_node::RestoredRedis;
-use quorate_rdb::{Kind, Piece, Reader};
+use quorate_redis_data::rdb::{Kind, Piece, Reader};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -31,7 +31,7 @@ pub(super) fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
     Reader::new(BufReader::with_capacity(BUFFER_LEN_BYTES, file)).map_err(|error| unreadable(path, &error))
 }
 
-pub(super) fn unreadable(path: &Path, error: &quorate_rdb::ReadError) -> Failure {
+pub(super) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError) -> Failure {
     Failure::new(format!("{}: {error}", path.display()))
 }
 

@@ -8,7 +8,7 @@ use crate::stamp::Stamp;
 use crate::state::{Changed, MergedState};
 use crate::value::Value;
 use crate::write::Writer;
-use quorate_pubsub::{Audience, Message};
+use quorate_redis_data::pubsub::{Audience, Message};
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Lookups, Outcome, UnixMs,
 };

@@ -10,12 +10,12 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::locks;
+use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
 use crate::room::ENTRY_LEN_MAX_BYTES;
 use crate::script::{self, Rules};
 use crate::spec::Answer;
 use crate::value::Form;
 use bytes::Bytes;
-use quorate_redis_script::{FunctionInfo, Libraries, Library, ScriptArguments};
 use quorate_resp::{Reply, glob_matches};
 
 /// How much of an unknown subcommand its error repeats.
@@ -141,7 +141,7 @@ fn flush(edit: &mut Edit<'_>) {
 }
 
 fn dump(dataset: &Dataset) -> Answer {
-    let mut writer = quorate_rdb::Writer::of_value(Vec::new());
+    let mut writer = crate::rdb::Writer::of_value(Vec::new());
     let written = dataset.library_codes().into_iter().try_for_each(|code| writer.function(code));
     let dumped = written.and_then(|()| writer.finish());
     let (dumped, _) = dumped.map_err(|error| Failure::made(format!("ERR {error}")))?;
@@ -161,8 +161,8 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
         }
         _ => return Err(wrong_use(edit)),
     };
-    let codes = quorate_rdb::functions(&arguments[0], ENTRY_LEN_MAX_BYTES).map_err(|error| match error {
-        quorate_rdb::ReadError::Damaged { .. } => Failure::fixed("ERR given type is not a function"),
+    let codes = crate::rdb::functions(&arguments[0], ENTRY_LEN_MAX_BYTES).map_err(|error| match error {
+        crate::rdb::ReadError::Damaged { .. } => Failure::fixed("ERR given type is not a function"),
         _ => Failure::fixed("ERR DUMP payload version or checksum are wrong"),
     })?;
     // All of them are loaded elsewhere first, so that nothing changes if one is refused.

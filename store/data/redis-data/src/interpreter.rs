@@ -5,9 +5,9 @@
 
 use crate::database::Database;
 use crate::locks;
+use crate::lua::{Host, Libraries, Ran, ScriptArguments, Scripts, Supervisor};
 use crate::value::Value;
 use bytes::Bytes;
-use quorate_redis_script::{Host, Libraries, Ran, ScriptArguments, Scripts, Supervisor};
 use quorate_resp::Reply;
 use quorate_types::StateHash;
 use std::sync::Arc;

@@ -10,6 +10,8 @@
 //! [written](Dataset::stage) to tables from time to time, and [loaded](Dataset::load) at startup. Replicas compare
 //! [`Dataset::state_hash`].
 //!
+//! `lua` runs scripts, [`pubsub`] delivers messages to subscribers, and [`rdb`] reads and writes Redis' dump files.
+//!
 //! **Invariant:** replicas that applied the same effects are equal. Time and random numbers are only arguments of the
 //! evaluation.
 //!
@@ -42,6 +44,7 @@ mod inspect;
 mod interpreter;
 mod keys;
 mod locks;
+mod lua;
 mod named;
 mod notify;
 mod number;
@@ -49,7 +52,9 @@ mod pages;
 mod part;
 mod promise;
 mod published;
+pub mod pubsub;
 mod put_back;
+pub mod rdb;
 mod request;
 mod request_codec;
 mod reserve;
@@ -69,6 +74,7 @@ pub mod value;
 mod wait;
 mod wall_clock;
 
+pub use crate::lua::{STEPS_MAX, Supervisor};
 pub use ahead::TOGETHER;
 pub use codec::{decode_effects, encode_effects};
 pub use command::{Command, Shortage};
@@ -81,7 +87,6 @@ pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use inspect::{DatabaseSize, Held};
 pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
-pub use quorate_redis_script::{STEPS_MAX, Supervisor};
 pub use request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
 pub use room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, ProcessMemory, VALUE_LEN_MAX_BYTES};
 pub use rows::{MARKS, TABLES};

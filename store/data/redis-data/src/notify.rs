@@ -7,9 +7,9 @@ use crate::argument::is;
 use crate::command::Command;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Effect, Expiry};
+use crate::pubsub::{Kind, Message};
 use crate::value::{End, StreamChange};
 use bytes::Bytes;
-use quorate_pubsub::{Kind, Message};
 
 /// The class, which is a letter of the setting, and the name.
 type Event = (u8, &'static str);

@@ -6,8 +6,8 @@
 //! The same audience includes the clients that cache values, so changed keys are reported here, too.
 
 use crate::effect::Effect;
+use crate::pubsub::{Audience, Message, TrackedKeys};
 use bytes::Bytes;
-use quorate_pubsub::{Audience, Message, TrackedKeys};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]

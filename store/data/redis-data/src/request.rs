@@ -6,10 +6,10 @@
 use crate::command::Command;
 use crate::entry::Version;
 use crate::locks::TransactionId;
+use crate::pubsub::Message;
 use crate::slot::slot;
 use crate::spec::Group;
 use bytes::Bytes;
-use quorate_pubsub::Message;
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, VersionVector};
 

@@ -2,8 +2,8 @@
 
 use crate::command::{Command, Shortage};
 use crate::entry::Version;
+use crate::pubsub::{Message, PeerMessage};
 use crate::request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
-use quorate_pubsub::{Message, PeerMessage};
 use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
@@ -219,8 +219,8 @@ mod tests {
         Command, CutRequest, OptimisticRequest, PartRequest, Reply, Request, Response, Version, Watched,
     };
     use crate::locks::TransactionId;
+    use crate::pubsub::{Kind, Message};
     use bytes::Bytes;
-    use quorate_pubsub::{Kind, Message};
     use quorate_types::codec::{Codec, Reader};
     use quorate_types::{LogIndex, NodeId, ReplicaId, Term, VersionVector};
 

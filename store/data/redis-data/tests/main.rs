@@ -7,6 +7,8 @@ mod eviction;
 mod large;
 mod leaderboard;
 mod model;
+mod pubsub;
+mod rdb;
 mod redis;
 mod replicas;
 mod row_layout;

@@ -3,7 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
 use proptest::prelude::*;
-use quorate_pubsub::{Broker, Delivery, Kind, Message, Notifications, Pause, PeerMessage, Subscriber, Topic};
+use quorate_redis_data::pubsub::{
+    Broker, Delivery, Kind, Message, Notifications, Pause, PeerMessage, Subscriber, Topic,
+};
 use quorate_types::codec::Reader;
 use quorate_types::{Bytes, NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};

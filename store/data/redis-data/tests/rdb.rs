@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_rdb::{Key, Kind, Part, Piece, ReadError, Reader, Writer};
+use quorate_redis_data::rdb::{Key, Kind, Part, Piece, ReadError, Reader, Writer};
 
 type Value = (Kind, Vec<Part>);
 

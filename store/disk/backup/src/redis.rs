@@ -6,7 +6,7 @@
 
 use crate::export::{ExportError, Exported};
 use quorate_crdt::MergedData;
-use quorate_rdb::Writer;
+use quorate_redis_data::rdb::Writer;
 use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::{Snapshot, TableError};
 use quorate_types::Bytes;

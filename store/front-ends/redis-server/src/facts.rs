@@ -1,6 +1,6 @@
 //! The state of a node that clients and tools can query.
 
-use quorate_pubsub::Notifications;
+use quorate_redis_data::pubsub::Notifications;
 use quorate_redis_data::{Eviction, EvictionPolicy, Lookups};
 use std::fmt;
 use std::ops::RangeInclusive;

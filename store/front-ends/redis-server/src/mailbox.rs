@@ -8,7 +8,7 @@ use crate::held::Held;
 use crate::monitors::Monitor;
 use crate::port::Port;
 use bytes::Bytes;
-use quorate_pubsub::{CachingClient, Delivery, Kind, Subscriber};
+use quorate_redis_data::pubsub::{CachingClient, Delivery, Kind, Subscriber};
 use quorate_resp::{Protocol, Reply};
 use quorate_types::Lock;
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@ use crate::connected::Connected;
 use crate::monitors::Monitors;
 use crate::statistics::Statistics;
 use bytes::Bytes;
-use quorate_pubsub::ScriptMonitor;
+use quorate_redis_data::pubsub::ScriptMonitor;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

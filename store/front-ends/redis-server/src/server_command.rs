@@ -6,7 +6,7 @@
 use crate::facts::Facts;
 use crate::state::ConnectionState;
 use bytes::Bytes;
-use quorate_pubsub::{Broker, Kind};
+use quorate_redis_data::pubsub::{Broker, Kind};
 use quorate_resp::Reply;
 
 /// The flags in `COMMAND INFO`, one bit each.

@@ -28,7 +28,7 @@ pub(crate) struct ConnectionState {
     pub(crate) reads_here: bool,
     /// Whether this node forwards the client's commands instead of redirecting it (`ASKING`).
     pub(crate) is_forwarded: bool,
-    /// The number of subscriptions of each kind ([`quorate_pubsub::Kind`]).
+    /// The number of subscriptions of each kind ([`quorate_redis_data::pubsub::Kind`]).
     pub(crate) subscribed: [usize; 3],
     /// Whether the connection receives the commands of all clients.
     pub(crate) is_monitor: bool,

@@ -6,7 +6,7 @@
 use crate::facts::{Address, Facts};
 use crate::failure::CommandFailure;
 use bytes::Bytes;
-use quorate_pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::Reply;
 use std::fs::File;

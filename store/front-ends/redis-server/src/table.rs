@@ -10,7 +10,7 @@ use crate::server_command::flag::{
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::statistics::Statistics;
 use bytes::Bytes;
-use quorate_pubsub::Kind;
+use quorate_redis_data::pubsub::Kind;
 use quorate_resp::Reply;
 
 /// The longest name, including the subcommand.

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** the result is for operators. No decision about data depends on it.
 
-use quorate_failure_detector::{Detector, Effect, Input, MemberState, Message};
+use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState, Message};
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl HealthMonitor {
 #[cfg(test)]
 mod tests {
     use super::HealthMonitor;
-    use quorate_failure_detector::MemberState;
+    use quorate_membership::failure_detector::MemberState;
     use quorate_types::{NodeId, Time};
     use std::time::Duration;
 

@@ -6,7 +6,7 @@
 
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
-use quorate_pubsub::{
+use quorate_redis_data::pubsub::{
     Audience, Broker, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber, Topic,
     TrackedKeys,
 };

@@ -4,7 +4,7 @@
 use crate::bootstrapping::Bootstrapping;
 use crate::config::NodeConfig;
 use crate::member_health::MemberHealth;
-use quorate_failure_detector::MemberState;
+use quorate_membership::failure_detector::MemberState;
 use quorate_membership::{GroupNeeds, KnownMembers, Member, Members};
 use quorate_types::{ClusterId, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,7 @@
 //! nothing end after step 3.
 
 use crate::division::Parts;
-use quorate_pubsub::Message;
+use quorate_redis_data::pubsub::Message;
 use quorate_redis_data::{Command, OptimisticRequest, Request, Response, Watched};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, bug};

@@ -2,11 +2,11 @@
 
 use crate::redis_messages::RedisMessage;
 use quorate_consensus::raft;
-use quorate_failure_detector as failure_detector;
 use quorate_leaderless as leaderless;
 use quorate_membership::ClusterVersion;
-use quorate_pubsub as pubsub;
+use quorate_membership::failure_detector;
 use quorate_redis_data::UnixMs;
+use quorate_redis_data::pubsub;
 use quorate_types::codec::{DecodeError, Reader, Write};
 use quorate_types::{Bytes, LogIndex, RequestFailure, StateHash, layout};
 

@@ -13,6 +13,7 @@
 //! - [`PreferredLeader`] moves the leadership of a group to the member that should have it.
 //! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from, and whether it was
 //!   removed itself.
+//! - [`failure_detector`] finds out which members answer.
 
 #![forbid(unsafe_code)]
 
@@ -20,6 +21,7 @@ mod bootstrap;
 mod codec;
 mod command;
 mod even_placement;
+pub mod failure_detector;
 mod group_placement;
 mod known;
 mod list;

@@ -8,12 +8,12 @@ mod page;
 
 pub use page::{chart, markdown, table};
 
+use crate::protocols::Protocol;
 use crate::run::run;
 use crate::scenario::{
     ApiCall, DiskSettings, FORMAT, Fault, FaultKind, NetworkSettings, Operation, Scenario, Settings, Target,
 };
 use crate::trace::{Actor, Event, EventKind};
-use quorate_protocols::Protocol;
 use quorate_types::Time;
 
 /// What was measured for one protocol and number of members.

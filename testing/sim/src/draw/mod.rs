@@ -41,12 +41,12 @@ mod timing;
 
 pub use classes::{FaultClass, Workload};
 
+use crate::protocols::Protocol;
 use crate::scenario::{FORMAT, Fault, Keyspace, Link, MAX_NODES, Operation, Scenario, Shape};
 use choice::{Range, banded, some, subset, weighted};
 use exchange::Exchange;
 use faults::Cluster;
 use quorate_node::declaration::Durability;
-use quorate_protocols::Protocol;
 use quorate_types::Rng;
 use settings::Allowed;
 use std::collections::BTreeSet;

@@ -3,8 +3,8 @@
 use super::choice::{Range, banded, shuffled, subset, weighted, within};
 use super::classes::{FaultClass, Workload};
 use super::{Wishes, draw_product};
+use crate::protocols::Protocol;
 use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
-use quorate_protocols::Protocol;
 use quorate_types::Rng;
 
 const FAULTY_MS: [(u64, Range); 2] = [(3, (300, 1_500)), (1, (1_500, 4_000))];

@@ -1,6 +1,6 @@
 //! The configuration of a member, and what all protocols do the same way.
 
-use crate::{Bug, Effect};
+use crate::protocols::{Bug, Effect};
 use quorate_types::{NodeId, Rng};
 use std::time::Duration;
 

@@ -11,8 +11,6 @@
 //!
 //! The product uses none of this. Its protocol is `quorate_consensus::raft`.
 
-#![forbid(unsafe_code)]
-
 mod bug;
 mod config;
 pub mod paxos;

@@ -18,7 +18,9 @@
 //! paper leaves open who leads. One promise covers all slots. Members learn what is chosen from the leader's next
 //! message, and ask it for values that they lack.
 
-use crate::{Bug, COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, NUMBER, Position, Value};
+use crate::protocols::{
+    Bug, COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, NUMBER, Position, Value,
+};
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -21,7 +21,9 @@
 //!   first, which can also remove committed operations ([`Bug::TruncateBeforeTransfer`]).
 //! - The log contains no results of requests: the simulator recognizes repeated commands.
 
-use crate::{Bug, COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, NUMBER, Position, Value};
+use crate::protocols::{
+    Bug, COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, NUMBER, Position, Value,
+};
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 

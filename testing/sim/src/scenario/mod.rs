@@ -24,7 +24,7 @@ pub use operation::{ApiCall, Operation};
 pub use redis::RedisSettings;
 pub use settings::{Bounds, ClockSettings, DiskSettings, NetworkSettings, Settings};
 
-use quorate_protocols::Protocol;
+use crate::protocols::Protocol;
 use serde::{Deserialize, Serialize};
 use settings::is_zero;
 

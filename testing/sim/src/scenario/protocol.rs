@@ -2,7 +2,7 @@
 
 use super::check::{Flaw, FlawLocation, MAX_NODES, Mistake, field, within};
 use super::{ApiCall, FaultKind, Scenario};
-use quorate_protocols::{Bug, Protocol};
+use crate::protocols::{Bug, Protocol};
 
 impl Scenario {
     /// The injected bug, if it is one of the protocol. Every build can inject it.

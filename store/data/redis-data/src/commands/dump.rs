@@ -9,12 +9,12 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::inspect::Held;
+use crate::rdb::{Kind, Part, Piece, ReadError, Reader, Writer};
 use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Answer;
 use crate::value::{End, Form, SortedSet};
 use bytes::Bytes;
 use quorate_ranking::Score;
-use quorate_rdb::{Kind, Part, Piece, ReadError, Reader, Writer};
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
 

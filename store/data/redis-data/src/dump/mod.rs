@@ -3,8 +3,8 @@
 mod stream;
 
 use crate::inspect::Held;
+use crate::rdb::{Kind, Part, Writer};
 use crate::value::Value;
-use quorate_rdb::{Kind, Part, Writer};
 use std::io::{self, Write};
 
 impl Held<'_> {

@@ -1,7 +1,7 @@
-//! Writes a stream to a Redis dump file. `stream.rs` in the crate `rdb` draws the format.
+//! Writes a stream to a Redis dump file. `rdb/stream.rs` draws the format.
 
+use crate::rdb::{Pack, Writer};
 use crate::value::{Stream, StreamEntry, StreamGroup, StreamId};
-use quorate_rdb::{Pack, Writer};
 use std::io::{self, Write};
 
 const TOO_LONG: &str = "a stream has entries that are too long for a dump file";

@@ -2,7 +2,7 @@
 //!
 //! **Source.** Roberto Ierusalimschy's library `struct`, in the version of Redis.
 
-use crate::native::{Arguments, Raised, Results, add, check_results, one};
+use crate::lua::native::{Arguments, Raised, Results, add, check_results, one};
 use mlua::{Lua, Number, Table, Value};
 
 const INTEGER_LEN_MAX_BYTES: usize = 32;

@@ -1,6 +1,6 @@
 //! The table `bit`: operations on 32-bit integers.
 
-use crate::native::{Arguments, Raised, add, one};
+use crate::lua::native::{Arguments, Raised, add, one};
 use mlua::{Lua, Number, Table, Value};
 
 /// Adding this to a double leaves its lowest 32 integer bits, rounded, at the end of the mantissa.

@@ -3,12 +3,12 @@
 //! **Limits.** The [`Budget`] limits the work of a script, and the allocator its memory. After either limit, the
 //! interpreter is not used again.
 
-use crate::budget::{Budget, Stopped, Supervisor};
-use crate::native::{unlimited, visible};
-use crate::redis_functions::{self, Current, Session};
-use crate::registry::Registry;
-use crate::reply::{error_table, failure_text, from_lua};
-use crate::{Host, binary, bits, json, message_pack, pattern, source};
+use crate::lua::budget::{Budget, Stopped, Supervisor};
+use crate::lua::native::{unlimited, visible};
+use crate::lua::redis_functions::{self, Current, Session};
+use crate::lua::registry::Registry;
+use crate::lua::reply::{error_table, failure_text, from_lua};
+use crate::lua::{Host, binary, bits, json, message_pack, pattern, source};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};

@@ -4,10 +4,10 @@
 //! does not know: its owner [keeps](Libraries::keep) the loaded libraries equal to it. Variables that the functions of
 //! a library share live as long as the interpreter, as in Redis.
 
-use crate::Host;
-use crate::budget::Supervisor;
-use crate::interpreter::{Interpreter, Ran, ScriptArguments};
-use crate::registry::{FunctionInfo, INVALID_NAME, Registered, Registry, valid_name};
+use crate::lua::Host;
+use crate::lua::budget::Supervisor;
+use crate::lua::interpreter::{Interpreter, Ran, ScriptArguments};
+use crate::lua::registry::{FunctionInfo, INVALID_NAME, Registered, Registry, valid_name};
 use bytes::Bytes;
 use quorate_resp::{Reply, split_inline};
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 //! **Source.** The MessagePack specification, and the choices and error texts of `lua-cmsgpack` in the version of
 //! Redis.
 
-use crate::budget::Budget;
-use crate::native::{Argument, Arguments, Ignored, Raised, Results, add, check_len, check_results, one};
+use crate::lua::budget::Budget;
+use crate::lua::native::{Argument, Arguments, Ignored, Raised, Results, add, check_len, check_results, one};
 use mlua::{Lua, Number, Table, Value};
 
 /// Tables that are nested deeper are written as nil.

@@ -5,13 +5,11 @@
 //! scripts and runs them in an interpreter without files, processes and clocks. Their only way out is [`Host::call`],
 //! which executes a command.
 //!
-//! **Invariants.** A script ends within its budget of steps, time and memory; if it exceeds them, it is [`Stopped`],
+//! **Invariants.** A script ends within its budget of steps, time and memory; if it exceeds them, it is stopped,
 //! and the caller undoes what it did. No script sees variables of another one. The result depends only on the
 //! arguments, the seed and the replies of the host.
 //!
-//! **Source.** The behavior of Redis 7.0, which the tests of `quorate-redis-data` compare byte for byte.
-
-#![forbid(unsafe_code)]
+//! **Source.** The behavior of Redis 7.0, which the tests of this crate compare byte for byte.
 
 mod binary;
 mod bits;
@@ -29,11 +27,11 @@ mod scripts;
 mod shebang;
 mod source;
 
-pub use budget::{STEPS_MAX, Stopped, Supervisor};
+pub use budget::{STEPS_MAX, Supervisor};
 pub use interpreter::{Ran, ScriptArguments};
 pub use libraries::{Libraries, Library};
 pub use registry::FunctionInfo;
-pub use scripts::{Digest, Script, Scripts};
+pub use scripts::{Script, Scripts};
 
 use bytes::Bytes;
 use quorate_resp::Reply;

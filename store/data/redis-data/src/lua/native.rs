@@ -4,8 +4,8 @@
 //! the caller. mlua raises the error of a Rust function as an object of its own. **Idea.** That object contains a
 //! [`Failure`]. Wherever a script can catch an error, `sandbox.lua` converts it to the table or text.
 
-use crate::budget::{Budget, Spent};
-use crate::reply::error_table;
+use crate::lua::budget::{Budget, Spent};
+use crate::lua::reply::error_table;
 use bytes::Bytes;
 use mlua::{FromLua, Function, Lua, MultiValue, Number, Table, Value, Variadic};
 use std::fmt;

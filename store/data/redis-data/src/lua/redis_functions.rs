@@ -1,9 +1,9 @@
 //! The table `redis`.
 
-use crate::Host;
-use crate::budget::Budget;
-use crate::native::{Argument, Arguments, Raised, Results, add, one, raise, unlimited};
-use crate::reply::{coded, error_table, to_lua};
+use crate::lua::Host;
+use crate::lua::budget::Budget;
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, one, raise, unlimited};
+use crate::lua::reply::{coded, error_table, to_lua};
 use bytes::Bytes;
 use mlua::{Lua, Table, Value, Variadic};
 use quorate_resp::{Protocol, Reply, double_text};

@@ -1,7 +1,7 @@
 //! The functions that a library registers while it is loaded.
 
-use crate::budget::Budget;
-use crate::native::{Argument, Arguments, Raised, Results, add, raise};
+use crate::lua::budget::Budget;
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, raise};
 use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value, Variadic};
 use quorate_types::Lock;

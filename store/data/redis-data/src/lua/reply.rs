@@ -1,6 +1,6 @@
 //! Converts replies to Lua values and back, as Redis does.
 
-use crate::budget::{Budget, STEP_LEN_BYTES, Stopped};
+use crate::lua::budget::{Budget, STEP_LEN_BYTES, Stopped};
 use bytes::Bytes;
 use mlua::{Lua, LuaString, Table, Value};
 use quorate_resp::{Protocol, Reply, double_text};

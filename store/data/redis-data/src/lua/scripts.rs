@@ -3,10 +3,10 @@
 //! As in Redis, the cache can lose a script at any time: after a restart, on another leader, or because there are too
 //! many. A client that gets `NOSCRIPT` sends the script again.
 
-use crate::Host;
-use crate::budget::{Stopped, Supervisor};
-use crate::interpreter::{Interpreter, Ran, ScriptArguments};
-use crate::shebang::{self, Declared};
+use crate::lua::Host;
+use crate::lua::budget::{Stopped, Supervisor};
+use crate::lua::interpreter::{Interpreter, Ran, ScriptArguments};
+use crate::lua::shebang::{self, Declared};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use sha1::{Digest as _, Sha1};

@@ -1,11 +1,11 @@
 //! The subscribers of a node's clients and of the other nodes.
 
-use crate::changes::Changes;
-use crate::exchange::{Exchange, Pause, PeerMessage};
-use crate::notifications::Notifications;
-use crate::script_monitors::ScriptMonitors;
-use crate::topic::{Kind, Message, Topic};
-use crate::tracked_keys::TrackedKeys;
+use crate::pubsub::changes::Changes;
+use crate::pubsub::exchange::{Exchange, Pause, PeerMessage};
+use crate::pubsub::notifications::Notifications;
+use crate::pubsub::script_monitors::ScriptMonitors;
+use crate::pubsub::topic::{Kind, Message, Topic};
+use crate::pubsub::tracked_keys::TrackedKeys;
 use quorate_resp::glob_matches;
 use quorate_types::{Bytes, NodeId, Time};
 use std::cell::OnceCell;

@@ -3,7 +3,7 @@
 //! A peer that knows everything up to some number needs only the topics after it, each with its present number of
 //! subscribers. Topics without subscribers stay in the list until all peers know that they have none.
 
-use crate::topic::Topic;
+use crate::pubsub::topic::Topic;
 use quorate_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 

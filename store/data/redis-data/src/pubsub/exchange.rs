@@ -6,9 +6,9 @@
 //!
 //! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer knows.
 
-use crate::changes::Changes;
-use crate::notifications::Notifications;
-use crate::topic::{Message, Topic};
+use crate::pubsub::changes::Changes;
+use crate::pubsub::notifications::Notifications;
+use crate::pubsub::topic::{Message, Topic};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

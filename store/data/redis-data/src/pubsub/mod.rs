@@ -11,8 +11,6 @@
 //! **Invariant:** once [`Broker::known_until`] has reached the number of a subscription, all reachable nodes send the
 //! messages for it. A client that waits for this misses nothing that is published afterwards.
 
-#![forbid(unsafe_code)]
-
 mod broker;
 mod changes;
 mod exchange;

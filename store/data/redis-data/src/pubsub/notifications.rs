@@ -1,8 +1,8 @@
 //! Messages about changed keys, and who decides whether they are sent.
 
-use crate::script_monitors::ScriptMonitors;
-use crate::topic::Message;
-use crate::tracked_keys::TrackedKeys;
+use crate::pubsub::script_monitors::ScriptMonitors;
+use crate::pubsub::topic::Message;
+use crate::pubsub::tracked_keys::TrackedKeys;
 use std::fmt;
 
 /// In the order in which Redis prints them. `A` stands for all between `g` and `t`.

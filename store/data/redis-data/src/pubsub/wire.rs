@@ -10,9 +10,9 @@
 //! └─────────┴─────────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
-use crate::exchange::{Pause, PeerMessage, Setting, Subscribers};
-use crate::notifications::Notifications;
-use crate::topic::{Kind, Message, Topic};
+use crate::pubsub::exchange::{Pause, PeerMessage, Setting, Subscribers};
+use crate::pubsub::notifications::Notifications;
+use crate::pubsub::topic::{Kind, Message, Topic};
 use quorate_types::codec::{DecodeError, Reader, Write};
 
 const PUBLISHED: u8 = 1;

@@ -1,6 +1,6 @@
 //! Reads bytes, numbers and strings from a file, and computes the checksum.
 
-use crate::error::ReadError;
+use crate::rdb::error::ReadError;
 use bytes::Bytes;
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 use std::io::{self, Read};

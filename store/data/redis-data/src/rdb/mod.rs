@@ -8,8 +8,6 @@
 //! [`Reader::next`] has returned the end. `DUMP` and `RESTORE` use the same format for a single value. **Source.** The
 //! files that Redis 7.0 writes and reads; `layout` lists the numbers.
 
-#![forbid(unsafe_code)]
-
 mod error;
 mod input;
 mod layout;

@@ -81,7 +81,7 @@ impl Pack {
 #[cfg(test)]
 mod tests {
     use super::Pack;
-    use crate::packed::listpack;
+    use crate::rdb::packed::listpack;
 
     #[test]
     fn what_is_packed_is_read() {

@@ -6,7 +6,7 @@
 //! ziplist    length u32 | offset u32 | count u16 | entry … | 0xff        entry   length of the one before | form and content
 //! ```
 
-use crate::input::digits;
+use crate::rdb::input::digits;
 use bytes::{Buf, Bytes};
 
 const END: u8 = 0xff;

@@ -1,8 +1,8 @@
 //! Skips modules' data. Its length is not stored, so everything must be read.
 
-use crate::error::ReadError;
-use crate::input::Input;
-use crate::layout::module;
+use crate::rdb::error::ReadError;
+use crate::rdb::input::Input;
+use crate::rdb::layout::module;
 use std::io::Read;
 
 /// Skips a module's data after the module's number.

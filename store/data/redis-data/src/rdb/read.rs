@@ -1,11 +1,11 @@
 //! Reads a file as pieces.
 
-use crate::error::ReadError;
-use crate::input::{Input, SUM};
-use crate::layout::{MAGIC, VERSION_KNOWN, VERSION_WITH_SUM, record, value};
-use crate::packed::{integers, listpack, ziplist};
-use crate::piece::{Double, Key, Kind, Part, Piece};
-use crate::{passed_over, stream};
+use crate::rdb::error::ReadError;
+use crate::rdb::input::{Input, SUM};
+use crate::rdb::layout::{MAGIC, VERSION_KNOWN, VERSION_WITH_SUM, record, value};
+use crate::rdb::packed::{integers, listpack, ziplist};
+use crate::rdb::piece::{Double, Key, Kind, Part, Piece};
+use crate::rdb::{passed_over, stream};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;

@@ -12,10 +12,10 @@
 //! entry    flags | ms | number | [pairs] | (name | value)* or value* | elements          ms and number: above the first id
 //! ```
 
-use crate::error::ReadError;
-use crate::input::Input;
-use crate::layout::value;
-use crate::packed::listpack;
+use crate::rdb::error::ReadError;
+use crate::rdb::input::Input;
+use crate::rdb::layout::value;
+use crate::rdb::packed::listpack;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::Read;

@@ -1,8 +1,8 @@
 //! Writes pieces to a file.
 
-use crate::input::SUM;
-use crate::layout::{MAGIC, VERSION_WRITTEN, record, value};
-use crate::piece::{Kind, Part};
+use crate::rdb::input::SUM;
+use crate::rdb::layout::{MAGIC, VERSION_WRITTEN, record, value};
+use crate::rdb::piece::{Kind, Part};
 use crc::{Digest, Table};
 use std::io::{self, Write};
 

@@ -4,7 +4,7 @@ use super::{is, syntax_error};
 use crate::connected::Connected;
 use crate::state::ConnectionState;
 use bytes::Bytes;
-use quorate_pubsub::Pause;
+use quorate_redis_data::pubsub::Pause;
 use quorate_resp::{Protocol, Reply, parse_integer};
 use std::fmt::Write;
 use std::sync::Arc;

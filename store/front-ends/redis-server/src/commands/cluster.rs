@@ -1,8 +1,8 @@
 //! `CLUSTER` and related commands, for clients that connect to the leader directly.
 //!
 //! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with one shard for each
-//! part of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they can find the
-//! leader through any node, and save a hop for each command.
+//! part of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they
+//! can find the leader through any node, and save a hop for each command.
 
 use super::server::position;
 use crate::facts::{Facts, Node, PartFacts};

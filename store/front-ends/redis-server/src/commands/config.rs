@@ -8,8 +8,8 @@ use crate::facts::{Facts, Synced};
 use crate::port::{Changeable, Port};
 use crate::state::ConnectionState;
 use bytes::Bytes;
-use quorate_pubsub::Notifications;
 use quorate_redis_data::parse_memory_size;
+use quorate_redis_data::pubsub::Notifications;
 use quorate_resp::{Reply, glob_matches, parse_integer};
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,7 @@
 //! `PUBSUB`: the topics with subscribers on all nodes.
 
 use bytes::Bytes;
-use quorate_pubsub::{Broker, Kind, Topic};
+use quorate_redis_data::pubsub::{Broker, Kind, Topic};
 use quorate_resp::{Reply, glob_matches};
 
 fn names(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {

@@ -10,7 +10,7 @@ use crate::state::Wanted;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
-use quorate_pubsub::{Kind, Message, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Kind, Message, Subscriber, Topic};
 use quorate_resp::{Protocol, Reply};
 use std::collections::BTreeSet;
 use std::io;

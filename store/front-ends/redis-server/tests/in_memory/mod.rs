@@ -1,7 +1,7 @@
 //! A dataset in memory behind one lock: for tests, and to measure the front end alone.
 
 use bytes::Bytes;
-use quorate_pubsub::{
+use quorate_redis_data::pubsub::{
     Audience, Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, Topic, TrackedKeys,
 };
 use quorate_redis_data::{

@@ -20,7 +20,7 @@ use quorate_consensus::raft;
 use quorate_driver::{Handle, Keyspace, MemberState};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Durability, SELECT_END, slots};
 use quorate_node::{RedisStatus, ShardStatus};
-use quorate_pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, Response};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseFacts, DumpFile, Facts, Login, Memory, Node, PartFacts,

@@ -6,7 +6,7 @@
 //! read, publishers to write.
 
 use quorate_kv::{By, KeyRange, Need, View};
-use quorate_pubsub::{Kind, Topic};
+use quorate_redis_data::pubsub::{Kind, Topic};
 use quorate_redis_data::{Command, Group, declares_leaderboard};
 use quorate_redis_server::CommandFailure;
 use quorate_types::Bytes;

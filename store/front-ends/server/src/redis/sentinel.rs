@@ -2,7 +2,7 @@
 //! they connect to the new leader.
 
 use super::Inner;
-use quorate_pubsub::{Kind, Message};
+use quorate_redis_data::pubsub::{Kind, Message};
 use quorate_redis_server::{Address, MASTER_NAME};
 use quorate_types::Bytes;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use quorate_driver::{Keyspace, RedisOptions, RequestFailure, SeenUpdates};
 use quorate_kv::{Auth, By};
 use quorate_node::declaration::Level;
-use quorate_pubsub::Topic;
+use quorate_redis_data::pubsub::Topic;
 use quorate_redis_data::{Command, Request, Response, Shortage, Spread, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Login, Quorum, Session};
 use quorate_resp::{Reply, parse_integer};

@@ -2,7 +2,7 @@
 
 use super::configs;
 use quorate_driver::{Running, start};
-use quorate_pubsub::{Delivery, Kind, Message, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Delivery, Kind, Message, Subscriber, Topic};
 use quorate_types::Bytes;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

@@ -7,7 +7,7 @@ use super::{Replica, admit, fail};
 use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
-use quorate_pubsub::Audience;
+use quorate_redis_data::pubsub::Audience;
 use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};

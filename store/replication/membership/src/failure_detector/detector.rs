@@ -1,9 +1,9 @@
 //! One member's part of the protocol: probing, probing for others, and Lifeguard's doubt in itself.
 
-use crate::arrivals::Arrivals;
-use crate::members::Members;
-use crate::message::{Kind, MemberState, Message, Update};
-use crate::round::Round;
+use crate::failure_detector::arrivals::Arrivals;
+use crate::failure_detector::members::Members;
+use crate::failure_detector::message::{Kind, MemberState, Message, Update};
+use crate::failure_detector::round::Round;
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -322,7 +322,7 @@ impl Detector {
 #[cfg(test)]
 mod tests {
     use super::{Detector, Effect, Input, MAX_INDIRECT, NACK_TIMEOUT};
-    use crate::message::{Kind, MemberState, Message, Update};
+    use crate::failure_detector::message::{Kind, MemberState, Message, Update};
     use quorate_types::{NodeId, Time};
 
     const OWN: NodeId = NodeId(1);

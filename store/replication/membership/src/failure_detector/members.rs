@@ -1,6 +1,6 @@
 //! What this member believes about the others, and what of it is still to be spread.
 
-use crate::message::{MAX_UPDATES, MemberState, Update};
+use crate::failure_detector::message::{MAX_UPDATES, MemberState, Update};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -166,7 +166,7 @@ fn log10_thousandths(n: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::{Members, log10_thousandths};
-    use crate::message::{MAX_UPDATES, MemberState, Update};
+    use crate::failure_detector::message::{MAX_UPDATES, MemberState, Update};
     use quorate_types::{NodeId, Time};
     use std::time::Duration;
 

@@ -16,8 +16,6 @@
 //! Hayashibara et al.: "The φ Accrual Failure Detector" (2004). `docs/failure-detection.md` explains the protocol and
 //! lists the deviations.
 
-#![forbid(unsafe_code)]
-
 mod arrivals;
 mod detector;
 mod members;

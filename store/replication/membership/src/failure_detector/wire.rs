@@ -5,7 +5,7 @@
 //! update: id varint | incarnation varint | state u8 | by varint
 //! ```
 
-use crate::message::{Kind, MAX_UPDATES, MemberState, Message, Update};
+use crate::failure_detector::message::{Kind, MAX_UPDATES, MemberState, Message, Update};
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged};
 use quorate_types::{NodeId, layout};
 
@@ -47,7 +47,7 @@ impl Codec for Message {
 
 #[cfg(test)]
 mod tests {
-    use crate::message::{Kind, MAX_UPDATES, MemberState, Message, Update};
+    use crate::failure_detector::message::{Kind, MAX_UPDATES, MemberState, Message, Update};
     use proptest::prelude::*;
     use quorate_types::codec::{Codec, DecodeError, decode_whole};
     use quorate_types::{Bytes, NodeId};

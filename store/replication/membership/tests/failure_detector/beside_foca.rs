@@ -1,14 +1,14 @@
 //! The same cluster, losses and slow members for this crate and for the library `foca`, which implements SWIM without
 //! Lifeguard.
 //!
-//! `SEEDS=20 cargo test --release -p quorate-failure-detector beside_foca -- --nocapture` prints the figures.
+//! `SEEDS=20 cargo test --release -p quorate-membership beside_foca -- --nocapture` prints the figures.
 
 use super::world::{Change, Member, Outbox, World};
 use foca::{
     AccumulatingRuntime, Config, Foca, Identity, NoCustomBroadcast, OwnedNotification, PeriodicParams,
     PostcardCodec, Timer,
 };
-use quorate_failure_detector::{Detector, MemberState, PERIOD};
+use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
 use quorate_types::{Bytes, NodeId, Time};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;

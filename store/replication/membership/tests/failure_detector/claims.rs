@@ -1,7 +1,7 @@
 //! What the failure detector promises, on a cluster in virtual time.
 
 use super::world::{Change, World};
-use quorate_failure_detector::{Detector, MemberState, PERIOD};
+use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
 use std::time::Duration;
 
 type Cluster = World<Detector>;

@@ -1,7 +1,7 @@
 //! A cluster of failure detectors in one thread and in virtual time, on a network that loses, delays and cuts.
 //! Everything follows from the seed.
 
-use quorate_failure_detector::{Detector, Effect, Input, MemberState};
+use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, NodeId, Rng, Time};
 use std::cmp::Reverse;

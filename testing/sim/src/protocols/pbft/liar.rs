@@ -6,7 +6,7 @@
 //! different values.
 
 use super::{Message, NewView, Pbft, Proposal, Signed, ViewChange};
-use crate::{Core, Effect, Effects, Input};
+use crate::protocols::{Core, Effect, Effects, Input};
 use quorate_types::NodeId;
 
 /// A liar is silent towards a member in 1 of this many messages.

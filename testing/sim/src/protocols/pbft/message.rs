@@ -4,7 +4,7 @@
 //! [`Signer::sign`], and each member has only its own signer. So a member that lies can sign what it wants, but not in
 //! the name of others.
 
-use crate::{COMMAND_BYTES, Command, NUMBER, Position, Value};
+use crate::protocols::{COMMAND_BYTES, Command, NUMBER, Position, Value};
 use quorate_types::NodeId;
 
 /// Something that a member has said, which others can show to third members.

@@ -34,7 +34,7 @@ pub use message::{
     Certificate, Checkpoint, Digest, Message, NewView, Proposal, Signed, Signer, ViewChange, Vote,
 };
 
-use crate::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Value};
+use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Value};
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! What PBFT does when messages are lost, members are behind, or the primary does not respond.
 
 use super::{EXECUTED_MAX, Message, Pbft};
-use crate::{Core, Effect, Effects, Position};
+use crate::protocols::{Core, Effect, Effects, Position};
 use quorate_types::NodeId;
 
 impl Pbft {

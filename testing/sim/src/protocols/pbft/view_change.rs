@@ -5,7 +5,7 @@
 //! computes them itself.
 
 use super::{Certificate, Checkpoint, Message, NewView, Pbft, Proposal, Record, Signed, ViewChange, Vote};
-use crate::{Bug, Core, Effect, Effects, Position, Value};
+use crate::protocols::{Bug, Core, Effect, Effects, Position, Value};
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 
 use super::Zab;
 use super::message::{Message, Proposal, Zxid};
-use crate::{Bug, Command, Config, Effect, Effects};
+use crate::protocols::{Bug, Command, Config, Effect, Effects};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 

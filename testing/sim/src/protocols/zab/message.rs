@@ -1,6 +1,6 @@
 //! The messages and records of ZAB.
 
-use crate::{COMMAND_BYTES, Command, NUMBER};
+use crate::protocols::{COMMAND_BYTES, Command, NUMBER};
 use quorate_types::NodeId;
 use std::fmt;
 

@@ -32,7 +32,7 @@ mod message;
 
 pub use message::{Candidate, Message, Record, Zxid};
 
-use crate::{Bug, Config, Core, Effect, Effects, Input, Position, Value};
+use crate::protocols::{Bug, Config, Core, Effect, Effects, Input, Position, Value};
 use leader::{Leadership, Phase};
 use message::Proposal;
 use quorate_types::{NodeId, Rng, Time};

@@ -1,8 +1,8 @@
 //! Reads JSON into Lua values. It accepts what `lua-cjson` accepts, which is more than JSON.
 
 use super::{Settings, null};
-use crate::budget::Budget;
-use crate::native::Raised;
+use crate::lua::budget::Budget;
+use crate::lua::native::Raised;
 use mlua::{Lua, Number, Table, Value};
 use quorate_resp::parse_double;
 

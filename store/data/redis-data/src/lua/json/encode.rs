@@ -1,8 +1,8 @@
 //! Writes Lua values as JSON.
 
 use super::{Invalid, Settings};
-use crate::budget::Budget;
-use crate::native::{Argument, Ignored, Raised, check_len, kind};
+use crate::lua::budget::Budget;
+use crate::lua::native::{Argument, Ignored, Raised, check_len, kind};
 use mlua::{Function, LuaString, Number, Table, Value};
 
 /// Whole numbers below this have no more digits than the default precision.

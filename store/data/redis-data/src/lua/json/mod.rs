@@ -5,7 +5,7 @@
 mod decode;
 mod encode;
 
-use crate::native::{Argument, Arguments, Raised, Results, add, one};
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, one};
 use decode::Parser;
 use encode::Writer;
 use mlua::{LightUserData, Lua, Number, Table, Value, Variadic};

@@ -2,8 +2,8 @@
 //!
 //! **Source.** The reference manual of Lua 5.1, section 5.4.1, and the error texts of its implementation.
 
-use crate::budget::{Budget, STEP_LEN_BYTES, Spent};
-use crate::native::Raised;
+use crate::lua::budget::{Budget, STEP_LEN_BYTES, Spent};
+use crate::lua::native::Raised;
 use std::cell::Cell;
 use std::ops::Range;
 
@@ -361,7 +361,7 @@ impl Attempt<'_> {
 #[cfg(test)]
 mod tests {
     use super::{Pattern, Wrong};
-    use crate::budget::{Budget, Spent};
+    use crate::lua::budget::{Budget, Spent};
 
     fn find(text: &str, pattern: &str) -> Result<Option<(usize, usize)>, Wrong> {
         let budget = Budget::new(None);

@@ -7,8 +7,8 @@
 
 mod matcher;
 
-use crate::budget::{Budget, STEP_LEN_BYTES, Spent};
-use crate::native::{Argument, Arguments, Raised, Results, add, check_len, function, one};
+use crate::lua::budget::{Budget, STEP_LEN_BYTES, Spent};
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, check_len, function, one};
 use bytes::Bytes;
 use matcher::{Found, Pattern};
 use mlua::{Lua, Number, Table, Value, Variadic};

@@ -1,7 +1,7 @@
 //! What users may do with Redis' data and the connections beside their own.
 
 use super::*;
-use quorate_pubsub::{Kind, Topic};
+use quorate_redis_data::pubsub::{Kind, Topic};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_redis_server::{Client, CommandFailure, Config, Session, Store};
 use quorate_resp::Reply;

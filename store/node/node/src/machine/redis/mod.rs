@@ -48,7 +48,7 @@ use crate::redis_messages::ToMachine;
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
-use quorate_pubsub::Audience;
+use quorate_redis_data::pubsub::Audience;
 use quorate_redis_data::{DatabaseSize, Eviction, MemoryMeter};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};

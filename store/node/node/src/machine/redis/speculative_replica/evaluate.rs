@@ -367,7 +367,7 @@ mod tests {
     use crate::input::Input;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::redis_messages::{Origin, ToMachine};
-    use quorate_pubsub::{Audience, Message, Notifications};
+    use quorate_redis_data::pubsub::{Audience, Message, Notifications};
     use quorate_redis_data::{
         Command, Eviction, EvictionPolicy, PartRequest, Request, Response, STEPS_MAX, Supervisor,
         TransactionId,

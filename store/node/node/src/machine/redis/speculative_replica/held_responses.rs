@@ -3,8 +3,8 @@
 //! **Invariant:** they leave in the order in which their requests were executed.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_pubsub::Message;
 use quorate_redis_data::Response;
+use quorate_redis_data::pubsub::Message;
 use quorate_types::{Term, bug};
 use std::collections::VecDeque;
 

@@ -60,7 +60,7 @@ use fresh_reads::FreshReads;
 use held_responses::HeldResponses;
 use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
-use quorate_pubsub::Audience;
+use quorate_redis_data::pubsub::Audience;
 use quorate_redis_data::{CutRequest, DatabaseSize, Dataset, Mark, MemoryMeter, Request, Supervisor, UnixMs};
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;

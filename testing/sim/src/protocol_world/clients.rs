@@ -1,8 +1,8 @@
 //! Clients that make one call at a time, and repeat it until they get a response.
 
 use super::agreed::Reply;
+use crate::protocols::{Command, Position};
 use crate::scenario::Scenario;
-use quorate_protocols::{Command, Position};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

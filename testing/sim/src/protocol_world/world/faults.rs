@@ -2,11 +2,11 @@
 
 use super::{Event, MS, World};
 use crate::explain::fault_words;
+use crate::protocols::Core;
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use crate::world::network::Degraded;
 use crate::world::noise::Topic;
-use quorate_protocols::Core;
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
 

@@ -9,6 +9,7 @@ use super::agreed::{Agreed, Reply, Wrong, name};
 use super::clients::{Clients, Request};
 use super::connections::{Connections, MessagePosition};
 use crate::outcome::Counts;
+use crate::protocols::{Bug, Command, Config, Core, Effect, Input, Protocol, Value};
 use crate::scenario::Scenario;
 use crate::trace::{Actor, Event as Happened, EventKind, Trace};
 use crate::violation::{Invariant, Violation};
@@ -19,7 +20,6 @@ use crate::world::noise::{Noise, Topic};
 use faults::ActiveFaults;
 use host::Host;
 use quorate_consensus::raft::Role;
-use quorate_protocols::{Bug, Command, Config, Core, Effect, Input, Protocol, Value};
 use quorate_types::{NodeId, Term, Time};
 use std::time::Duration;
 

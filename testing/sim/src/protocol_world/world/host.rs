@@ -1,8 +1,8 @@
 //! A member with its clock and its disk.
 
 use super::Event;
+use crate::protocols::{Command, Core, Position};
 use crate::world::clock::HostClock;
-use quorate_protocols::{Command, Core, Position};
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,12 +3,12 @@
 
 use super::{Event, World};
 use crate::client::call_words;
-use crate::protocol::agreed::{Reply, name};
-use crate::protocol::clients::Request;
+use crate::protocol_world::agreed::{Reply, name};
+use crate::protocol_world::clients::Request;
+use crate::protocols::{Command, Core, Input, Position};
 use crate::scenario::Operation;
 use crate::trace::{Actor, CallOutcome, EventKind};
 use crate::violation::Invariant;
-use quorate_protocols::{Command, Core, Input, Position};
 use quorate_types::{NodeId, Time};
 
 impl<C: Core> World<'_, C> {

@@ -1,10 +1,10 @@
 //! Sends and delivers messages between members.
 
 use super::{Event, MS, World};
-use crate::protocol::connections::{Arrival, MessagePosition};
+use crate::protocol_world::connections::{Arrival, MessagePosition};
+use crate::protocols::{Bug, Core, Input};
 use crate::trace::{Actor, EventKind};
 use crate::world::network::Fate;
-use quorate_protocols::{Bug, Core, Input};
 use quorate_types::{NodeId, Term, Time};
 
 /// How often TCP sends a packet before the connection ends.

@@ -1,7 +1,7 @@
 //! Runs a consensus protocol alone, to compare it with others.
 //!
 //! **Problem:** the product's node needs Raft, with snapshots, reads and changes of members. Its relatives in
-//! `quorate_protocols` have none of that.
+//! [`crate::protocols`] have none of that.
 //!
 //! **Idea:** a small world drives any [`Core`], with the network, clocks, scenarios, traces and minimizer of the
 //! simulator. Its clients use registers, and repeat each request until they get a response. Reads are commands like
@@ -25,10 +25,10 @@ mod raft;
 mod world;
 
 use crate::outcome::Outcome;
+use crate::protocols::{Core, Protocol, paxos, pbft, vr, zab};
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
-use quorate_protocols::{Core, Protocol, paxos, pbft, vr, zab};
 use quorate_types::mark;
 use world::World;
 

@@ -1,10 +1,10 @@
 //! The product's Raft core behind the interface of its relatives.
 
+use crate::protocols::{COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, Position, Value};
 use crate::world::words;
 use quorate_consensus::raft::{
     self, Configuration, Entry, LogWrite, Payload, Proposal, Raft, Restored, Role, SnapshotMeta, WriteId,
 };
-use quorate_protocols::{COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, Position, Value};
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, NodeId, ProposalId, Time};
 

@@ -3,9 +3,9 @@
 //! **Idea:** the first member that applies a position decides what is chosen there. Every other one must apply the same
 //! value. So the state of a member follows from the length of its log, and there is one state machine for all.
 
+use crate::protocols::{Command, Position, Value};
 use crate::scenario::{ApiCall, Operation};
 use crate::violation::Invariant;
-use quorate_protocols::{Command, Position, Value};
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
 
