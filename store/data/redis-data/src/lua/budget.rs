@@ -49,7 +49,8 @@ pub struct Stopped(&'static str);
 impl Stopped {
     pub(crate) const TOO_LONG: Stopped =
         Stopped("ERR nothing was done: the script ran too long. Do less work in one script");
-    const KILLED: Stopped = Stopped("ERR Script killed by user with SCRIPT KILL: nothing was done");
+    pub(crate) const KILLED: Stopped =
+        Stopped("ERR Script killed by user with SCRIPT KILL: nothing was done");
     pub(crate) const TOO_LARGE: Stopped =
         Stopped("ERR nothing was done: the script needs too much memory. Read less data in one script");
 }
@@ -100,6 +101,11 @@ impl Budget {
     /// Stops the scripts of an interpreter that spend too much.
     pub(crate) fn limit(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
         lua.set_app_data(self.clone());
+        self.count_again(lua)
+    }
+
+    /// Counts in portions again after a script was stopped.
+    pub(crate) fn count_again(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
         self.count(lua, CHECK_INTERVAL as u32)
     }
 

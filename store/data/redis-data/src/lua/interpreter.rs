@@ -1,7 +1,7 @@
 //! An interpreter that runs one script at a time.
 //!
 //! **Limits.** The [`Budget`] limits the work of a script, and the allocator its memory. After either limit, the
-//! interpreter is not used again.
+//! interpreter is not used again. It can be if only the supervisor has stopped a script.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
 use crate::lua::native::{unlimited, visible};
@@ -184,12 +184,18 @@ impl Interpreter {
         let result = work();
         let Session { host, protocol } = self.current.get().take().expect("only this function takes it");
         let reply = match result {
-            Ok((true, value)) => from_lua(&value, protocol, &self.budget),
+            // This creates only the names of a few fields.
+            Ok((true, value)) => unlimited(&self.lua, || Ok(from_lua(&value, protocol, &self.budget)))
+                .unwrap_or(Err(Stopped::TOO_LARGE)),
             Ok((false, Value::Table(failure))) => Ok(Reply::error(failure_text(&failure, &name()))),
             // Lua reports only a lack of memory, and errors of the error handler, without calling the handler.
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         };
-        let reply = if self.budget.is_spent() { Err(self.budget.reason()) } else { reply };
+        let reply = if self.budget.is_spent() {
+            self.budget.count_again(&self.lua).map_err(Stopped::from).and(Err(self.budget.reason()))
+        } else {
+            reply
+        };
         (self.collect().and(reply), host)
     }
 

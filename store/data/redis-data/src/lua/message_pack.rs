@@ -4,7 +4,10 @@
 //! Redis.
 
 use crate::lua::budget::Budget;
-use crate::lua::native::{Argument, Arguments, Ignored, Raised, Results, add, check_len, check_results, one};
+use crate::lua::native::{
+    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results, one,
+    unlimited,
+};
 use mlua::{Lua, Number, Table, Value};
 
 /// Tables that are nested deeper are written as nil.
@@ -157,10 +160,14 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: N
     // A limit of 0 is none.
     let limit = limit.filter(|limit| *limit > 0);
     let (mut reader, mut values) = (Reader { lua, rest, budget: arguments.budget }, Vec::new());
-    while !reader.rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
-        check_results(values.len())?;
-        values.push(reader.value(0)?);
-    }
+    let mut read = || {
+        while !reader.rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
+            check_results(values.len())?;
+            values.push(reader.value(0)?);
+        }
+        Ok::<(), Raised>(())
+    };
+    if len <= SHORT_LEN_BYTES { unlimited(lua, || Ok(read()))? } else { read() }?;
     if limit.is_some() {
         let position = if reader.rest.is_empty() { -1 } else { (len - reader.rest.len()) as i64 };
         values.insert(0, Value::Integer(position));

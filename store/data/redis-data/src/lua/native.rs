@@ -6,7 +6,7 @@
 
 use crate::lua::budget::{Budget, Spent};
 use crate::lua::reply::error_table;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mlua::{FromLua, Function, Lua, MultiValue, Number, Table, Value, Variadic};
 use std::fmt;
 
@@ -14,6 +14,10 @@ use std::fmt;
 pub(crate) const TEXT_LEN_MAX_BYTES: usize = 64 << 20;
 /// The size of all arguments of a function together. A script can pass the same long text many times.
 const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
+/// What is made of a text up to this size needs no limit on memory: see [`unlimited`].
+pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
+/// Enough for the arguments of most commands.
+const BUFFER_LEN_BYTES: usize = 256;
 /// As many results as the stack of the interpreter has room for.
 const RESULTS_MAX: usize = 8000;
 
@@ -227,17 +231,22 @@ pub(crate) fn one(value: Value) -> Results {
     Ok(std::iter::once(value).collect())
 }
 
-fn copied(lua: &Lua, values: MultiValue, budget: &Budget) -> Result<Vec<Argument>, Raised> {
-    let (mut all, mut len) = (Vec::with_capacity(values.len()), 0);
+/// The texts among the arguments share one buffer, so that they are cheap to clone.
+fn copied(values: MultiValue, budget: &Budget) -> Result<Vec<Argument>, Raised> {
+    let (mut all, mut buffer) = (Vec::with_capacity(values.len()), BytesMut::with_capacity(BUFFER_LEN_BYTES));
+    let mut len = 0;
     for value in values {
-        let argument = Argument::from_lua(value, lua)?;
-        if let Argument::Text(text) = &argument {
-            len += text.len();
-            if len > ARGUMENTS_LEN_MAX_BYTES {
-                return Err(Raised::Here("the arguments are too long".to_owned()));
-            }
+        let Value::String(text) = value else {
+            all.push(Argument::Other(value));
+            continue;
+        };
+        let text = text.as_bytes();
+        len += text.len();
+        if len > ARGUMENTS_LEN_MAX_BYTES {
+            return Err(Raised::Here("the arguments are too long".to_owned()));
         }
-        all.push(argument);
+        buffer.extend_from_slice(&text);
+        all.push(Argument::Text(buffer.split().freeze()));
     }
     budget.spend_bytes(len)?;
     Ok(all)
@@ -251,7 +260,7 @@ pub(crate) fn function(
 ) -> mlua::Result<Function> {
     let budget = Budget::of(lua);
     lua.create_function(move |lua, values: MultiValue| {
-        let all = copied(lua, values, &budget);
+        let all = copied(values, &budget);
         let results = all.and_then(|all| run(lua, &Arguments { function: name, all: &all, budget: &budget }));
         results.map_err(|raised| raised.into_error(lua))
     })

@@ -2,7 +2,7 @@
 
 use crate::lua::Host;
 use crate::lua::budget::Budget;
-use crate::lua::native::{Argument, Arguments, Raised, Results, add, one, raise, unlimited};
+use crate::lua::native::{Argument, Arguments, Raised, Results, SHORT_LEN_BYTES, add, one, raise, unlimited};
 use crate::lua::reply::{coded, error_table, to_lua};
 use bytes::Bytes;
 use mlua::{Lua, Table, Value, Variadic};
@@ -20,8 +20,7 @@ const REPLICATION: [(&str, i32); 5] =
 /// The version whose behavior scripts can expect.
 const VERSION: (&str, i32) = ("7.0.15", 7 << 16 | 15);
 
-/// The size of a short text in a reply, and the number of elements in a short array.
-const SHORT_LEN_BYTES: usize = 4 << 10;
+/// The number of elements in a short reply.
 const SHORT_LEN: usize = 256;
 
 /// The script that is running.
@@ -88,7 +87,7 @@ impl Session {
 
     fn converted(&self, lua: &Lua, reply: &Reply, budget: &Budget) -> mlua::Result<Value> {
         let convert = || to_lua(lua, reply, self.protocol, budget);
-        if is_short(reply) { unlimited(lua, convert) } else { convert() }
+        if is_short(reply, &mut { SHORT_LEN }) { unlimited(lua, convert) } else { convert() }
     }
 
     fn pcall(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
@@ -122,16 +121,18 @@ impl Session {
     }
 }
 
-/// Whether a reply takes little memory.
-fn is_short(reply: &Reply) -> bool {
-    let is_text = |item: &Reply| match item {
-        Reply::Bulk(text) | Reply::Status(text) => text.len() <= SHORT_LEN_BYTES,
-        Reply::Integer(_) | Reply::Null => true,
-        _ => false,
-    };
+/// Whether a reply takes little memory: its texts are short, and it has at most `left` elements.
+fn is_short(reply: &Reply, left: &mut usize) -> bool {
+    let Some(rest) = left.checked_sub(1) else { return false };
+    *left = rest;
     match reply {
-        Reply::Array(items) => items.len() <= SHORT_LEN && items.iter().all(is_text),
-        other => is_text(other),
+        Reply::Bulk(text) | Reply::Status(text) => text.len() <= SHORT_LEN_BYTES,
+        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => true,
+        Reply::Array(items) | Reply::Set(items) => items.iter().all(|item| is_short(item, left)),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            pairs.iter().all(|(first, second)| is_short(first, left) && is_short(second, left))
+        }
+        _ => false,
     }
 }
 

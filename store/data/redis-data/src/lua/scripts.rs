@@ -164,7 +164,9 @@ impl Scripts {
         let interpreter = self.interpreter.as_ref().expect("it compiled the script");
         let Ok(compiled) = interpreter.kept(number) else { return (Err(Stopped::TOO_LARGE), host) };
         let (result, host) = interpreter.run(&compiled, || script.name(), call, host);
-        if result.is_err() {
+        // A supervisor also stops short scripts whose thread was interrupted. If all had to be compiled again after
+        // that, the next one would take too long as well.
+        if result.as_ref().is_err_and(|stopped| *stopped != Stopped::KILLED) {
             self.interpreter = None;
             self.cached.values_mut().for_each(|cached| cached.compiled = None);
         }
@@ -202,5 +204,50 @@ impl Scripts {
                 drop(interpreter.keep(number, None));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Scripts;
+    use crate::lua::budget::Stopped;
+    use crate::lua::{Host, STEPS_MAX, ScriptArguments, Supervisor};
+    use bytes::Bytes;
+    use quorate_resp::Reply;
+    use std::sync::Arc;
+
+    /// Knows no command, and stops a script at its first question.
+    struct Strict;
+
+    impl Host for Strict {
+        fn call(&mut self, _: Vec<Bytes>) -> Reply {
+            Reply::Null
+        }
+
+        fn knows(&self, _: &[Bytes]) -> bool {
+            false
+        }
+    }
+
+    impl Supervisor for Strict {
+        fn steps_max(&self) -> u64 {
+            STEPS_MAX - 1
+        }
+
+        fn may_continue(&self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn scripts_stay_compiled_when_a_supervisor_stops_one() {
+        let mut scripts = Scripts::default();
+        scripts.set_supervisor(Some(Arc::new(Strict)));
+        let [short, endless] =
+            ["return 1", "while true do end"].map(|text| scripts.load(&Bytes::from(text)).unwrap());
+        let call = ScriptArguments { keys: &[], arguments: &[], seed: 0 };
+        assert_eq!(scripts.run(&endless, &call, Box::new(Strict)).0, Err(Stopped::KILLED));
+        assert!(scripts.cached.values().all(|cached| cached.compiled.is_some()));
+        assert_eq!(scripts.run(&short, &call, Box::new(Strict)).0, Ok(Reply::Integer(1)));
     }
 }
