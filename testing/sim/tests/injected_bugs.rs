@@ -159,6 +159,11 @@ const HUNTS: &[Hunt] = &[
     across_parts(Bug::ReadOnce, 200),
     across_parts(Bug::ChangesUnwatched, 400),
     across_parts(Bug::LocksNotLoaded, 100),
+    across_parts(Bug::DecisionsNotLoaded, 100),
+    across_parts(Bug::PromiseSentEarly, 800),
+    across_parts(Bug::WatchedKeysUnlocked, 800),
+    across_parts(Bug::AbortAfterDecision, 100),
+    across_parts(Bug::LocksInAnyOrder, 200),
     across_parts(Bug::FinishUnconfirmed, 100),
     across_parts(Bug::PromiseInMemory, 100),
     across_parts(Bug::DecisionInMemory, 100),
@@ -202,15 +207,18 @@ const TOO_RARE: [Bug; 8] = [
     Bug::RestoredGroupUnrecorded,
     Bug::FormerMemberIgnored,
 ];
-/// No seed is known that finds these: 3,200 were searched. Only a unit test of `KeptResponses` checks the rule.
-const NOT_FOUND: [Bug; 1] = [Bug::EarlierOutcomeAssumed];
+/// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
+const STAGED: [Bug; 2] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
-/// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next ones by
-/// `quorate-leaderless`, and from `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 40] = [
+/// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next two by
+/// `quorate-redis-data` and `quorate-node`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
+/// services.
+const ELSEWHERE: [Bug; 42] = [
     Bug::NestedTxnUnchecked,
     Bug::OldPermissionsAccepted,
     Bug::LateWriteUnread,
+    Bug::LockedKeyExpires,
+    Bug::WatchOutlivesLeader,
     Bug::IncarnationUnconfirmed,
     Bug::IncarnationUnsynced,
     Bug::IncarnationUnlogged,
@@ -372,7 +380,7 @@ fn every_known_bug_is_hunted() {
     let is_hunted = |bug: &Bug| {
         HUNTS.iter().any(|hunt| hunt.bug == *bug)
             || TOO_RARE.contains(bug)
-            || NOT_FOUND.contains(bug)
+            || STAGED.contains(bug)
             || ELSEWHERE.contains(bug)
     };
     assert!(Bug::ALL.iter().all(is_hunted));

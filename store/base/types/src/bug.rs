@@ -131,6 +131,14 @@ bugs! {
     ReadOnce, "read-once", "A request reads keys in several parts at different moments.";
     ChangesUnwatched, "changes-unwatched", "A script across parts overwrites what others have changed since it read the keys.";
     LocksNotLoaded, "locks-not-loaded", "A replica forgets its promises and decisions when it loads its rows or a snapshot.";
+    DecisionsNotLoaded, "decisions-not-loaded", "A replica forgets its decisions when it loads its rows or a snapshot.";
+    PromiseSentEarly, "promise-sent-early", "A part sends its promise before the promise is committed.";
+    WatchedKeysUnlocked, "watched-keys-unlocked", "A part checks the watched keys of a transaction, but does not lock them.";
+    WatchOutlivesLeader, "watch-outlives-leader", "A leader compares its versions of keys with those of an earlier leader.";
+    LockedKeyExpires, "locked-key-expires", "Readers see a key expire although an undecided transaction has read it.";
+    AbortAfterDecision, "abort-after-decision", "A leader aborts a transaction whose decision is in its log, but not committed yet.";
+    LocksInAnyOrder, "locks-in-any-order", "A transaction waits for locks in several parts at the same time.";
+    SecondReadIgnoresLocks, "second-read-ignores-locks", "The second round of a read across parts ignores locks.";
     FinishUnconfirmed, "finish-unconfirmed", "A part that has finished a transaction does not confirm that a second time.";
     PromiseInMemory, "promise-in-memory", "With durability in memory, a promise to another part does not wait for the disks.";
     DecisionInMemory, "decision-in-memory", "With durability in memory, the decision of a transaction does not wait for the disks.";

@@ -79,6 +79,7 @@ impl Promises {
                 promises.add(name, text.bytes());
             }
         }
+        bug!(DecisionsNotLoaded, promises.decisions.clear());
         promises
     }
 

@@ -20,7 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The keys that a promise locks, and whether it writes them.
 fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
     let mut keys = BTreeMap::new();
-    let watched = transaction.watched.iter().map(|(_, key, _)| (key, false));
+    let mut watched = &transaction.watched[..];
+    bug!(WatchedKeysUnlocked, watched = &[]);
+    let watched = watched.iter().map(|(_, key, _)| (key, false));
     let named = transaction
         .commands
         .iter()
@@ -94,6 +96,7 @@ impl Dataset {
     #[must_use]
     pub fn is_locked(&self, (database, key): (u16, &Bytes), writes: bool, now: UnixMs) -> bool {
         let lock = self.state().promises().lock(key);
+        bug!(LockedKeyExpires, return lock.is_some_and(|lock| lock.is_written || writes));
         lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))
     }
 
@@ -196,5 +199,29 @@ impl Dataset {
         let effect = Effect { database: self.library_database(), change: Change::Delete { key } };
         self.apply(&effect);
         effect
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Command, Dataset, Transaction, TransactionId, UnixMs};
+    use bytes::Bytes;
+    use quorate_types::{Bug, Term};
+
+    #[test]
+    fn readers_wait_once_a_key_that_a_promise_has_read_has_expired() {
+        let command =
+            |line: &'static str| Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap();
+        let waits = || {
+            let mut dataset = Dataset::new(1);
+            dataset.record();
+            let _ = dataset.evaluate(UnixMs(0), 0, &command("SET key 1 PXAT 50"));
+            let id = TransactionId { decider: 1, term: Term(1), number: 1 };
+            let read = Transaction { watched: Vec::new(), commands: vec![command("GET key")] };
+            dataset.promise(UnixMs(0), 0, id, &read, usize::MAX).unwrap();
+            [50, 51].map(|now| dataset.is_blocked(&command("GET key"), UnixMs(now)))
+        };
+        assert_eq!(waits(), [false, true]);
+        assert_eq!(Bug::LockedKeyExpires.inject_into(waits).unwrap(), [false, false]);
     }
 }

@@ -4,6 +4,8 @@
 //! in addition. A conditional write works as in Redis clients: `WATCH`, read, and a transaction that fails if the
 //! register has changed.
 
+mod lists;
+
 use super::backup::Backup;
 use super::command::{self, SeenList};
 use super::course::{End, Knowledge, Next, Request, Why, mops, number};
@@ -27,6 +29,7 @@ pub(super) enum Step {
     Compare(Vec<Watched>),
     /// Writes the register if it has not changed.
     Write,
+    Lists(lists::Watching),
     /// Reads keys from a backup.
     Backup(Backup),
     /// Runs a script with keys of several parts.
@@ -170,19 +173,11 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     }
 }
 
-/// The commands that read some lists, and append to some.
-fn transaction(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
-    let list = |list: &u64| format!("list/{list}");
-    let reads = reads.iter().map(|of| words(&["LRANGE", &list(of), "0", "-1"]));
-    let appends = appends.iter().map(|(of, element)| words(&["RPUSH", &list(of), &element.to_string()]));
-    reads.chain(appends).collect()
-}
-
 /// A command for each key, if the call only reads several keys.
 fn reads(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
         ApiCall::Balances => Some((1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect()),
-        ApiCall::Transact { reads, appends } if appends.is_empty() => Some(transaction(reads, &[])),
+        ApiCall::Transact { reads, appends } if appends.is_empty() => Some(lists::commands(reads, &[])),
         _ => None,
     }
 }
@@ -214,10 +209,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
             let all: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
             one(words(&all))
         }
-        ApiCall::Transact { reads, appends } => {
-            let commands = transaction(reads, appends);
-            (Step::Only, send(RedisRequest::Transaction { watched: Vec::new(), commands }))
-        }
+        ApiCall::Transact { reads, appends } => lists::begin(reads, appends),
         // With a leader, a script increments the other counter.
         ApiCall::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
             one(words(&["EVAL", INCREMENT, "1", &format!("counter/{counter}")]))
@@ -337,6 +329,7 @@ impl Step {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
                 Next::End(End::failed(Why::Said("the keys are in several parts")))
             }
+            (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 let get = words(&["GET", &register(*key)]);

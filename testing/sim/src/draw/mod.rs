@@ -169,8 +169,8 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
     let cluster = Cluster { ids: &ids, expendable: &expendable, lease_reads_ppm, faulty_us };
     let mut faults = faults_of(&mut rng.fork(), &classes, &cluster);
     let mut operations = operations::draw(&mut rng.fork(), nodes, faulty_us, &workloads);
-    let place = (nodes, faulty_us);
-    let etcd_clients = set_up_reads(seed, wishes, place, redis.is_some(), &mut operations);
+    redis::crowd(seed, redis.as_ref(), &mut operations);
+    let etcd_clients = set_up_reads(seed, wishes, (nodes, faulty_us), redis.is_some(), &mut operations);
     if new_members > 0 {
         let hosts = (nodes, new_members);
         (faults, operations) = change_members(seed, wishes, hosts, faulty_us, faults, operations);

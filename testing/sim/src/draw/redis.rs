@@ -1,7 +1,7 @@
 //! Draws the Redis keyspace and the skew of wall clocks.
 //!
 //! **Invariant:** this module has its own random streams. It changes nothing else of a scenario, except that calls
-//! become Redis commands.
+//! become Redis commands, and can begin earlier in a keyspace with parts.
 
 use super::choice::{Range, banded, either_way, subset, weighted, within};
 use super::classes::Workload;
@@ -38,10 +38,14 @@ const DIVIDED_ONE_OF: u64 = 3;
 /// In 1 of this many of these in larger clusters, three nodes keep each group.
 const PLACED_ONE_OF: u64 = 2;
 const PARTS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
+/// In 1 of this many keyspaces with parts, the clients crowd together: all calls of `CROWD_US` begin at once.
+const CROWDED_ONE_OF: u64 = 2;
+const CROWD_US: Range = (100_000, 1_000_000);
 /// The seeds of this module's random streams.
 const OWN: u64 = 0x0062_6f61_7264_7321;
 const REGION: u64 = 0x7265_6769_6f6e_7321;
 const CACHE: u64 = 0x6361_6368_6573_2121;
+const CROWD: u64 = 0x6372_6f77_6473_2121;
 const DIVISION: u64 = 0x7061_7274_7321_2121;
 
 /// Whether the workloads require a Redis keyspace (true) or exclude it (false).
@@ -75,6 +79,16 @@ pub fn add_etcd_clients(
     operations.append(&mut own);
     operations.sort_by_key(|operation| operation.at_us);
     (LAST_OTHER + 1..=LAST_OTHER + ETCD_CLIENTS).collect()
+}
+
+/// Lets many calls begin at once, if the seed says so. Transactions across parts conflict only for a few milliseconds,
+/// so calls that are spread over seconds seldom meet.
+pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operation]) {
+    let mut rng = Rng::new(Rng::new(seed ^ CROWD).next_u64());
+    if redis.is_some_and(|redis| redis.parts.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
+        let crowd_us = within(&mut rng, CROWD_US);
+        operations.iter_mut().for_each(|operation| operation.at_us -= operation.at_us % crowd_us);
+    }
 }
 
 /// Replaces local reads: with Redis data, the level of the keyspace determines which node serves a read, not the

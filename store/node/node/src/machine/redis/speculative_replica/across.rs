@@ -247,7 +247,8 @@ impl SpeculativeReplica {
         }
         if attempt.refusal.is_none() && !attempt.left.is_empty() {
             let (id, waits, deadline) = (attempt.id, attempt.waits, attempt.deadline);
-            let count = if waits { 1 } else { attempt.left.len() };
+            let mut count = if waits { 1 } else { attempt.left.len() };
+            bug!(LocksInAnyOrder, count = attempt.left.len());
             let next: Vec<_> = std::iter::from_fn(|| attempt.left.pop_first()).take(count).collect();
             attempt.missing = next.len();
             for (part, Step { watched, commands }) in next {
@@ -408,6 +409,10 @@ impl SpeculativeReplica {
         // If it has ended, a part with a promise will ask.
         let Some(attempt) = attempt else { return };
         attempt.missing -= 1;
+        assert!(
+            !attempt.waits || attempt.promised.keys().all(|other| *other < part),
+            "who waits for a lock has locked only keys in lower parts"
+        );
         match reply {
             Ok(Reply::Array(replies)) => {
                 let failed =

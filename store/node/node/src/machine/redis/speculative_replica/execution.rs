@@ -10,7 +10,7 @@ use quorate_redis_data::{
     TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, Rng, Time};
+use quorate_types::{Bytes, Rng, Time, bug};
 
 /// The maximum size of what a dry run would change, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
@@ -186,7 +186,9 @@ impl Execution<'_> {
         room: &Room,
     ) -> Reply {
         // Versions of another leader cannot be compared: the keys may have changed since.
-        if watched.iter().any(|watched| watched.epoch != self.batch.epoch) {
+        let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
+        bug!(WatchOutlivesLeader, is_of_other_leader = false);
+        if is_of_other_leader {
             return Reply::NullArray;
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
@@ -217,7 +219,7 @@ mod tests {
     use crate::redis_messages::{Origin, RedisRequest};
     use quorate_redis_data::{Command, Dataset, Request, Response, UnixMs, Watched};
     use quorate_resp::Reply;
-    use quorate_types::{Bytes, Rng, Time};
+    use quorate_types::{Bug, Bytes, Rng, Time};
 
     fn commands(lines: &[&'static str]) -> Vec<Command> {
         let words =
@@ -251,6 +253,12 @@ mod tests {
         let clients: Vec<Origin> = responses.iter().map(|(origin, _)| *origin).collect();
         assert_eq!((clients, effects), ([1, 2, 3].map(Origin::Here).to_vec(), 2));
         assert_eq!(responses[2].1, Response::Replies(vec![Reply::Integer(0)]));
+    }
+
+    #[test]
+    fn versions_of_another_leader_are_noticed() {
+        let test = a_transaction_fails_if_another_leader_knows_what_was_watched;
+        assert!(Bug::WatchOutlivesLeader.inject_into(test).is_err());
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! **Invariant:** they leave in the order in which their requests were executed.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::Response;
 use quorate_redis_data::pubsub::Message;
+use quorate_redis_data::{PartRequest, Request, Response};
 use quorate_types::{Term, bug};
 use std::collections::VecDeque;
 
@@ -85,7 +85,15 @@ impl HeldResponses {
 
     /// The next response that can leave.
     pub fn take_response(&mut self, committed: u64, confirmed: u64) -> Option<HeldResponse> {
-        self.responses.front().filter(|held| held.until.holds(committed, confirmed))?;
+        let held = self.responses.front()?;
+        let mut may_leave = held.until.holds(committed, confirmed);
+        bug!(
+            PromiseSentEarly,
+            may_leave |= matches!(held.request.body, Request::Part(PartRequest::Prepare { .. }))
+        );
+        if !may_leave {
+            return None;
+        }
         self.responses.pop_front()
     }
 

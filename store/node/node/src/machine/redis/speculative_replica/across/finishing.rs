@@ -80,6 +80,12 @@ impl SpeculativeReplica {
     /// Asks about old promises, and reminds others of decisions. What an earlier leader has begun is in the data.
     pub(in super::super) fn check_transactions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         self.end_late(now, out);
+        bug!(AbortAfterDecision, {
+            for (_, id) in self.across.decided.clone() {
+                let body = Request::Part(PartRequest::Finish { id, commits: false });
+                self.send_to_part((0, now + MESSAGE_TIMEOUT), (id, Subject::Abort), body, out);
+            }
+        });
         if self.leadership.evaluating().is_none() {
             return;
         }

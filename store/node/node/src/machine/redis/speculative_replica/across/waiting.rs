@@ -66,6 +66,13 @@ impl SpeculativeReplica {
             return None;
         }
         bug!(LocksIgnored, return None);
+        bug!(SecondReadIgnoresLocks, {
+            if matches!(&request.body, Request::Transaction { watched, .. } if !watched.is_empty())
+                && request.body.is_read()
+            {
+                return None;
+            }
+        });
         let Uses { watched, commands } = uses(&request.body, self.across.own_step(request));
         let named = commands.iter().flat_map(Command::keys);
         let keys: Vec<Bytes> = watched.iter().map(|(_, key)| *key).chain(named).cloned().collect();

@@ -1,0 +1,67 @@
+//! Transactions that read lists and append to them.
+//!
+//! Most are one `MULTI`. Every third one that does both watches the lists that it reads, reads them, and then appends
+//! in a `MULTI` of its own. Then only the locks on watched keys prevent write skew.
+
+use super::{Step, end, send, watch, words};
+use crate::client::course::{End, Next, Why};
+use crate::scenario::ApiCall;
+use quorate_redis_data::{Command, Request, Response, Watched};
+use quorate_resp::Reply;
+
+/// The pending request of a transaction with `WATCH`.
+#[derive(Debug)]
+pub(in crate::client) enum Watching {
+    /// Watches the lists one after the other, and then reads them.
+    Read(Vec<Watched>),
+    /// Appends, unless the lists with these replies have changed.
+    Append(Vec<Reply>),
+}
+
+fn list(number: u64) -> String {
+    format!("list/{number}")
+}
+
+/// The commands that read some lists, and append to some.
+pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
+    let reads = reads.iter().map(|of| words(&["LRANGE", &list(*of), "0", "-1"]));
+    let appends = appends.iter().map(|(of, element)| words(&["RPUSH", &list(*of), &element.to_string()]));
+    reads.chain(appends).collect()
+}
+
+fn multi(watched: Vec<Watched>, reads: &[u64], appends: &[(u64, u64)]) -> Next {
+    send(Request::Transaction { watched, commands: commands(reads, appends) })
+}
+
+/// The first request of a transaction.
+pub(super) fn begin(reads: &[u64], appends: &[(u64, u64)]) -> (Step, Next) {
+    match (reads.first(), appends.first()) {
+        (Some(first), Some((_, element))) if element.is_multiple_of(3) => {
+            (Step::Lists(Watching::Read(Vec::new())), watch(list(*first)).1)
+        }
+        _ => (Step::Only, multi(Vec::new(), reads, appends)),
+    }
+}
+
+impl Watching {
+    pub(super) fn on_response(&mut self, call: &ApiCall, body: Response) -> Next {
+        let ApiCall::Transact { reads, appends } = call else { unreachable!("{call:?} uses no lists") };
+        match (&mut *self, body) {
+            (Watching::Read(watched), Response::Watching(more)) => {
+                watched.extend(more);
+                let next = reads.get(watched.len());
+                next.map_or_else(|| multi(Vec::new(), reads, &[]), |next| watch(list(*next)).1)
+            }
+            (Watching::Read(watched), Response::Replies(replies)) => {
+                let watched = std::mem::take(watched);
+                *self = Watching::Append(replies);
+                multi(watched, &[], appends)
+            }
+            (Watching::Append(read), Response::Replies(replies)) => Next::End(match replies[..] {
+                [Reply::NullArray] => End::failed(Why::Said("a list has changed since it was read")),
+                _ => end(call, read),
+            }),
+            (step, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),
+        }
+    }
+}
