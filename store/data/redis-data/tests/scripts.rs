@@ -59,6 +59,9 @@ fn an_endless_script_is_undone() {
     let scripts = [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
+        "local function spin() while true do end end xpcall(spin, spin)",
+        "local function spin() while true do end end xpcall(error, spin)",
+        "local function spin() while true do end end xpcall(error, function() xpcall(spin, spin) end)",
         // Each coroutine ends before its instructions are counted.
         "local function f(d) if d > 0 then coroutine.wrap(f)(d - 1) coroutine.wrap(f)(d - 1) end end f(60)",
         // The main script spends its time in a function that catches the error.

@@ -66,6 +66,10 @@ function globals.xpcall(run, handle)
     local is_done, results = xpcall(function()
         return pack(run())
     end, function(failure)
+        -- When the budget stops a script, Lua counts no instructions until the error is handled.
+        if not pcall(spend, 0) then
+            return
+        end
         return pack(handle(visible(failure)))
     end)
     if type(results) ~= "table" then
