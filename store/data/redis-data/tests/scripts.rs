@@ -91,6 +91,18 @@ fn an_endless_script_is_undone() {
 #[test]
 fn a_script_that_needs_too_much_memory_is_undone() {
     check_is_undone("local text = ('x'):rep(1000) while true do text = text .. text end", "too much memory");
+    // Short values are created without the limit.
+    let tables = "local text = '\\220\\15\\160' .. ('\\144'):rep(4000) \
+                  local function make() return cmsgpack.unpack(text) end";
+    let replies = "for _ = 1, 250 do redis.call('RPUSH', 'list', '') end \
+                   local function make() return redis.call('LRANGE', 'list', 0, -1) end";
+    for make in [tables, replies] {
+        let script = format!(
+            "{make} local last while true do local next = make() next[1] = last or 0 last = next end"
+        );
+        let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", &script, "0"]));
+        assert!(told.contains("memory"), "{told}");
+    }
     // The memory of the reply.
     let reply = "local text, t = ('x'):rep(1e7), {} for i = 1, 100 do t[i] = text end return t";
     check_is_undone(reply, "too much memory");

@@ -1,7 +1,7 @@
 //! An interpreter that runs one script at a time.
 //!
 //! **Limits.** The [`Budget`] limits the work of a script, and the allocator its memory. After either limit, the
-//! interpreter is not used again. It can be if only the supervisor has stopped a script.
+//! interpreter is not used again. A script that the supervisor stops leaves it intact.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
 use crate::lua::native::{unlimited, visible};

@@ -185,6 +185,7 @@ impl Libraries {
         let function = self.registered(name).expect("the caller found it a moment ago");
         let (interpreter, _) = self.interpreter.as_ref().expect("it has loaded the function");
         let ran = interpreter.run_function(&function.run, &function.info.name, call, host);
+        // Unlike scripts, a function may have changed variables of its library, and they cannot be undone.
         if ran.0.is_err() {
             self.stop();
         }

@@ -14,7 +14,7 @@ use std::fmt;
 pub(crate) const TEXT_LEN_MAX_BYTES: usize = 64 << 20;
 /// The size of all arguments of a function together. A script can pass the same long text many times.
 const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
-/// What is made of a text up to this size needs no limit on memory: see [`unlimited`].
+/// A text up to this size is converted to values with [`unlimited`].
 pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
 /// Enough for the arguments of most commands.
 const BUFFER_LEN_BYTES: usize = 256;
@@ -52,9 +52,13 @@ pub(crate) fn visible(lua: &Lua, error: Value) -> mlua::Result<Value> {
 }
 
 /// Runs `work`, whose memory must be bounded otherwise, without the limit on memory: with a limit, the interpreter
-/// protects each value that it creates, which takes longer than a short script. What was allocated still counts.
+/// protects each value that it creates, which takes longer than a short script. What was allocated still counts: if
+/// the limit is reached already, it stays.
 pub(crate) fn unlimited<T>(lua: &Lua, work: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
+    if lua.used_memory() >= limit {
+        lua.set_memory_limit(limit)?;
+    }
     let result = work();
     lua.set_memory_limit(limit)?;
     result
