@@ -300,13 +300,14 @@ impl Store for RedisStore {
 
     async fn facts(&self, database: u16) -> Facts {
         let keyspace = &self.inner.keyspaces[self.inner.home(database)];
-        let count = if keyspace.level().has_leader() { keyspace.shards().count() } else { 1 };
+        let has_leader = keyspace.level().has_leader();
+        let count = if has_leader { keyspace.shards().count() } else { 1 };
         let parts: Vec<ShardStatus> =
             keyspace.shards().take(count).map(|part| part.status().borrow().clone()).collect();
         let part = |(part, status): (usize, &ShardStatus)| PartFacts {
             slots: slots(part, count),
             leader: self.inner.leader(status).map(|id| id.0),
-            copies: status.members.members().filter(|_| count > 1).map(|id| id.0).collect(),
+            copies: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
         let synced = match keyspace.durability() {
             _ if self.inner.handle.data_dir().is_none() => Synced::Never,
