@@ -57,7 +57,7 @@ impl Audience {
     }
 }
 
-/// The state of a node: see the [crate](crate).
+/// The state of a node: see the [module](super).
 pub struct Broker {
     /// By [`Kind`].
     topics: [BTreeMap<Bytes, Audience>; 3],

@@ -1,4 +1,4 @@
-//! The same cluster, losses and slow members for this crate and for the library `foca`, which implements SWIM without
+//! The same cluster, losses and slow members for our detector and for the library `foca`, which implements SWIM without
 //! Lifeguard.
 //!
 //! `SEEDS=20 cargo test --release -p quorate-membership beside_foca -- --nocapture` prints the figures.
@@ -162,7 +162,7 @@ fn healthy_members_are_declared_dead_less_often_than_by_foca() {
     let seeds = std::env::var("SEEDS").map_or(1, |text| text.parse().expect("a number of seeds"));
     println!("| loss | slow members | | detection | false deaths | bytes per member and second |");
     for (loss_per_mille, slow) in [(10, 0), (150, 0), (20, 5)] {
-        let ours = sum::<Detector>("this crate", seeds, loss_per_mille, slow);
+        let ours = sum::<Detector>("Quorate", seeds, loss_per_mille, slow);
         let theirs = sum::<FocaMember>("foca", seeds, loss_per_mille, slow);
         assert!(ours <= theirs, "{ours} false deaths, foca {theirs}");
     }
