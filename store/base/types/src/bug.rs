@@ -148,6 +148,8 @@ bugs! {
     BackupIgnoresPromises, "backup-ignores-promises", "A backup lacks the effects that a part had promised for a committed transaction.";
     VoteBeforeMembership, "vote-before-membership", "A learner gets a vote before it knows that it is a member, so it may delete its data.";
     UnneededElsewhere, "unneeded-elsewhere", "A node without a copy of a group does not tell its removed members that they were removed.";
+    FormerMemberPromoted, "former-member-promoted", "A former member gets a vote again without being a learner first, although it may have deleted its data.";
+    AddedBeforeRecorded, "added-before-recorded", "A member is added before the first voters of a restored group are recorded, and becomes one of them.";
     UnlistedGroupSpread, "unlisted-group-spread", "A leader adds all nodes to its group because its old list of members lacks the group.";
     DeletedCopyServed, "deleted-copy-served", "A node serves Redis reads from a copy that it has deleted.";
     EntriesWithoutData, "entries-without-data", "A node that has deleted its copy of a group applies entries again without a snapshot.";

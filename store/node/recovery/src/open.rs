@@ -1,5 +1,6 @@
 //! Opens the data of a node according to a plan.
 
+use crate::opened::{Opened, OpenedGroup, OpenedReplica};
 use crate::spaces::{self, Shard};
 use crate::undeclared::{self, Known};
 use crate::{Bootstrap, Log, OpenError, databases};
@@ -19,7 +20,7 @@ use quorate_node::{
 use quorate_redis_data::{DatabaseSize, Eviction};
 use quorate_storage::{BootstrapRecord, DataDir, Disk, Gaps, Identity, RecoveredGroup, Wal, WalOptions};
 use quorate_table::{Engine, MemoryEngine, TableError, Tables};
-use quorate_types::{ClusterId, GroupId, LogIndex, NodeId, Rng, Term, Time, bug};
+use quorate_types::{ClusterId, GroupId, LogIndex, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -53,54 +54,6 @@ pub struct Plan<'a> {
     /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
     /// acknowledged. An operator sets this if the members that may still have these entries will never return.
     pub accepts_loss: bool,
-}
-
-pub struct Opened {
-    /// The Raft groups with their state machines, sorted by keyspace.
-    pub groups: Vec<OpenedGroup>,
-    /// The replicas of keyspaces without a leader.
-    pub replicas: Vec<OpenedReplica>,
-    pub log: Log,
-    /// Decides whether the node may participate yet. Keeps the directory locked.
-    pub bootstrap: Bootstrap,
-}
-
-impl Opened {
-    /// All groups except that of the default keyspace, each with the declared number of replicas. Their first voters
-    /// must be in the list of members, even if a group started from a backup. Otherwise, a later member without data
-    /// would start the group again.
-    #[must_use]
-    pub fn other_groups(&self) -> Vec<(GroupId, Option<u8>)> {
-        let is_recorded = |opened: &&OpenedGroup| {
-            bug!(RestoredGroupUnrecorded, return opened.group.raft().last_index() == LogIndex(0));
-            true
-        };
-        let others = self.groups.iter().filter(|opened| opened.group.id() != DEFAULT_GROUP);
-        let groups = others.filter(is_recorded);
-        groups.map(|opened| (opened.group.id(), opened.keyspace.replicas)).collect()
-    }
-
-    /// The shards of keyspaces without a leader whose replicas may have to be recorded, each with the declared number
-    /// of replicas.
-    #[must_use]
-    pub fn new_replicas(&self) -> Vec<(GroupId, Option<u8>)> {
-        let is_new = |opened: &&OpenedReplica| {
-            opened.keyspace.replicas.is_some() || !opened.replica.core().replicas().is_known()
-        };
-        let replicas = self.replicas.iter().filter(is_new);
-        replicas.map(|opened| (opened.replica.id(), opened.keyspace.replicas)).collect()
-    }
-}
-
-pub struct OpenedGroup {
-    pub keyspace: Keyspace,
-    pub group: Group,
-    pub machine: Machine,
-}
-
-pub struct OpenedReplica {
-    pub keyspace: Keyspace,
-    pub replica: Replica,
 }
 
 /// Opens or creates everything in `plan`, in the directory `path` of `disk`. `open_engine` gets the directory of the
@@ -150,7 +103,9 @@ pub fn open(
     if data_dir.identity().is_none_or(|identity| identity.declarations != declarations) {
         data_dir.set_declarations(disk.as_ref(), &declarations)?;
     }
-    Ok(Opened { groups, replicas, log, bootstrap: Bootstrap::durable(disk.clone(), data_dir) })
+    let mut opened = Opened { groups, replicas, log, bootstrap: Bootstrap::durable(disk.clone(), data_dir) };
+    opened.await_first_voters();
+    Ok(opened)
 }
 
 /// Creates everything in `plan` in memory. All data is lost when the node stops. For `now` and `seed`, see [`open`].

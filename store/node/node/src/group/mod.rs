@@ -5,6 +5,7 @@ mod clock;
 mod forwarding;
 mod impossible;
 mod log;
+mod members;
 mod non_members;
 mod pending;
 mod preferred_leader;
@@ -13,7 +14,6 @@ mod redis;
 pub(crate) mod restore;
 mod unsynced;
 
-use crate::declaration::DEFAULT_GROUP;
 use crate::forwarded::batch_count;
 use crate::group::checkpoint::Checkpoints;
 use crate::group::forwarding::Forwarding;
@@ -25,9 +25,9 @@ use crate::input::{Effect, Input, PieceRequest, ReadRequest, SnapshotPiece, Writ
 use crate::marks;
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
-use quorate_consensus::raft::{self, Configuration, Proposal, ProposalId, Raft, Rejection, Role};
+use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Role};
 use quorate_kv::{Command, Envelope};
-use quorate_membership::{ClusterVersion, InitialVoters, Members, MembershipReconciler, PreferredLeader};
+use quorate_membership::{ClusterVersion, MembershipReconciler, PreferredLeader};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, UNANSWERED, bug};
 use std::time::Duration;
 
@@ -190,35 +190,6 @@ impl Group {
         }
     }
 
-    fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
-        self.set_non_members(now, list);
-        if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {
-            let (members, campaigns) =
-                (Configuration::of_voters(voters.clone()), *first_candidate == self.me);
-            self.raft_step(now, raft::Input::InitialMembers { members, campaigns }, out);
-        }
-        if let Some(preferred) = &mut self.preferred_leader {
-            preferred.set_members(list, self.id);
-        }
-        self.set_redis_version(list.version);
-        // After a crash, the list can be older than the group. It does not say yet which nodes keep the group then.
-        let mut is_listed = self.id == DEFAULT_GROUP || list.groups.contains_key(&self.id);
-        bug!(UnlistedGroupSpread, is_listed = true);
-        if is_listed && let Some(target) = list.configuration(self.id) {
-            self.reconciler.set_target(now, target);
-            self.reconcile_members(now, out);
-        }
-    }
-
-    /// Does the next step of a membership change, if one is due.
-    fn reconcile_members(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let applies_own_term = self.raft.role() == Role::Leader && self.applied_term == self.raft.term();
-        if let Some(target) = self.reconciler.step(now, applies_own_term, self.raft.configuration()) {
-            let next = self.step_towards(target);
-            self.raft_step(now, next, out);
-        }
-    }
-
     fn on_requests(
         &mut self,
         now: Time,
@@ -242,7 +213,7 @@ impl Group {
         for WriteRequest { envelope, deadline, require_leader } in writes {
             let ProposalId { origin, sequence } = envelope.id;
             assert!(origin == self.me && sequence != UNANSWERED, "the outcome of a write needs its request");
-            if let Some(failure) = refusal(self, require_leader) {
+            if let Some(failure) = refusal(self, require_leader).or(self.refuse_member(&envelope.command)) {
                 out.push(Effect::Fail { sequence, failure });
                 continue;
             }

@@ -136,6 +136,12 @@ impl Raft {
     #[must_use]
     pub fn has_caught_up(&self, id: NodeId) -> bool {
         let Some(leadership) = &self.leadership else { return false };
+        // A former member gets the log until it knows of its removal. Then it deletes its data.
+        let mut is_member = self.log.configuration().contains(id);
+        bug!(FormerMemberPromoted, is_member = true);
+        if !is_member {
+            return false;
+        }
         let progress = leadership.progress(id);
         let mut configured_at = self.log.configuration_index();
         bug!(VoteBeforeMembership, configured_at = LogIndex(0));
