@@ -48,6 +48,7 @@ bugs! {
     CommitBeyondMatched, "commit-beyond-matched", "A follower applies the leader's commit index to entries that may not match.";
     AcceptStaleTerm, "accept-stale-term", "Messages of an earlier term are accepted.";
     ElectionsWithoutBackoff, "elections-without-backoff", "Members begin new elections at the same rate although each one takes longer than the timeout.";
+    ElectionDuringVote, "election-during-vote", "A member begins a new election while its vote in the current one still waits for its disk.";
     IgnoreRejectionHint, "ignore-rejection-hint", "A leader ignores a follower's rejection and sends the same entries again.";
     DuplicateForwardAppended, "duplicate-forward-appended", "A forwarded proposal that arrives twice is appended twice.";
     // Raft: members.
@@ -151,6 +152,7 @@ bugs! {
     FormerMemberPromoted, "former-member-promoted", "A former member gets a vote again without being a learner first, although it may have deleted its data.";
     AddedBeforeRecorded, "added-before-recorded", "A member is added before the first voters of a restored group are recorded, and becomes one of them.";
     UnlistedGroupSpread, "unlisted-group-spread", "A leader adds all nodes to its group because its old list of members lacks the group.";
+    ReadWaitsForDeletedCopy, "read-waits-for-deleted-copy", "A read keeps waiting for a copy to catch up that its node has deleted.";
     DeletedCopyServed, "deleted-copy-served", "A node serves Redis reads from a copy that it has deleted.";
     EntriesWithoutData, "entries-without-data", "A node that has deleted its copy of a group applies entries again without a snapshot.";
     EarlierOutcomeAssumed, "earlier-outcome-assumed", "A node without a copy repeats a request that an earlier leader may have executed.";

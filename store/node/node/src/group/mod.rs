@@ -352,6 +352,8 @@ impl Group {
         if self.pending.has_unsent() && self.retry_at.is_none() {
             self.submit(now, out);
         }
+        bug!(ReadWaitsForDeletedCopy, return);
+        self.delete_data(now, out);
     }
 
     fn on_checkpoint(&mut self, index: LogIndex, hash: quorate_types::StateHash, out: &mut Vec<Effect>) {

@@ -177,12 +177,21 @@ impl Raft {
         self.restart_election_timer();
     }
 
+    /// Whether the current election still waits for the disk of this member. A new one would wait behind it.
+    fn is_voting(&self) -> bool {
+        bug!(ElectionDuringVote, return false);
+        self.leader.is_none() && !self.disk.has_hard_state() && self.is_promotable()
+    }
+
     /// No leader was heard from for an election timeout.
     pub(super) fn on_election_timeout(&mut self, out: &mut Vec<Effect>) {
+        self.restart_election_timer();
+        if self.is_voting() {
+            return;
+        }
         if self.role == Role::Candidate {
             marks::ELECTION_TIMED_OUT.reach();
         }
-        self.restart_election_timer();
         self.set_leader(None);
         self.election.votes.clear();
         if self.is_promotable() {

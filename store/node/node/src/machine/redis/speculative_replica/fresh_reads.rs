@@ -121,6 +121,12 @@ impl SpeculativeReplica {
         if !forwarded.is_empty() {
             marks::FOLLOWER_BEHIND.reach();
         }
+        // A deleted copy never catches up.
+        let mut is_hopeless = !has_copy;
+        bug!(ReadWaitsForDeletedCopy, is_hopeless = false);
+        if is_hopeless {
+            forwarded.extend(self.fresh_reads.take_all());
+        }
         if let Some((at, requests)) = self.fresh_reads.take_confirmed(self.rounds.confirmed()) {
             self.fresh_reads.local.on_proved(now, at);
             if self.in_flight.is_empty() && has_copy {
@@ -245,11 +251,13 @@ mod tests {
     use super::{Input, MachineEffect, Origin, PATIENCE, RedisRequest, SpeculativeReplica};
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
+    use crate::machine::redis::rows::Position;
     use crate::redis_messages::RedisResponse;
     use crate::redis_messages::{ToGroup, ToMachine};
+    use quorate_consensus::raft::Configuration;
     use quorate_redis_data::{Command, Request, Response};
     use quorate_resp::Reply;
-    use quorate_table::MemoryTables;
+    use quorate_table::{MemoryTables, Tables};
     use quorate_types::{Bytes, LogIndex, Term, Time};
 
     /// A replica that does not lead.
@@ -263,6 +271,17 @@ mod tests {
     fn a_node_without_a_copy_sends_reads_to_the_leader() {
         let mut replica = SpeculativeReplica::of(&MemoryTables::default());
         let effects = step(&mut replica, Time::from_millis(1), get(1));
+        assert!(matches!(effects[..], [MachineEffect::ToNode(Input::Redis { .. })]), "{effects:?}");
+    }
+
+    #[test]
+    fn reads_that_wait_go_to_the_leader_when_the_copy_is_deleted() {
+        let (mut replica, now) = (follower(), Time::from_millis(1));
+        started_round(&step(&mut replica, now, get(1)));
+        let mut tables = MemoryTables::default();
+        tables.commit(replica.without_data(now, Configuration::default())).unwrap();
+        replica.reload(now, &tables, Position::read(&tables).unwrap(), &mut Vec::new()).unwrap();
+        let effects = step(&mut replica, now, None);
         assert!(matches!(effects[..], [MachineEffect::ToNode(Input::Redis { .. })]), "{effects:?}");
     }
 
