@@ -158,6 +158,8 @@ const HUNTS: &[Hunt] = &[
     across_parts(Bug::PromiseNeverAsked, 200),
     across_parts(Bug::ReadOnce, 200),
     across_parts(Bug::ChangesUnwatched, 400),
+    across_parts(Bug::UndeclaredUnwatched, 800),
+    across_parts(Bug::FlushUnlocked, 200),
     across_parts(Bug::LocksNotLoaded, 100),
     across_parts(Bug::DecisionsNotLoaded, 100),
     across_parts(Bug::PromiseSentEarly, 800),

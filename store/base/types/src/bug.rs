@@ -130,6 +130,8 @@ bugs! {
     UndecidedIsAborted, "undecided-is-aborted", "A part gives up its promise although the transaction can still be committed.";
     PromiseNeverAsked, "promise-never-asked", "A part waits forever for a leader that died before it had decided.";
     ReadOnce, "read-once", "A request reads keys in several parts at different moments.";
+    UndeclaredUnwatched, "undeclared-unwatched", "A script's changes are written although a key that it did not declare has changed.";
+    FlushUnlocked, "flush-unlocked", "A part that has promised to delete all its keys does not lock them.";
     ChangesUnwatched, "changes-unwatched", "A script across parts overwrites what others have changed since it read the keys.";
     LocksNotLoaded, "locks-not-loaded", "A replica forgets its promises and decisions when it loads its rows or a snapshot.";
     DecisionsNotLoaded, "decisions-not-loaded", "A replica forgets its decisions when it loads its rows or a snapshot.";

@@ -10,10 +10,11 @@ use crate::effect::Applied;
 use crate::entry::{Entry, UnixMs, Version};
 use crate::keys::Keys;
 use crate::named::Absent;
-use crate::undo_log::{Before, UndoLog, ValueUndoLog};
+use crate::undo_log::{Before, Step, UndoLog, ValueUndoLog};
 use crate::usage::Usage;
 use crate::value::Value;
 use bytes::Bytes;
+use std::mem::replace;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of counters for missing keys.
@@ -25,14 +26,6 @@ pub(crate) struct Database {
     number: u16,
     keys: Keys,
     absent: Vec<u64>,
-}
-
-/// See [`Database::counted`].
-#[derive(Clone, Copy)]
-pub(crate) struct Counted {
-    /// The version of the key, if it exists.
-    present: Option<u64>,
-    absent: u64,
 }
 
 impl Database {
@@ -106,21 +99,6 @@ impl Database {
         }
     }
 
-    /// What [`Database::version`] depends on, to be restored after a change was undone that nobody has seen.
-    pub(crate) fn counted(&self, key: &[u8]) -> Counted {
-        let absent = self.absent.get(counter(key)).copied().unwrap_or(0);
-        Counted { present: self.get(key).map(|entry| entry.version), absent }
-    }
-
-    pub(crate) fn restore_counted(&mut self, key: &[u8], counted: Counted) {
-        if let (Some(version), Ok(place)) = (counted.present, self.keys.all().find(key)) {
-            self.keys.set_version(place, version);
-        }
-        if let Some(absent) = self.absent.get_mut(counter(key)) {
-            *absent = counted.absent;
-        }
-    }
-
     /// Changes a part of the value of `key` with `work`. If the key does not exist, it gets the value `fresh` first;
     /// without one, nothing happens. An empty collection is deleted.
     pub(crate) fn change(
@@ -142,8 +120,8 @@ impl Database {
                 return applied;
             }
         };
-        let mut parts = ValueUndoLog { undo_log, database: self.number, place };
         let (applied, is_empty) = self.keys.change(place, |entry| {
+            let mut parts = ValueUndoLog { undo_log, database: self.number, place, version: entry.version };
             let applied = work(&mut entry.value, &mut parts);
             if applied.changed {
                 entry.version = version;
@@ -162,7 +140,7 @@ impl Database {
         undo_log.uses.note(&usage);
         let entry = Entry { value, expires_at_ms: None, version: undo_log.version(), usage };
         let place = self.keys.push(absent, key, entry);
-        undo_log.step(self.number, place, || Before::Absent);
+        undo_log.step(self.number, place, 0, || Before::Absent);
         place
     }
 
@@ -172,12 +150,11 @@ impl Database {
             Ok(place) => place,
             Err(absent) => return self.add(absent, key, value, undo_log),
         };
-        let old = self.keys.change(place, |entry| {
-            entry.version = undo_log.version();
+        let (version, old) = self.keys.change(place, |entry| {
             undo_log.uses.note(&entry.usage);
-            std::mem::replace(&mut entry.value, value)
+            (replace(&mut entry.version, undo_log.version()), replace(&mut entry.value, value))
         });
-        undo_log.step(self.number, place, || Before::Value(old));
+        undo_log.step(self.number, place, version, || Before::Value(old));
         place
     }
 
@@ -189,60 +166,70 @@ impl Database {
     /// Sets or removes the expiry of the key at `place`.
     pub(crate) fn set_expiry(&mut self, place: usize, at_ms: Option<i64>, undo_log: &mut UndoLog) {
         let old_ms = self.keys.set_expiry(place, at_ms);
-        self.keys.set_version(place, undo_log.version());
-        undo_log.step(self.number, place, || Before::Expiry(old_ms));
+        let version = self.keys.set_version(place, undo_log.version());
+        undo_log.step(self.number, place, version, || Before::Expiry(old_ms));
     }
 
     /// Deletes the key at `place`.
     pub(crate) fn delete(&mut self, place: usize, undo_log: &mut UndoLog) {
         let (name, entry) = self.keys.take(place);
-        self.count_absent(&name, undo_log.version());
-        undo_log.step(self.number, place, || Before::Present(Box::new((name, entry))));
+        let version = self.count_absent(&name, undo_log.version());
+        undo_log.step(self.number, place, version, || Before::Present(Box::new((name, entry))));
     }
 
     /// Deletes the expired key at `place`. Watchers that saw it as expired see no change.
     pub(crate) fn expire(&mut self, place: usize, undo_log: &mut UndoLog) {
         let (name, entry) = self.keys.take(place);
-        self.count_absent(&name, entry.version);
-        undo_log.step(self.number, place, || Before::Present(Box::new((name, entry))));
+        let version = self.count_absent(&name, entry.version);
+        undo_log.step(self.number, place, version, || Before::Present(Box::new((name, entry))));
     }
 
     /// Removes a key, to use its value elsewhere.
     pub(crate) fn lift(&mut self, key: &[u8], undo_log: &mut UndoLog) -> Option<Entry> {
         let place = self.find(key)?;
         let (name, entry) = self.keys.take(place);
-        self.count_absent(&name, undo_log.version());
-        undo_log.step(self.number, place, || Before::Lifted(name, entry.expires_at_ms, entry.version));
+        let version = self.count_absent(&name, undo_log.version());
+        undo_log
+            .step(self.number, place, version, || Before::Lifted(name, entry.expires_at_ms, entry.version));
         Some(entry)
     }
 
-    /// Watchers of missing keys see this version or a newer one.
-    fn count_absent(&mut self, key: &[u8], version: u64) {
+    /// Watchers of missing keys see this version or a newer one. Returns the one that they saw before.
+    fn count_absent(&mut self, key: &[u8], version: u64) -> u64 {
         if self.absent.is_empty() {
             self.absent = vec![0; ABSENT_COUNTERS];
         }
         let counter = &mut self.absent[counter(key)];
-        *counter = (*counter).max(version);
+        replace(counter, version.max(*counter))
     }
 
     /// Removes all keys. Returns their number.
     pub(crate) fn flush(&mut self, undo_log: &mut UndoLog) -> usize {
         let count = self.len();
         if count > 0 {
-            let gone = std::mem::replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
-            self.absent = vec![undo_log.version(); ABSENT_COUNTERS];
-            undo_log.step(self.number, 0, || Before::Keys(Box::new(gone)));
+            let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
+            let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
+            undo_log.step(self.number, 0, 0, || Before::Keys(Box::new((gone, absent))));
         }
         count
     }
 
     /// Undoes the last step. Returns the value that this step had added. If it came from another key, the next call
     /// restores it there.
-    pub(crate) fn restore(&mut self, place: usize, before: Before, lifted: Option<Value>) -> Option<Value> {
+    pub(crate) fn restore(&mut self, step: Step, lifted: Option<Value>) -> Option<Value> {
+        let Step { place, version, before, .. } = step;
+        match &before {
+            Before::Value(_) | Before::Part(_) | Before::Expiry(_) => {
+                self.keys.set_version(place, version);
+            }
+            Before::Present(removed) => self.absent[counter(&removed.0)] = version,
+            Before::Lifted(name, ..) => self.absent[counter(name)] = version,
+            Before::Absent | Before::Keys(_) => {}
+        }
         match before {
             Before::Absent => return Some(self.keys.take(place).1.value),
             Before::Value(value) => {
-                return Some(self.keys.change(place, |entry| std::mem::replace(&mut entry.value, value)));
+                return Some(self.keys.change(place, |entry| replace(&mut entry.value, value)));
             }
             Before::Part(before) => self.keys.change(place, |entry| entry.value.restore(before)),
             Before::Expiry(at_ms) => drop(self.keys.set_expiry(place, at_ms)),
@@ -255,7 +242,7 @@ impl Database {
                     Entry { value, expires_at_ms, version, usage: Usage::default() },
                 );
             }
-            Before::Keys(keys) => self.keys = *keys,
+            Before::Keys(all) => (self.keys, self.absent) = *all,
         }
         None
     }

@@ -21,7 +21,6 @@ use crate::usage::Measure;
 use crate::wall_clock::WallClock;
 use bytes::Bytes;
 use quorate_table::{Batch, Read, TableError};
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -147,31 +146,18 @@ impl Dataset {
         self.room.undo(to.entry_len_bytes);
     }
 
-    /// Does `work`, and undoes all its changes. Nobody has seen them, so watches of these keys still hold.
-    pub(crate) fn tentatively<T>(
-        &mut self,
-        keys: &BTreeSet<(u16, Bytes)>,
-        work: impl FnOnce(&mut Dataset) -> T,
-    ) -> T {
+    /// Does `work`, and undoes all its changes.
+    pub(crate) fn tentatively<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
         let before = self.mark();
-        let counted = keys.iter().map(|(database, key)| self.database(*database).counted(key));
-        let counted: Vec<_> = counted.collect();
         let done = work(self);
         self.retract(before);
-        for ((database, key), counted) in keys.iter().zip(counted).rev() {
-            self.state.restore_counted(*database, key, counted);
-        }
         done
     }
 
     /// As [`Dataset::tentatively`], but the limit of a cache does not apply.
-    pub(crate) fn tentatively_without_eviction<T>(
-        &mut self,
-        keys: &BTreeSet<(u16, Bytes)>,
-        work: impl FnOnce(&mut Dataset) -> T,
-    ) -> T {
+    pub(crate) fn tentatively_without_eviction<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
         let eviction = self.room.replace_eviction(None);
-        let done = self.tentatively(keys, work);
+        let done = self.tentatively(work);
         self.room.replace_eviction(eviction);
         done
     }
@@ -263,16 +249,8 @@ impl Dataset {
         &self.scope
     }
 
-    /// Does `work`, in which scripts can use only these keys.
-    pub(crate) fn with_named_keys<T>(
-        &mut self,
-        keys: BTreeSet<(u16, Bytes)>,
-        work: impl FnOnce(&mut Dataset) -> T,
-    ) -> T {
-        self.scope.set_named_keys(Some(keys));
-        let done = work(self);
-        self.scope.set_named_keys(None);
-        done
+    pub(crate) fn scope_mut(&mut self) -> &mut KeyScope {
+        &mut self.scope
     }
 
     /// Sets who can stop scripts. Without a supervisor, only their instructions are limited.

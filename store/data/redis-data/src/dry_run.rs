@@ -11,6 +11,7 @@ use crate::command::Command;
 use crate::dataset::Dataset;
 use crate::entry::UnixMs;
 use crate::evaluate::{Outcome, Transaction};
+use crate::part::MissingKeys;
 use crate::request::Response;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -58,7 +59,8 @@ impl Dataset {
     }
 
     /// What commands would do if their keys were in this state. `state` has a [`Command::put_state`] for each key. The
-    /// response is a [`Response::DryRun`], or an error. `None` if it would be longer than `len_max_bytes`.
+    /// response is a [`Response::DryRun`], [`MissingKeys`] or another error. `None` if it would be longer than
+    /// `len_max_bytes`.
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -73,7 +75,7 @@ impl Dataset {
         let named = |command: &Command| (command.database, command.arguments[1].clone());
         let keys: BTreeSet<(u16, Bytes)> = state.iter().map(named).collect();
         // The values belong to other parts, which check their own limits when they get the changes.
-        self.tentatively_without_eviction(&keys, |dataset| {
+        self.tentatively_without_eviction(|dataset| {
             let put = dataset.evaluate_transaction(now, seed, &of(state));
             if let Some(error) = replies(put.outcome).into_iter().find(Reply::is_error) {
                 return Some(Response::Replies(vec![error]));
@@ -81,9 +83,14 @@ impl Dataset {
             dataset.begin_entry();
             let published = dataset.published().count();
             let expiries: Vec<_> = keys.iter().map(|key| dataset.expiry(key)).collect();
-            let evaluate =
-                |dataset: &mut Dataset| dataset.evaluate_short(now, seed, &of(commands), len_max_bytes);
-            let evaluated = dataset.with_named_keys(keys.clone(), evaluate)?;
+            dataset.scope_mut().set_named_keys(Some(keys.clone()));
+            let evaluated = dataset.evaluate_short(now, seed, &of(commands), len_max_bytes);
+            dataset.scope_mut().set_named_keys(None);
+            let missing = dataset.scope_mut().take_missing();
+            if !missing.is_empty() {
+                return Some(MissingKeys::response(missing));
+            }
+            let evaluated = evaluated?;
             let changed = evaluated.effects.iter().flat_map(|effect| {
                 let keys = effect.change.keys();
                 keys.map(|key| (effect.database, key.cloned().unwrap_or_default()))

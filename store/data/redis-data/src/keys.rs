@@ -100,8 +100,8 @@ impl Keys {
     }
 
     /// Sets the number of the last change of the key at `place`.
-    pub(crate) fn set_version(&mut self, place: usize, version: u64) {
-        self.all.at_mut(place).version = version;
+    pub(crate) fn set_version(&mut self, place: usize, version: u64) -> u64 {
+        std::mem::replace(&mut self.all.at_mut(place).version, version)
     }
 
     /// Adds a key at the end. Returns its position.

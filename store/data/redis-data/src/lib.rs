@@ -87,6 +87,7 @@ pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
 pub use inspect::{DatabaseSize, Held};
 pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
+pub use part::MissingKeys;
 pub use request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
 pub use room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, ProcessMemory, VALUE_LEN_MAX_BYTES};
 pub use rows::{MARKS, TABLES};

@@ -3,7 +3,7 @@
 //! **Problem:** a part must keep what it has promised to another one, whatever fails. **Idea:** a *promise* is a string
 //! in the database of the libraries, which clients cannot select. So is a *decision* that other parts have not carried
 //! out yet. So both are replicated, stored, compared and undone like all data. **Invariant:** the locked keys are those
-//! of the promises.
+//! of the promises. A promise without keys is that of `FLUSHALL` or `FLUSHDB`, and locks all.
 //!
 //! ```text
 //! name      =  1 promise, 2 decision | deciding part | term | number
@@ -65,6 +65,8 @@ pub(crate) struct Promises {
     /// The other parts of each decision.
     decisions: BTreeMap<TransactionId, Vec<u16>>,
     locks: BTreeMap<Bytes, Lock>,
+    /// The promise that locks all keys. Then it is the only one.
+    of_all: Option<TransactionId>,
     /// Whether a script has met a locked key.
     has_met_lock: bool,
 }
@@ -107,6 +109,10 @@ impl Promises {
             return;
         }
         let keys = locked_keys(&mut value).expect(VALID);
+        if keys.is_empty() {
+            self.of_all = Some(id);
+            bug!(FlushUnlocked, self.of_all = None);
+        }
         for (key, is_written) in &keys {
             let lock = self.locks.entry(key.clone()).or_default();
             lock.promises += 1;
@@ -124,6 +130,7 @@ impl Promises {
             self.decisions.remove(&id);
             return;
         }
+        self.of_all.take_if(|other| *other == id);
         for (key, _) in self.promises.remove(&id).unwrap_or_default() {
             let lock = self.locks.get_mut(&key).expect("a promise locks its keys");
             lock.promises -= 1;
@@ -135,17 +142,23 @@ impl Promises {
 
     /// Whether no key is locked.
     pub(crate) fn lock_nothing(&self) -> bool {
-        self.locks.is_empty()
+        self.locks.is_empty() && !self.lock_all()
+    }
+
+    /// Whether all keys are locked, even those that do not exist.
+    pub(crate) fn lock_all(&self) -> bool {
+        self.of_all.is_some()
     }
 
     /// Whether a promise writes a key.
     pub(crate) fn write_any(&self) -> bool {
-        self.locks.values().any(|lock| lock.is_written)
+        self.lock_all() || self.locks.values().any(|lock| lock.is_written)
     }
 
     /// How promises use this key.
     pub(crate) fn lock(&self, key: &Bytes) -> Option<Lock> {
-        self.locks.get(key).copied()
+        let of_all = self.lock_all().then_some(Lock { promises: 1, is_written: true });
+        of_all.or_else(|| self.locks.get(key).copied())
     }
 
     pub(crate) fn promises(&self) -> impl Iterator<Item = TransactionId> {

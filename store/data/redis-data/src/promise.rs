@@ -19,19 +19,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that a promise locks, and whether it writes them.
 fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
+    /// Replaces the keys that an injected bug leaves out, because a promise without keys locks all.
+    static UNUSED: Bytes = Bytes::new();
     let mut keys = BTreeMap::new();
-    let mut watched = &transaction.watched[..];
-    bug!(WatchedKeysUnlocked, watched = &[]);
-    let watched = watched.iter().map(|(_, key, _)| (key, false));
+    let watched = transaction.watched.iter().map(|(_, key, _)| {
+        bug!(WatchedKeysUnlocked, return (&UNUSED, false));
+        (key, false)
+    });
     let named = transaction
         .commands
         .iter()
         .flat_map(|command| command.keys().map(|key| (key, !command.spec.only_reads())));
     let written = effects.iter().filter_map(|effect| Some((effect.change.key()?, true)));
-    for (key, is_written) in watched.chain(named).chain(written) {
+    for (mut key, is_written) in watched.chain(named).chain(written) {
+        bug!(ReadKeysUnlocked, key = if is_written { key } else { &UNUSED });
         *keys.entry(key).or_default() |= is_written;
     }
-    bug!(ReadKeysUnlocked, keys.retain(|_, is_written| *is_written));
     keys
 }
 
@@ -114,12 +117,7 @@ impl Dataset {
         transaction: &Transaction,
         len_max_bytes: usize,
     ) -> Option<Evaluated> {
-        let named = transaction
-            .commands
-            .iter()
-            .flat_map(|command| command.keys().map(|key| (command.database, key.clone())));
-        // If the transaction is tried again, its own watches must still hold.
-        let (evaluated, value) = self.tentatively(&named.collect(), |dataset| {
+        let (evaluated, value) = self.tentatively(|dataset| {
             let published = dataset.published().count();
             let evaluated = dataset.evaluate_short(now, seed, transaction, len_max_bytes)?;
             let value = content(transaction, &evaluated.effects, dataset.published().since(published));

@@ -11,6 +11,8 @@ pub(crate) struct KeyScope {
     slots: Option<RangeInclusive<u16>>,
     /// The keys of a dry run. They can belong to other parts, so they replace the slots.
     named_keys: Option<BTreeSet<(u16, Bytes)>>,
+    /// The other keys that scripts have asked for in this dry run.
+    missing: BTreeSet<(u16, Bytes)>,
 }
 
 impl KeyScope {
@@ -24,6 +26,17 @@ impl KeyScope {
 
     pub(crate) fn set_named_keys(&mut self, keys: Option<BTreeSet<(u16, Bytes)>>) {
         self.named_keys = keys;
+    }
+
+    /// A script has asked for these keys, which it cannot use.
+    pub(crate) fn note_missing(&mut self, keys: Vec<(u16, Bytes)>) {
+        if self.named_keys.is_some() {
+            self.missing.extend(keys);
+        }
+    }
+
+    pub(crate) fn take_missing(&mut self) -> BTreeSet<(u16, Bytes)> {
+        std::mem::take(&mut self.missing)
     }
 
     /// Whether keys that begin with this one can be in other parts of the keyspace.

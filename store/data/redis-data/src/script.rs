@@ -13,7 +13,7 @@ use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
 use crate::lua::{Host, Ran, Script, ScriptArguments, Scripts};
-use crate::part::other_part;
+use crate::part::{MissingKeys, all_parts};
 use crate::pubsub::{Kind as Channel, Message};
 use crate::reserve::NO_MEMORY;
 use crate::spec::flag::NOSCRIPT;
@@ -138,7 +138,7 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
     Ok(all.split_at(count))
 }
 
-/// Runs a script with `work`, and undoes all its changes if it was stopped.
+/// Runs a script with `work`, and undoes all its changes if it was stopped or needs keys of other parts.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
     (seeds, rules): (Rng, Rules),
@@ -157,12 +157,18 @@ pub(crate) fn run(
         now: edit.now,
         seeds,
         rules,
+        missing: Vec::new(),
     };
     let (result, host) = work(&mut interpreter, Box::new(commands));
     let host: Box<dyn Any> = host;
     let commands: Box<Commands> = host.downcast().expect("a script returns its host");
     (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
     *edit.dataset.interpreter() = interpreter;
+    let mut result = result.map_err(Reply::from);
+    if !commands.missing.is_empty() {
+        edit.dataset.scope_mut().note_missing(commands.missing);
+        result = Err(MissingKeys::reply());
+    }
     if result.is_err() {
         edit.dataset.retract(before);
         edit.effects.truncate(effects);
@@ -170,7 +176,7 @@ pub(crate) fn run(
     if !was_recorded {
         edit.dataset.stop_recording();
     }
-    result.unwrap_or_else(Reply::from)
+    result.unwrap_or_else(|refusal| refusal)
 }
 
 /// What the commands of a script may do.
@@ -188,6 +194,8 @@ struct Commands {
     now: UnixMs,
     seeds: Rng,
     rules: Rules,
+    /// The keys of other parts that it has asked for.
+    missing: Vec<(u16, Bytes)>,
 }
 
 impl Host for Commands {
@@ -214,7 +222,8 @@ impl Host for Commands {
         if command.leaves_database() {
             return other_database();
         }
-        if let Some(refusal) = other_part(self.dataset.scope(), &command) {
+        if let Some(refusal) = all_parts(self.dataset.scope(), &command).or_else(|| self.lacks_keys(&command))
+        {
             return refusal;
         }
         if let Some(shortage) = self.rules.shortage.filter(|_| spec.may_take_memory()) {
@@ -239,6 +248,10 @@ impl Host for Commands {
         reply
     }
 
+    fn has_given_up(&self) -> bool {
+        !self.missing.is_empty()
+    }
+
     fn knows(&self, arguments: &[Bytes]) -> bool {
         let name = &arguments[0];
         let others = ["echo", "ping", "publish", "select", "spublish", "time"];
@@ -248,6 +261,16 @@ impl Host for Commands {
 }
 
 impl Commands {
+    /// The error if a key of this command, or of an earlier one, is in another part.
+    fn lacks_keys(&mut self, command: &Command) -> Option<Reply> {
+        let scope = self.dataset.scope();
+        if scope.is_limited() && self.missing.is_empty() {
+            let missing = command.keys().filter(|key| !scope.contains(command.database, key));
+            self.missing.extend(missing.map(|key| (command.database, key.clone())));
+        }
+        (!self.missing.is_empty()).then(MissingKeys::reply)
+    }
+
     /// Shows a command to clients that use `MONITOR`.
     fn show(&self, arguments: &[Bytes]) {
         if let Some(monitors) = self.dataset.audience().and_then(|audience| audience.script_monitors()) {

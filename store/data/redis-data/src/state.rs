@@ -5,14 +5,14 @@
 //! undone.
 
 use crate::apply::apply;
-use crate::database::{Counted, Database};
+use crate::database::Database;
 use crate::effect::{Applied, Effect};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::locks::Promises;
 use crate::pages::Pages;
 use crate::rows::{self, Stored};
-use crate::undo_log::{Step, UndoLog};
+use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
 use bytes::Bytes;
 use quorate_table::Batch;
@@ -98,6 +98,9 @@ impl ReplicatedState {
 
     /// The expiry, the database and the name of the next key that expires and is not locked.
     pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
+        if self.promises.lock_all() {
+            return None;
+        }
         let next = (0..).zip(&self.databases).filter_map(|(number, database)| {
             let (at_ms, key) = database.keys().next_to_expire(|key| self.promises.lock(key).is_some())?;
             Some((at_ms, number, key))
@@ -155,19 +158,15 @@ impl ReplicatedState {
     pub(crate) fn retract(&mut self, to: Position) {
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
         let (library, mut lifted, mut has_promises) = (self.selectable().len(), None, false);
-        while let Some(Step { database, place, before }) = self.undo_log.pop(to.steps) {
-            lifted = self.databases[usize::from(database)].restore(place, before, lifted);
-            has_promises |= usize::from(database) == library;
+        while let Some(step) = self.undo_log.pop(to.steps) {
+            let database = usize::from(step.database);
+            lifted = self.databases[database].restore(step, lifted);
+            has_promises |= database == library;
         }
         if has_promises {
             self.promises = Promises::of(self.library());
         }
         self.undo_log.incarnations = Incarnations::since(to.next_incarnation);
-    }
-
-    /// Gives a key the version that it had before changes that nobody has seen, and that are undone.
-    pub(crate) fn restore_counted(&mut self, database: u16, key: &Bytes, counted: Counted) {
-        self.databases[usize::from(database)].restore_counted(key, counted);
     }
 
     pub(crate) fn check_invariants(&self) {

@@ -6,7 +6,8 @@
 //! `Dataset::retract` when it will never be committed.
 //!
 //! **Invariant:** after `Dataset::retract`, the state is as if the effects had never been applied, including all
-//! orders and forms. Only versions continue to grow; they are valid for one leadership.
+//! orders, forms and versions. So a request that is undone and tried again does not break its own watches. Later
+//! changes get versions that were never used.
 
 use crate::state::Position;
 

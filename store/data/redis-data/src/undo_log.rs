@@ -3,7 +3,7 @@
 //! A change moves the old data into the undo log, so that recording a large hash costs no more than a string. Steps are
 //! undone in reverse order. Each one then finds the state that it created, so it can refer to keys by their places.
 //!
-//! **Invariant:** undoing all steps since a point restores the state at that point, including all orders and forms.
+//! **Invariant:** undoing all steps since a point restores the state at that point, with orders, forms and versions.
 
 use crate::entry::Entry;
 use crate::incarnation::{Incarnation, Incarnations};
@@ -18,6 +18,8 @@ use std::collections::VecDeque;
 pub(crate) struct Step {
     pub(crate) database: u16,
     pub(crate) place: usize,
+    /// The version that watchers saw before: that of the key, or that of missing keys if it was deleted.
+    pub(crate) version: u64,
     pub(crate) before: Before,
 }
 
@@ -36,8 +38,8 @@ pub(crate) enum Before {
     Part(value::Before),
     /// Another expiry.
     Expiry(Option<i64>),
-    /// All of these keys.
-    Keys(Box<Keys>),
+    /// All of these keys, and the versions of missing keys.
+    Keys(Box<(Keys, Vec<u64>)>),
 }
 
 /// To free a larger value can take longer than a heartbeat may wait.
@@ -106,20 +108,26 @@ impl UndoLog {
     }
 
     /// Records a step, if recording is on.
-    pub(crate) fn step(&mut self, database: u16, place: usize, before: impl FnOnce() -> Before) {
+    pub(crate) fn step(
+        &mut self,
+        database: u16,
+        place: usize,
+        version: u64,
+        before: impl FnOnce() -> Before,
+    ) {
         if let Some(steps) = &mut self.steps {
             let before = before();
             if before.is_large() {
                 self.upto_large = self.forgotten + steps.len() as u64 + 1;
             }
-            steps.push_back(Step { database, place, before });
+            steps.push_back(Step { database, place, version, before });
         }
     }
 
     /// Runs `work` on a new value without recording, because the value is recorded as a whole when it is added.
     pub(crate) fn silently<T>(&mut self, work: impl FnOnce(&mut ValueUndoLog<'_>) -> T) -> T {
         let steps = self.steps.take();
-        let done = work(&mut ValueUndoLog { undo_log: self, database: 0, place: 0 });
+        let done = work(&mut ValueUndoLog { undo_log: self, database: 0, place: 0, version: 0 });
         self.steps = steps;
         done
     }
@@ -148,6 +156,8 @@ pub(crate) struct ValueUndoLog<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     pub(crate) database: u16,
     pub(crate) place: usize,
+    /// The version of the key before this change.
+    pub(crate) version: u64,
 }
 
 impl ValueUndoLog<'_> {
@@ -161,6 +171,6 @@ impl ValueUndoLog<'_> {
     }
 
     pub(crate) fn step(&mut self, before: impl FnOnce() -> value::Before) {
-        self.undo_log.step(self.database, self.place, || Before::Part(before()));
+        self.undo_log.step(self.database, self.place, self.version, || Before::Part(before()));
     }
 }

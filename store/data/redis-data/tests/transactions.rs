@@ -241,3 +241,31 @@ fn functions_and_decisions_are_in_one_database() {
     dataset.forget_decision(id);
     assert!(!dataset.has_decided(id));
 }
+
+/// A transaction is undone and evaluated again if its script takes long, meets a lock, or needs keys of other parts.
+#[test]
+fn changes_that_are_undone_break_no_watch() {
+    let changes: [&[&str]; 7] = [
+        &["SET text 2"],
+        &["RPUSH list b", "LPOP list 2"],
+        &["EXPIRE text 100"],
+        &["DEL text list"],
+        &["SET missing 1", "DEL missing"],
+        &["RENAME text missing", "RENAME missing list"],
+        &["FLUSHALL"],
+    ];
+    for lines in changes {
+        let mut dataset = Dataset::new(1);
+        evaluate(&mut dataset, 0, "SET text 1");
+        evaluate(&mut dataset, 0, "RPUSH list a");
+        dataset.record();
+        let watched =
+            ["text", "list", "missing"].map(|key| (key, dataset.version(0, key.as_bytes(), UnixMs(0))));
+        let (before, transaction) = (dataset.mark(), transaction(&watched, lines));
+        let first = dataset.evaluate_transaction(UnixMs(0), 0, &transaction);
+        dataset.retract(before);
+        assert_eq!(dataset.evaluate_transaction(UnixMs(0), 0, &transaction), first, "{lines:?}");
+        let third = dataset.evaluate_transaction(UnixMs(0), 0, &transaction);
+        assert_eq!(third.outcome, Outcome::Reply(Reply::NullArray), "{lines:?} were not undone");
+    }
+}

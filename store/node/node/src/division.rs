@@ -76,8 +76,15 @@ impl Parts {
         self.have_leaders && self.crossing(command.keys()).is_some()
     }
 
+    /// Whether the command deletes the keys of all parts, which may execute it in a transaction.
+    #[must_use]
+    pub fn are_flushed(self, command: &Command) -> bool {
+        self.have_leaders && self.count > 1 && matches!(command.spec().name, "flushall" | "flushdb")
+    }
+
     /// Finds the part that executes a request, in a keyspace with leaders. If the keys are in several parts and
-    /// `can_commit` returns true, the last of these parts executes it together with the others.
+    /// `can_commit` returns true, the last of these parts executes it together with the others. So it does if they
+    /// [are flushed](Parts::are_flushed), which needs cluster version 6.
     ///
     /// # Errors
     /// The reply, if the keys cannot be used together.
@@ -87,6 +94,9 @@ impl Parts {
         can_commit: impl FnOnce() -> bool,
     ) -> Result<(usize, Request), Reply> {
         let refusal = match &request {
+            Request::Commands(commands) if matches!(&commands[..], [only] if self.are_flushed(only)) => {
+                return Ok((self.count - 1, Request::Across(Box::new(request))));
+            }
             Request::Commands(commands) => self.crossing(commands.iter().flat_map(Command::keys)),
             Request::Transaction { watched, commands } => {
                 self.transaction_error(watched.iter().map(|watched| &watched.key), commands)

@@ -8,18 +8,24 @@
 //! 3. One part evaluates the commands with these values, without changing anything.
 //! 4. Write what they would change in a transaction, unless a key has changed. In that case, begin again.
 //!
+//! A script can use keys that it does not declare. Then step 3 names them, and the steps begin again with these keys.
+//!
 //! **Invariant:** all keys had the values of step 2 at one moment, between the steps 1 and 2. So commands that change
 //! nothing end after step 3.
+//!
+//! Source: Thomson et al., *Calvin* (2012), §3.2.1, for keys that are only known after a first run.
 
 use crate::division::Parts;
 use quorate_redis_data::pubsub::Message;
-use quorate_redis_data::{Command, OptimisticRequest, Request, Response, Watched};
+use quorate_redis_data::{Command, Group, MissingKeys, OptimisticRequest, Request, Response, Watched};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often the commands are tried.
 const TRIES_MAX: usize = 8;
+/// How many keys a script can use without declaring them. Each one can cost three round trips.
+const UNDECLARED_MAX: usize = 64;
 /// The maximum size of all values. Meanwhile, the part that evaluates the commands does nothing else.
 const VALUES_LEN_MAX_BYTES: usize = 16 << 20;
 
@@ -35,6 +41,8 @@ pub struct Optimistic {
     /// What the client watches.
     watched: Vec<Watched>,
     commands: Vec<Command>,
+    /// The keys that scripts have used without declaring them.
+    undeclared: Vec<Key>,
     tries: usize,
     step: Step,
 }
@@ -73,7 +81,7 @@ impl Optimistic {
         needs_several.then(|| Optimistic::begin(request, parts)).flatten()
     }
 
-    /// Begins to execute this request. `None` if it may block, or uses keys that it does not name.
+    /// Begins to execute this request. `None` if it may block, or uses keys that nobody can know in advance.
     #[must_use]
     pub fn begin(request: &Request, parts: Parts) -> Option<(Optimistic, Vec<Request>)> {
         let (watched, commands) = match request {
@@ -83,12 +91,13 @@ impl Optimistic {
             Request::Transaction { watched, commands } => (watched.clone(), commands),
             _ => return None,
         };
-        if !commands.iter().all(Command::names_its_keys) {
+        let is_transaction = matches!(request, Request::Transaction { .. });
+        let is_script = !is_transaction && commands[0].spec().group == Group::Script;
+        if !is_script && !commands.iter().all(Command::names_its_keys) {
             return None;
         }
-        let is_transaction = matches!(request, Request::Transaction { .. });
-        let commands = commands.clone();
-        let mut begun = Optimistic { parts, is_transaction, watched, commands, tries: 0, step: Step::Watch };
+        let (commands, undeclared, step) = (commands.clone(), Vec::new(), Step::Watch);
+        let mut begun = Optimistic { parts, is_transaction, watched, commands, undeclared, tries: 0, step };
         let requests = begun.watch();
         Some((begun, requests))
     }
@@ -97,7 +106,7 @@ impl Optimistic {
     fn keys(&self) -> BTreeSet<Key> {
         let named =
             self.commands.iter().flat_map(|command| command.keys().map(|key| (command.database(), key)));
-        named.map(|(database, key)| (database, key.clone())).collect()
+        named.map(|(database, key)| (database, key.clone())).chain(self.undeclared.iter().cloned()).collect()
     }
 
     fn by_part<T>(&self, all: impl IntoIterator<Item = T>, key: impl Fn(&T) -> &Bytes) -> Vec<Vec<T>> {
@@ -129,6 +138,11 @@ impl Optimistic {
                 other => unreachable!("{other:?} is the response to another request"),
             }
         }
+        let missing = MissingKeys::named_in(&replies);
+        if !missing.is_empty() && self.undeclared.len() + missing.len() <= UNDECLARED_MAX {
+            self.undeclared.extend(missing);
+            return Progress::Send(self.watch());
+        }
         if let Some(error) = replies.iter().position(Reply::is_error) {
             return Progress::Done(Response::Replies(vec![replies.swap_remove(error)]), Vec::new());
         }
@@ -144,6 +158,9 @@ impl Optimistic {
                     return self.end(replies, messages);
                 }
                 bug!(ChangesUnwatched, watched.clear());
+                bug!(UndeclaredUnwatched, {
+                    watched.retain(|one| !self.undeclared.contains(&(one.database, one.key.clone())));
+                });
                 self.step = Step::Write(replies, messages);
                 let write = OptimisticRequest::Write { watched, commands };
                 Progress::Send(vec![Request::Across(Box::new(Request::Optimistic(write)))])

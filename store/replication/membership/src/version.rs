@@ -16,7 +16,7 @@ use std::fmt;
 pub struct ClusterVersion(pub u32);
 
 /// See [`ClusterVersion::SUPPORTED`]. `docs/upgrades.md` says when it must grow.
-const RELEASE: u32 = 5;
+const RELEASE: u32 = 6;
 
 impl ClusterVersion {
     /// From this version on, members send each other the time of their wall clocks.
@@ -35,6 +35,8 @@ impl ClusterVersion {
     pub const PAUSES: ClusterVersion = ClusterVersion(4);
     /// From this version on, an entry of Redis data can demand the disk, or mark the moment of a backup.
     pub const ENTRY_KINDS: ClusterVersion = ClusterVersion(5);
+    /// From this version on, a promise to another part can lock all keys, so `FLUSHALL` is a transaction.
+    pub const ATOMIC_FLUSH: ClusterVersion = ClusterVersion(6);
     /// The newest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
 }

@@ -196,9 +196,6 @@ const jobs = {
   },
 };
 
-// It passes times as keys to its scripts, so it does not work with Redis Cluster either.
-if (hasParts) delete jobs.rsmq;
-
 // So often is a job tried while the leader is killed, as an application would do it.
 const ATTEMPTS = 5;
 const ATTEMPT_MS = 15000;

@@ -70,7 +70,8 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         | ApiCall::Rank { .. }
         | ApiCall::Top { .. }
         | ApiCall::Transfer { .. }
-        | ApiCall::Balances => unreachable!("only Redis keyspaces support these calls"),
+        | ApiCall::Balances
+        | ApiCall::ClearAccounts => unreachable!("only Redis keyspaces support these calls"),
         ApiCall::Put { key, value } => Ok(command::put_register(*key, *value, knows.value_bytes)),
         ApiCall::CompareAndSet { key, from, to } => {
             Ok(command::compare_and_set(*key, *from, *to, knows.value_bytes))

@@ -13,7 +13,7 @@ use super::replies::{delivered, is_crossing, standing, value};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_node::{Optimistic, Parts, Progress, RedisResponse};
-use quorate_redis_data::{Command, Request as RedisRequest, Response, SLOTS, Watched};
+use quorate_redis_data::{Command, MissingKeys, Request as RedisRequest, Response, SLOTS, Watched};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,6 +32,8 @@ pub(super) enum Step {
     Lists(lists::Watching),
     /// Reads keys from a backup.
     Backup(Backup),
+    /// Runs a script that does not declare all its keys.
+    Undeclared(RedisRequest),
     /// Runs a script with keys of several parts.
     Optimistic {
         script: Optimistic,
@@ -51,6 +53,11 @@ const SLOT_BY_SLOT: Parts = Parts { count: SLOTS as usize, have_leaders: true };
 /// A script with the effect of a transfer. It returns the new balances, or nothing if there is too little money.
 const TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[2] < tonumber(ARGV[1]) then return false end \
                         return {redis.call('DECRBY', KEYS[1], ARGV[1]), redis.call('INCRBY', KEYS[2], ARGV[1])}";
+
+/// The same, but it declares only the first account.
+const UNDECLARED_TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[3] < tonumber(ARGV[2]) then \
+                                   return false end \
+                                   return {redis.call('DECRBY', KEYS[1], ARGV[2]), redis.call('INCRBY', ARGV[1], ARGV[2])}";
 
 /// With a leader, the second counter is a rate limiter. It admits this many requests, and none expires during a run.
 const LIMITED: u64 = 2;
@@ -75,8 +82,12 @@ fn count(reply: &Reply) -> i64 {
 }
 
 fn words(words: &[&str]) -> Command {
+    in_database(0, words)
+}
+
+fn in_database(database: u16, words: &[&str]) -> Command {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    Command::parse(words.collect(), 0).expect("all of these are valid commands")
+    Command::parse(words.collect(), database).expect("all of these are valid commands")
 }
 
 fn queue(queue: u64) -> String {
@@ -104,13 +115,20 @@ const ACCOUNTS: u64 = 4;
 /// How much money an account can owe.
 const CREDIT: i64 = 10;
 
+/// The accounts have a database of their own, which clients flush.
+const BANK: u16 = 1;
+
+fn in_bank(words: &[&str]) -> Command {
+    in_database(BANK, words)
+}
+
 fn account(account: u64) -> String {
     format!("account/{account}")
 }
 
 fn balances() -> Command {
     let accounts: Vec<String> = (1..=ACCOUNTS).map(account).collect();
-    words(&["MGET"].into_iter().chain(accounts.iter().map(String::as_str)).collect::<Vec<_>>())
+    in_bank(&["MGET"].into_iter().chain(accounts.iter().map(String::as_str)).collect::<Vec<_>>())
 }
 
 fn balance(reply: &Reply) -> i64 {
@@ -176,7 +194,7 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
 /// A command for each key, if the call only reads several keys.
 fn reads(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
-        ApiCall::Balances => Some((1..=ACCOUNTS).map(|number| words(&["GET", &account(number)])).collect()),
+        ApiCall::Balances => Some((1..=ACCOUNTS).map(|number| in_bank(&["GET", &account(number)])).collect()),
         ApiCall::Transact { reads, appends } if appends.is_empty() => Some(lists::commands(reads, &[])),
         _ => None,
     }
@@ -201,9 +219,10 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         ApiCall::CompareAndSet { key, from: 0, to } => {
             one(words(&["SET", &register(*key), &filled(*to), "NX"]))
         }
-        ApiCall::CompareAndSet { key, .. } => watch(register(*key)),
+        ApiCall::CompareAndSet { key, .. } => watch(0, register(*key)),
         ApiCall::Transfer { from, to, amount } => transfer(*from, *to, *amount),
         ApiCall::Balances => one(balances()),
+        ApiCall::ClearAccounts => one(in_bank(&["FLUSHDB"])),
         ApiCall::Delete { key, end } => {
             let keys: Vec<String> = (*key..*end).map(register).collect();
             let all: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
@@ -251,21 +270,28 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     }
 }
 
-fn watch(key: String) -> (Step, Next) {
-    (Step::Watch, send(RedisRequest::Watch(vec![(0, key.into())])))
+fn watch(database: u16, key: String) -> (Step, Next) {
+    (Step::Watch, send(RedisRequest::Watch(vec![(database, key.into())])))
 }
 
-/// Begins to move money between two accounts, with a script if the amount is even.
+/// Begins to move money between two accounts, with a script if the amount is even. If it is at least [`CREDIT`], the
+/// script does not declare the second account.
 fn transfer(from: u64, to: u64, amount: u64) -> (Step, Next) {
     if !amount.is_multiple_of(2) {
-        return watch(account(from));
+        return watch(BANK, account(from));
     }
+    let is_declared = amount.cast_signed() < CREDIT;
+    let (text, count) = if is_declared { (TRANSFER, "2") } else { (UNDECLARED_TRANSFER, "1") };
     let (amount, credit) = (amount.to_string(), CREDIT.to_string());
-    let script = words(&["EVAL", TRANSFER, "2", &account(from), &account(to), &amount, &credit]);
-    let begun = Optimistic::begin(&RedisRequest::Commands(vec![script]), SLOT_BY_SLOT);
-    let (script, requests) = begun.expect("it names its keys");
+    let script = in_bank(&["EVAL", text, count, &account(from), &account(to), &amount, &credit]);
+    let request = RedisRequest::Commands(vec![script]);
+    if is_declared { optimistically(&request) } else { (Step::Undeclared(request.clone()), send(request)) }
+}
+
+fn optimistically(script: &RedisRequest) -> (Step, Next) {
+    let (script, requests) = Optimistic::begin(script, SLOT_BY_SLOT).expect("it is a script");
     let mut step = Step::Optimistic { script, left: requests.into(), responses: Vec::new() };
-    let next = step.send_next().expect("it first watches both keys");
+    let next = step.send_next().expect("it first watches its keys");
     (step, next)
 }
 
@@ -350,7 +376,7 @@ impl Step {
             }
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
-                send(RedisRequest::Commands(vec![words(&["GET", &account(*from)])]))
+                send(RedisRequest::Commands(vec![in_bank(&["GET", &account(*from)])]))
             }
             (Step::Compare(watched), ApiCall::Transfer { from, to, amount }, Response::Replies(replies)) => {
                 if balance(&replies[0]) + CREDIT < amount.cast_signed() {
@@ -359,10 +385,15 @@ impl Step {
                 let (watched, amount) = (std::mem::take(watched), amount.to_string());
                 *self = Step::Write;
                 let moves = [["DECRBY", &account(*from), &amount], ["INCRBY", &account(*to), &amount]];
-                let commands = moves.map(|one| words(&one)).to_vec();
+                let commands = moves.map(|one| in_bank(&one)).to_vec();
                 send(RedisRequest::Transaction { watched, commands })
             }
-            (Step::Write | Step::Optimistic { .. }, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
+            (Step::Undeclared(script), _, Response::Replies(replies)) if MissingKeys::is(&replies[0]) => {
+                let (step, next) = optimistically(script);
+                *self = step;
+                next
+            }
+            (_, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
                 Next::End(transferred(&replies, knows))
             }
             (_, ApiCall::Balances, Response::Replies(replies)) => {
@@ -412,11 +443,13 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             ApiCall::Get { .. } | ApiCall::GetRecent { .. } | ApiCall::Count { .. } | ApiCall::Pop { .. },
             [reply],
         ) => End::done(value(reply)),
-        (ApiCall::Put { .. } | ApiCall::PutFor { .. } | ApiCall::CompareAndSet { .. }, [reply])
-            if *reply == Reply::OK =>
-        {
-            End::done(Value::Nil)
-        }
+        (
+            ApiCall::Put { .. }
+            | ApiCall::PutFor { .. }
+            | ApiCall::CompareAndSet { .. }
+            | ApiCall::ClearAccounts,
+            [reply],
+        ) if *reply == Reply::OK => End::done(Value::Nil),
         (ApiCall::CompareAndSet { .. }, [Reply::Null]) => End::other_value("the register has another value"),
         (ApiCall::Delete { .. } | ApiCall::Push { .. }, [Reply::Integer(_)]) => End::done(Value::Nil),
         // The consumer group may already exist.

@@ -57,6 +57,7 @@ pub fn words(call: &ApiCall) -> String {
         ApiCall::Rank { ranking, player } => format!("read the rank of player {player} in ranking {ranking}"),
         ApiCall::Top { ranking, count } => format!("list the best {count} players of ranking {ranking}"),
         ApiCall::Transfer { from, to, amount } => format!("move {amount} from account {from} to {to}"),
+        ApiCall::ClearAccounts => "set all accounts to 0".to_owned(),
         ApiCall::Balances => "read the balances of all accounts".to_owned(),
         ApiCall::AddMember { member } => format!("add node {member} as a member"),
         ApiCall::AddLearner { member } => format!("add node {member} as a learner"),

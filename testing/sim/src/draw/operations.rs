@@ -39,6 +39,7 @@ enum Step {
     Top,
     Transfer,
     Balances,
+    ClearAccounts,
 }
 
 const OPERATIONS: Range = (60, 300);
@@ -81,7 +82,7 @@ const QUEUES: u64 = 2;
 const RANKINGS: u64 = 2;
 const PLAYERS: u64 = 5;
 const ACCOUNTS: u64 = 4;
-const AMOUNTS: u64 = 8;
+const AMOUNTS: u64 = 10;
 /// Few, so that players often have equal scores.
 const SCORES: u64 = 9;
 /// The timeout of a blocking command; 0: none.
@@ -111,7 +112,7 @@ fn steps(workload: Workload) -> &'static [(u64, Step)] {
         Workload::Rankings => {
             &[(4, Step::Score), (2, Step::Gain), (1, Step::Retire), (3, Step::Rank), (2, Step::Top)]
         }
-        Workload::Transfers => &[(3, Step::Transfer), (2, Step::Balances)],
+        Workload::Transfers => &[(18, Step::Transfer), (12, Step::Balances), (1, Step::ClearAccounts)],
     }
 }
 
@@ -293,6 +294,7 @@ impl Script {
                 ApiCall::Transfer { from, to, amount: rng.between(1, AMOUNTS) }
             }
             Step::Balances => ApiCall::Balances,
+            Step::ClearAccounts => ApiCall::ClearAccounts,
         };
         self.calls.push((at_us, client, call));
     }

@@ -83,6 +83,8 @@ pub enum ApiCall {
     Transfer { from: u64, to: u64, amount: u64 },
     /// Reads the balances of all accounts at one moment. Only with Redis data.
     Balances,
+    /// Sets all accounts to 0 with `FLUSHDB`. Only with Redis data.
+    ClearAccounts,
     /// Adds a host to the members. Fails if it is a member or was removed. Only in a scenario with new members.
     AddMember { member: u64 },
     /// Adds a host as a learner. Fails like `AddMember`. Only in a scenario with new members.
@@ -121,7 +123,8 @@ impl ApiCall {
             | ApiCall::Pop { .. }
             | ApiCall::AwaitPop { .. }
             | ApiCall::Transfer { .. }
-            | ApiCall::Balances => by == Keyspace::Redis,
+            | ApiCall::Balances
+            | ApiCall::ClearAccounts => by == Keyspace::Redis,
             _ => by == Keyspace::Default,
         }
     }

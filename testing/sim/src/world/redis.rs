@@ -10,6 +10,7 @@ use super::requests::{PROBE_TIMEOUT, Requests, due};
 use super::sessions::{Sessions, durability_seen};
 use crate::client::{RequestId, Response};
 use crate::scenario::Keyspace;
+use quorate_membership::ClusterVersion;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Command, Request};
 use quorate_resp::Reply;
@@ -120,8 +121,12 @@ impl<'a> RedisFrontEnd<'a> {
         }
         let running = self.hosts.running(node).expect("the node is up");
         let declared = self.env.keyspaces.declarations.get(Keyspace::Redis.name()).expect("it has shards");
-        let can_commit = || declared.commits_across_parts(running.known.list().version);
-        let (part, body) = self.env.keyspaces.parts(Keyspace::Redis).place(body, can_commit)?;
+        let (version, parts) = (running.known.list().version, self.env.keyspaces.parts(Keyspace::Redis));
+        let flushes = matches!(&body, Request::Commands(all) if all.iter().any(|one| parts.are_flushed(one)));
+        if flushes && version < ClusterVersion::ATOMIC_FLUSH {
+            return Err(Reply::error("CROSSSLOT the parts would be flushed one by one"));
+        }
+        let (part, body) = parts.place(body, || declared.commits_across_parts(version))?;
         Ok((shards[part], body))
     }
 

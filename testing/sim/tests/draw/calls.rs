@@ -23,7 +23,7 @@ fn calls_of(workload: Workload, keyspace: Keyspace) -> BTreeSet<&'static str> {
         Workload::Pipelines => &["burst", "increment", "count"],
         Workload::Queues => &["push", "pop", "await-pop"],
         Workload::Rankings => &["score", "gain", "retire", "rank", "top"],
-        Workload::Transfers => &["transfer", "balances"],
+        Workload::Transfers => &["transfer", "balances", "clear-accounts"],
     };
     let is_possible = |call: &&str| keyspace == Keyspace::Default || *call != "get-local";
     calls.iter().copied().filter(is_possible).collect()

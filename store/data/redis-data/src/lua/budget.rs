@@ -80,7 +80,7 @@ pub(crate) struct Budget {
     supervisor: Option<Arc<dyn Supervisor>>,
     /// Whether a script has begun. Nobody stops the preparation of an interpreter.
     has_begun: AtomicBool,
-    /// Whether the supervisor has stopped the script.
+    /// Whether the supervisor or the host has stopped the script.
     is_killed: AtomicBool,
 }
 
@@ -162,10 +162,15 @@ impl Budget {
     pub(crate) fn check(&self) -> Result<(), Spent> {
         let may_continue = || self.supervisor.as_ref().is_none_or(|supervisor| supervisor.may_continue());
         if !self.is_spent() && self.has_begun.load(Ordering::Relaxed) && !may_continue() {
-            self.is_killed.store(true, Ordering::Relaxed);
-            self.steps.store(0, Ordering::Relaxed);
+            self.kill();
         }
         if self.is_spent() { Err(Spent) } else { Ok(()) }
+    }
+
+    /// Stops the script within the next instructions.
+    pub(crate) fn kill(&self) {
+        self.is_killed.store(true, Ordering::Relaxed);
+        self.steps.store(0, Ordering::Relaxed);
     }
 
     pub(crate) fn is_spent(&self) -> bool {

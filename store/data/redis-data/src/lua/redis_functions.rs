@@ -78,8 +78,16 @@ pub(crate) fn table(lua: &Lua, current: &Current) -> mlua::Result<Table> {
 }
 
 impl Session {
+    fn execute(&mut self, command: Vec<Bytes>, budget: &Budget) -> Reply {
+        let reply = self.host.call(command);
+        if reply.is_error() && self.host.has_given_up() {
+            budget.kill();
+        }
+        reply
+    }
+
     fn call(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
-        match self.host.call(command(arguments)?) {
+        match self.execute(command(arguments)?, arguments.budget) {
             Reply::Error(text) => Err(Raised::Reply(coded(&text))),
             reply => one(self.converted(lua, &reply, arguments.budget)?),
         }
@@ -93,7 +101,7 @@ impl Session {
     fn pcall(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
         match command(arguments) {
             Ok(command) => {
-                let reply = self.host.call(command);
+                let reply = self.execute(command, arguments.budget);
                 one(self.converted(lua, &reply, arguments.budget)?)
             }
             Err(Raised::Reply(text)) => one(Value::Table(error_table(lua, &text)?)),

@@ -6,7 +6,7 @@ use crate::keyspace::{Keyspace, RequestOptions};
 use futures_util::future::{join_all, try_join_all};
 use quorate_membership::ClusterVersion;
 use quorate_node::{Division, Optimistic, Parts, Progress, Quorum, RedisResponse};
-use quorate_redis_data::{Command, Request, Response, Watched};
+use quorate_redis_data::{Command, Group, MissingKeys, Request, Response, Watched};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, VersionVector};
 use std::collections::BTreeMap;
@@ -25,10 +25,13 @@ impl Keyspace {
         Parts { count: self.shards.len(), have_leaders: self.level().has_leader() }
     }
 
+    fn version(&self) -> ClusterVersion {
+        self.node.roster.known(|known| known.list().version)
+    }
+
     /// Whether a transaction can use keys in several parts.
     fn commits_across_parts(&self) -> bool {
-        let version = self.node.roster.known(|known| known.list().version);
-        self.declaration().commits_across_parts(version)
+        self.declaration().commits_across_parts(self.version())
     }
 
     /// Executes commands of a Redis client that arrived together, in all parts at the same time. Each part executes its
@@ -41,7 +44,8 @@ impl Keyspace {
         let (begun_at, parts) = (self.node.clock.now(), self.parts());
         let (mut outcomes, mut apart) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
-            if !parts.are_spanned(&command) {
+            let flushes = parts.are_flushed(&command) && self.version() >= ClusterVersion::ATOMIC_FLUSH;
+            if !flushes && !parts.are_spanned(&command) {
                 apart.push(command);
                 continue;
             }
@@ -59,6 +63,12 @@ impl Keyspace {
 
     /// Executes a command whose keys are in several parts.
     async fn execute_across(&self, command: Command) -> Result<Reply, RequestFailure> {
+        if self.parts().are_flushed(&command) {
+            // If a part did not respond, the others would stay locked until the deadline.
+            let count = Command::parse(vec![Bytes::from_static(b"DBSIZE")], command.database());
+            let count = vec![count.expect("the command exists")];
+            self.execute_apart(count, Quorum::default(), None).await.swap_remove(0)?;
+        }
         let request = Request::Commands(vec![command]);
         let response = if let Some(begun) = self.begin_optimistic(&request) {
             self.execute_optimistically(begun).await?
@@ -70,16 +80,30 @@ impl Keyspace {
                 }
             }
         };
-        match response {
-            Response::Replies(mut replies) => Ok(replies.pop().expect("a command has a reply")),
-            _ => unreachable!("commands have replies"),
-        }
+        Ok(only_reply(response))
+    }
+
+    fn has_dry_runs(&self) -> bool {
+        self.commits_across_parts() && self.version() >= ClusterVersion::DRY_RUNS
     }
 
     fn begin_optimistic(&self, request: &Request) -> Option<(Optimistic, Vec<Request>)> {
-        let version = self.node.roster.known(|known| known.list().version);
-        let may_begin = self.commits_across_parts() && version >= ClusterVersion::DRY_RUNS;
-        Optimistic::begin_if_needed(request, self.parts()).filter(|_| may_begin)
+        Optimistic::begin_if_needed(request, self.parts()).filter(|_| self.has_dry_runs())
+    }
+
+    /// Whether a part may refuse these commands with [`MissingKeys`].
+    fn may_miss_keys(&self, commands: &[Command]) -> bool {
+        let is_script = |command: &Command| command.spec().group == Group::Script;
+        self.is_divided() && self.level().has_leader() && commands.iter().any(is_script)
+    }
+
+    /// Executes a request that its part has refused with [`MissingKeys`].
+    async fn execute_with_missing_keys(&self, request: &Request) -> Result<Response, RequestFailure> {
+        match Optimistic::begin(request, self.parts()).filter(|_| self.has_dry_runs()) {
+            // It is rare, and its future is large.
+            Some(begun) => Box::pin(self.execute_optimistically(begun)).await,
+            None => Ok(Response::Replies(vec![MissingKeys::reply()])),
+        }
     }
 
     /// Executes a request that needs the values of several parts at once.
@@ -219,18 +243,37 @@ impl Keyspace {
         seen: &mut Option<VersionVector>,
     ) -> Vec<Result<Reply, RequestFailure>> {
         let (count, mut rest) = (commands.len(), commands);
-        let mut outcomes = Vec::with_capacity(count);
+        let (mut outcomes, mut has_missed_keys) = (Vec::with_capacity(count), false);
         while outcomes.len() < count {
             // After a long reply, the rest is left for another request.
             let may_stop = rest.iter().skip(1).any(|command| command.spec().may_answer_at_length());
-            let sent = if may_stop { rest.clone() } else { std::mem::take(&mut rest) };
+            let may_miss_keys = self.may_miss_keys(&rest);
+            let sent = if has_missed_keys {
+                // The next ones may be refused as well.
+                rest[..1].to_vec()
+            } else if may_stop || may_miss_keys {
+                rest.clone()
+            } else {
+                std::mem::take(&mut rest)
+            };
             let request = Request::Commands(sent);
             let options = RedisOptions { quorum, ..RedisOptions::default() };
             match self.execute_after(request, options, seen).await {
-                Ok(RedisResponse { body: Response::Replies(replies), .. }) => {
+                Ok(RedisResponse { body: Response::Replies(mut replies), .. }) => {
                     assert!(!replies.is_empty(), "the first command is always executed");
+                    // The part has executed neither such a script nor the commands after it.
+                    let script = replies.iter().position(|reply| may_miss_keys && MissingKeys::is(reply));
+                    replies.truncate(script.unwrap_or(usize::MAX));
                     rest.drain(..replies.len().min(rest.len()));
                     outcomes.extend(replies.into_iter().map(Ok));
+                    if script.is_some() {
+                        has_missed_keys = true;
+                        let request = Request::Commands(vec![rest.remove(0)]);
+                        match self.execute_with_missing_keys(&request).await {
+                            Ok(response) => outcomes.push(Ok(only_reply(response))),
+                            Err(failure) => outcomes.resize(count, Err(failure)),
+                        }
+                    }
                 }
                 Ok(_) => unreachable!("commands have replies"),
                 Err(failure) => outcomes.resize(count, Err(failure)),
@@ -280,11 +323,25 @@ impl Keyspace {
             part.read_from_now(&mut request).await?;
         }
         let options = RedisOptions { quorum, unblocked, ..RedisOptions::default() };
-        let response = part.execute_after(request, options, &mut seen).await?;
+        let copy = matches!(&request, Request::Transaction { commands, .. } if self.may_miss_keys(commands))
+            .then(|| request.clone());
+        let mut response = part.execute_after(request, options, &mut seen).await?;
+        if let Some(request) = copy
+            && matches!(&response.body, Response::Replies(replies) if replies.iter().any(MissingKeys::is))
+        {
+            response.body = self.execute_with_missing_keys(&request).await?;
+        }
         note(session, position, seen);
         // The parts have logs of their own, so a position in one of them says nothing about the keyspace.
         let seen = if self.is_divided() { LogIndex(0) } else { response.seen };
         Ok(RedisResponse { seen, ..response })
+    }
+}
+
+fn only_reply(response: Response) -> Reply {
+    match response {
+        Response::Replies(mut replies) => replies.pop().expect("a command has a reply"),
+        _ => unreachable!("commands have replies"),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Redis data on three nodes. Each one responds, whichever is the leader.
 
 use super::{configs, leader_position};
-use quorate_driver::{Keyspace, RedisOptions, RequestFailure, Running, start};
+use quorate_driver::{Keyspace, NodeConfig, RedisOptions, RequestFailure, Running, start};
 use quorate_node::declaration::{Declarations, REDIS_KEYSPACE};
-use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_data::{Command, MissingKeys, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
+use std::path::Path;
 use std::time::Duration;
 
 fn redis(node: &Running) -> Keyspace {
@@ -56,11 +57,7 @@ async fn a_failover_loses_and_repeats_no_increment_with_several_leaders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_node_leads_some_parts_and_serves_all_keys() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut configs = configs(dir.path(), 3);
-    for config in &mut configs {
-        config.declarations = Declarations::parse(DIVIDED).expect("a declaration");
-    }
-    let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let nodes = start_divided(dir.path()).await;
     let leads =
         |node: &Running| redis(node).shards().filter(|part| part.status().borrow().is_leader()).count();
     let spread = async {
@@ -75,14 +72,12 @@ async fn each_node_leads_some_parts_and_serves_all_keys() {
         assert!(ask(node, &lines).await.unwrap().iter().all(|reply| *reply == Reply::OK));
     }
     for node in &nodes {
-        assert_eq!(number(node, "DBSIZE").await, Ok(60));
+        assert_eq!(number(node, "DBSIZE").await, Ok(64));
         let refused = ask(node, &["BLPOP 0:1 0:2 1"]).await.unwrap();
         assert!(
             matches!(&refused[..], [Reply::Error(text)] if text.starts_with(b"CROSSSLOT")),
             "{refused:?}"
         );
-        let script = "EVAL return(redis.call('GET','0:1')) 1 0:2";
-        assert!(ask(node, &[script]).await.unwrap()[0].is_error(), "0:1 is in another part");
         let (popped, _) = tokio::join!(ask(node, &["BLPOP {1}a {1}b 0"]), ask(&nodes[0], &["RPUSH {1}b x"]));
         let pair = ["{1}b", "x"].map(|text| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes())));
         assert_eq!(popped.unwrap(), [Reply::Array(pair.to_vec())]);
@@ -148,11 +143,7 @@ async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_use_keys_in_several_parts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut configs = configs(dir.path(), 3);
-    for config in &mut configs {
-        config.declarations = Declarations::parse(DIVIDED).expect("a declaration");
-    }
-    let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let nodes = start_divided(dir.path()).await;
     let set = ["MSET a 1 b 2 c 3 d 4"];
     for node in &nodes {
         until_done(node, set[0]).await;
@@ -183,11 +174,7 @@ async fn transactions_use_keys_in_several_parts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_and_other_commands_use_values_of_several_parts() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut configs = configs(dir.path(), 3);
-    for config in &mut configs {
-        config.declarations = Declarations::parse(DIVIDED).expect("a declaration");
-    }
-    let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let nodes = start_divided(dir.path()).await;
     let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
     let lines = [
         "RENAME a b",
@@ -198,7 +185,7 @@ async fn scripts_and_other_commands_use_values_of_several_parts() {
         "EXPIRETIME a",
         "EVAL redis.call('INCRBY',KEYS[1],redis.call('LLEN',KEYS[2]))return(redis.call('DEL',KEYS[3])) 3 b d c",
         "MGET a b c",
-        "EVAL return(redis.call('GET','c')) 2 a b",
+        "EVAL return(redis.call('DBSIZE')) 2 a b",
         "RENAME c a",
         "SORT d BY w* GET x*",
     ];
@@ -234,6 +221,66 @@ async fn scripts_and_other_commands_use_values_of_several_parts() {
     let counts = ask(&nodes[2], &["MGET one two"]).await.expect("read");
     assert_eq!(counts, [Reply::Array(vec![text(&done.to_string()), text(&done.to_string())])]);
     assert!(done > 20, "most scripts succeed: {done} of 40");
+}
+
+/// Three nodes whose keyspace has four parts, once they can use several of them in a transaction.
+async fn start_divided(dir: &Path) -> Vec<Running> {
+    let declarations = Declarations::parse(DIVIDED).expect("a declaration");
+    let declared = |config| NodeConfig { declarations: declarations.clone(), ..config };
+    let nodes: Vec<Running> =
+        configs(dir, 3).into_iter().map(|config| start(&declared(config)).expect("starts")).collect();
+    for node in &nodes {
+        until_done(node, "MSET a 1 b 2 c 3 d 4").await;
+    }
+    nodes
+}
+
+/// The keys `a`, `b`, `c` and `d` are in four parts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_use_keys_of_other_parts_without_declaring_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = start_divided(dir.path()).await;
+    let (number, text) = (Reply::Integer, Reply::text);
+    let add = "EVAL redis.call('INCR',KEYS[1])redis.pcall('INCR','b')return(redis.call('INCR','c')) 1 a";
+    for node in &nodes {
+        until_done(node, "MSET a 1 b 2 c 3 d 4").await;
+        let replies = ask(node, &["INCR a", add, "GET a", add, "INCR a"]).await;
+        assert_eq!(replies, Ok(vec![number(2), number(4), text("3"), number(5), number(5)]));
+        let commands = ["INCR a", add, "GET a"].map(command).to_vec();
+        let watch = Request::Watch(vec![(0, Bytes::from_static(b"a"))]);
+        let watching = redis(node).execute_redis(watch, RedisOptions::default()).await;
+        let Ok(Response::Watching(watched)) = watching.map(|response| response.body) else {
+            panic!("watched")
+        };
+        let transaction = Request::Transaction { watched, commands };
+        let response = redis(node).execute_redis(transaction, RedisOptions::default()).await;
+        let expect = Reply::Array(vec![number(6), number(6), text("7")]);
+        assert_eq!(response.map(|response| response.body), Ok(Response::Replies(vec![expect])));
+        let all = ask(node, &["EVAL return(redis.call('MGET','a','b','c','d')) 0"]).await;
+        assert_eq!(all, Ok(vec![Reply::Array(["7", "5", "6", "4"].map(text).to_vec())]));
+    }
+    let drain = "EVAL while(redis.pcall('RPOP','b'))do\tend\treturn(1) 1 a";
+    assert_eq!(ask(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
+    let many = "EVAL for\ti=1,100\tdo\tredis.call('DEL','a',i)end 1 a";
+    assert_eq!(ask(&nodes[0], &[many, "GET a"]).await, Ok(vec![MissingKeys::reply(), text("7")]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flush_deletes_the_keys_of_all_parts_at_one_moment() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = start_divided(dir.path()).await;
+    for flush in ["FLUSHALL", "FLUSHDB ASYNC"].into_iter().cycle().take(60) {
+        let (flush, set, count) = ([flush], ["MSET a 1 b 2 c 3 d 4"], ["EXISTS a b c d"]);
+        let (flushed, _, during) =
+            tokio::join!(ask(&nodes[0], &flush), ask(&nodes[1], &set), ask(&nodes[2], &count));
+        assert!(flushed.is_err() || flushed == Ok(vec![Reply::OK]), "{flushed:?}");
+        for replies in [during, ask(&nodes[2], &count).await].into_iter().flatten() {
+            assert!(matches!(replies[..], [Reply::Integer(0 | 4)]), "{replies:?}");
+        }
+    }
+    let replies = ask(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
+    let (number, refusal) = (Reply::Integer, Reply::error("ERR syntax error"));
+    assert_eq!(replies, Ok(vec![Reply::OK, refusal, number(1), Reply::OK, number(0)]));
 }
 
 async fn count_while_leaders_go(declarations: &Declarations) {

@@ -37,7 +37,7 @@ fn multi(watched: Vec<Watched>, reads: &[u64], appends: &[(u64, u64)]) -> Next {
 pub(super) fn begin(reads: &[u64], appends: &[(u64, u64)]) -> (Step, Next) {
     match (reads.first(), appends.first()) {
         (Some(first), Some((_, element))) if element.is_multiple_of(3) => {
-            (Step::Lists(Watching::Read(Vec::new())), watch(list(*first)).1)
+            (Step::Lists(Watching::Read(Vec::new())), watch(0, list(*first)).1)
         }
         _ => (Step::Only, multi(Vec::new(), reads, appends)),
     }
@@ -50,7 +50,7 @@ impl Watching {
             (Watching::Read(watched), Response::Watching(more)) => {
                 watched.extend(more);
                 let next = reads.get(watched.len());
-                next.map_or_else(|| multi(Vec::new(), reads, &[]), |next| watch(list(*next)).1)
+                next.map_or_else(|| multi(Vec::new(), reads, &[]), |next| watch(0, list(*next)).1)
             }
             (Watching::Read(watched), Response::Replies(replies)) => {
                 let watched = std::mem::take(watched);

@@ -6,8 +6,8 @@ use crate::machine::redis::waiters::Waiters;
 use crate::marks;
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, Mark, OptimisticRequest, Outcome, Request, Response, Shortage,
-    TOGETHER, Transaction, TransactionId, UnixMs, Watched,
+    Command, Dataset, Effect, Evaluated, Mark, MissingKeys, OptimisticRequest, Outcome, Request, Response,
+    Shortage, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
@@ -69,6 +69,11 @@ impl Execution<'_> {
                     let Some(reply) = self.run(command, may_wait, &mut room) else {
                         return self.waiters.wait(self.dataset, request);
                     };
+                    if MissingKeys::is(&reply) {
+                        // The script runs again elsewhere, and the next commands must follow it.
+                        replies.resize(commands.len(), reply);
+                        break;
+                    }
                     replies.push(reply);
                 }
                 Response::Replies(replies)
@@ -119,11 +124,13 @@ impl Execution<'_> {
         }
         let before = self.dataset.mark();
         let evaluated = self.dataset.evaluate(at, seed, command);
-        if let Outcome::Reply(reply) = &evaluated.outcome
-            && !room.take(reply)
-        {
-            self.dataset.retract(before);
-            return Some(room.refusal());
+        if let Outcome::Reply(reply) = &evaluated.outcome {
+            // A script can also return this error by itself.
+            let missing = MissingKeys::is(reply).then(MissingKeys::reply);
+            if let Some(refusal) = missing.or_else(|| (!room.take(reply)).then(|| room.refusal())) {
+                self.dataset.retract(before);
+                return Some(refusal);
+            }
         }
         match self.take_effects(evaluated) {
             Outcome::Reply(reply) => Some(reply),
@@ -206,6 +213,11 @@ impl Execution<'_> {
             self.dataset.retract(before);
             return room.refusal();
         };
+        if matches!(&evaluated.outcome, Outcome::Reply(Reply::Array(all)) if all.iter().any(MissingKeys::is))
+        {
+            self.dataset.retract(before);
+            return MissingKeys::reply();
+        }
         match self.take_effects(evaluated) {
             Outcome::Reply(reply) => reply,
             Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
