@@ -74,8 +74,10 @@ const USAGE: &str = "options:
 /// If something could not be prepared, or a library did not do its job.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (mode, arguments) = match arguments {
-        [rest @ .., last] if ["--parts", "--smoke", "--speed"].contains(&last.as_str()) => {
-            (last.as_str(), rest)
+        [rest @ .., mode] | [mode, rest @ ..]
+            if ["--parts", "--smoke", "--speed"].contains(&mode.as_str()) =>
+        {
+            (mode.as_str(), rest)
         }
         all => ("", all),
     };

@@ -10,6 +10,7 @@ use quorate_redis_data::{Command, Group, MissingKeys, Request, Response, Watched
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, VersionVector};
 use std::collections::BTreeMap;
+use std::sync::Once;
 
 /// What a session has seen of a keyspace without a leader: for each part, the updates that other nodes may lack.
 pub type SeenUpdates = BTreeMap<usize, VersionVector>;
@@ -99,6 +100,14 @@ impl Keyspace {
 
     /// Executes a request that its part has refused with [`MissingKeys`].
     async fn execute_with_missing_keys(&self, request: &Request) -> Result<Response, RequestFailure> {
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                keyspace = self.name(),
+                "a script uses keys in other parts without declaring them, which is slow: put the same {{tag}} into \
+                 the names of its keys. This is logged only once"
+            );
+        });
         match Optimistic::begin(request, self.parts()).filter(|_| self.has_dry_runs()) {
             // It is rare, and its future is large.
             Some(begun) => Box::pin(self.execute_optimistically(begun)).await,
