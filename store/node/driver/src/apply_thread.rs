@@ -186,6 +186,14 @@ pub struct Applier {
     pub wakes_at: Time,
 }
 
+/// Whether this input can replace all data. That can take seconds.
+fn replaces_tables(input: &MachineInput) -> bool {
+    matches!(
+        input,
+        MachineInput::StoreSnapshot { .. } | MachineInput::Redis { message: ToMachine::DeleteData, .. }
+    )
+}
+
 impl Applier {
     /// Whether a thread with other duties can process this input.
     fn can_be_guest(&self, now: Time, input: &MachineInput, help: Help) -> bool {
@@ -193,12 +201,7 @@ impl Applier {
         let is_short = match (help, input) {
             (Help::Short, MachineInput::Apply { .. }) => machine.only_commits(),
             (Help::Short, _) => false,
-            // These can take seconds.
-            (
-                _,
-                MachineInput::StoreSnapshot { .. }
-                | MachineInput::Redis { message: ToMachine::DeleteData, .. },
-            ) => false,
+            _ if replaces_tables(input) => false,
             (Help::Data | Help::All, _) => !machine.has_long_script(),
         };
         is_short && machine.next_deadline().is_none_or(|deadline| deadline > now)
@@ -214,7 +217,7 @@ impl Applier {
         let Some(hosted) = &mut self.hosted else { return };
         let effects = &mut self.effects;
         let applies = matches!(job.input, MachineInput::Apply { .. });
-        let replaces = matches!(job.input, MachineInput::StoreSnapshot { .. });
+        let replaces = replaces_tables(&job.input);
         if replaces {
             hosted.group.set_reloading(true);
         }

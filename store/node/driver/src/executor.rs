@@ -341,7 +341,7 @@ impl Executor {
     fn on_role(&mut self, group: GroupId, role: Role, (term, leader): (Term, Option<NodeId>)) {
         let leads = role == Role::Leader;
         if let Some(shared) = self.node.group(group) {
-            tracing::info!(keyspace = shared.name, ?role, %term, leader = ?leader, "role");
+            tracing::info!(keyspace = shared.name, group = group.0, ?role, %term, leader = ?leader, "role");
             shared.status.send_modify(|status| {
                 status.role = Some(role);
                 status.term = term;

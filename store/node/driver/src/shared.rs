@@ -193,8 +193,8 @@ impl GroupShared {
         self.applied.send_replace(index);
     }
 
-    /// Whether the machine is reading a snapshot. Meanwhile, it executes nothing. A snapshot with a million members
-    /// takes about a second.
+    /// Whether the machine is reading a snapshot or deleting its copy. Meanwhile, it executes nothing. A snapshot with
+    /// a million members takes about a second.
     pub fn is_reloading(&self) -> bool {
         self.is_reloading.load(Ordering::Relaxed)
     }

@@ -145,7 +145,7 @@ impl Keyspace {
     }
 
     /// Sends a request to the machine, which evaluates it if this node leads. Otherwise, the group sends it to the
-    /// leader. Returns whether it went to the group or to a replica instead: the machine may be reading a snapshot, and
+    /// leader. Returns whether it went to the group or to a replica instead: the machine may be replacing its data, and
     /// a keyspace without a leader has none.
     fn submit(&self, request: RedisRequest, quorum: Quorum) -> Result<bool, RequestFailure> {
         let group = self.shard().group.id;
