@@ -14,7 +14,7 @@ use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, PutRequest};
 use quorate_membership::{ClusterVersion, GroupPlacement};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, LogIndex, NodeId, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::time::Duration;
 
 /// Maximum response time of a healed cluster, without network and disk latency.
@@ -22,6 +22,9 @@ const SETTLING_MS: u64 = 400;
 
 /// How often it may take that long while a state machine has other work.
 const BUSY_ROUNDS_MAX: u32 = 8;
+
+/// How much more often it may take that long while parts elect leaders.
+const ELECTION_ROUNDS_MAX: u32 = 2;
 
 /// Leaders of different groups can hand over one after the other.
 const HANDOVERS_MAX: usize = 4;
@@ -138,21 +141,25 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Checks that `id` responds to the last requests. If jobs are slow, many watchers that catch up keep its state
-    /// machine busy, so it gets more time.
+    /// machine busy, so it gets more time. So it does after an election: leaders of parts hand over to the preferred
+    /// members many seconds after the faults have ended, and with slow disks that can take several terms.
     fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
         if !self.world.hosts.is_up(id) {
             let words = format!("node {id} is healed but not running");
             return self.world.env.break_promise(Invariant::Liveness, words);
         }
         let requests = self.probe(id, core);
-        for _ in 0..BUSY_ROUNDS_MAX {
+        for round in 1..=BUSY_ROUNDS_MAX {
+            let terms = self.terms(id);
             self.wait(self.settling_ns);
+            let has_parts = self.world.env.scenario.redis.as_ref().is_some_and(|redis| redis.parts.is_some());
+            let has_elected = has_parts && round <= ELECTION_ROUNDS_MAX && terms != self.terms(id);
             let is_busy = self
                 .world
                 .hosts
                 .running(id)
                 .is_some_and(|running| running.machines().values().any(MachineWorker::has_waiting_jobs));
-            if !is_busy || self.world.requests.open_among(&requests).is_none() {
+            if !(is_busy || has_elected) || self.world.requests.open_among(&requests).is_none() {
                 break;
             }
         }
@@ -161,6 +168,12 @@ impl<'a> LivenessCheck<'a> {
             let words = format!("after healing, node {id} does not answer its {open} within {ms} ms");
             self.world.env.break_promise(Invariant::Liveness, words);
         }
+    }
+
+    /// The newest term of each group that `id` knows.
+    fn terms(&self, id: NodeId) -> Vec<Term> {
+        let running = self.world.hosts.running(id);
+        self.world.env.checks.groups().filter_map(|group| Some(running?.group(group)?.leader().0)).collect()
     }
 
     /// Sends a write and a read to each keyspace at `node` and returns their ids. Skips leaderless keyspaces for which
