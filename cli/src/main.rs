@@ -30,10 +30,6 @@ mod upkeep;
 
 use std::process::ExitCode;
 
-/// Many small buffers are allocated on one thread and freed on another, for which the system's allocator takes locks.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     output::end_with_reader();
     commands::Cli::read().run().unwrap_or_else(|failure| failure.report())
