@@ -15,7 +15,10 @@ use crate::spec::flag::{
 };
 use crate::spec::{Group, Keys, Run, Script, Spec};
 use crate::value::End::{Left, Right};
+use indexmap::IndexMap;
 use quorate_resp::Reply;
+use rustc_hash::FxBuildHasher;
+use std::sync::LazyLock;
 
 /// The longest name.
 const NAME_LEN_MAX_BYTES: usize = 20;
@@ -43,9 +46,11 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    let place = COMMANDS.binary_search_by(|spec| spec.name.as_bytes().cmp(lower));
-    place.ok().map(|place| &COMMANDS[place])
+    BY_NAME.get(&*lower).copied()
 }
+
+static BY_NAME: LazyLock<IndexMap<&[u8], &Spec, FxBuildHasher>> =
+    LazyLock::new(|| COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 #[rustfmt::skip]
 static COMMANDS: [Spec; 198] = [

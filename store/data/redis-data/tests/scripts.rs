@@ -268,3 +268,17 @@ fn the_oldest_scripts_are_forgotten_and_the_others_limit_nothing() {
         "local keys = {} for key = 1, 7950 do keys[key] = key end return redis.call('DEL', unpack(keys))";
     assert_eq!(evaluate(&mut dataset, &["EVAL", many, "0"]).outcome, Outcome::Reply(Reply::Integer(0)));
 }
+
+/// Texts take another way to the interpreter if they are not UTF-8.
+#[test]
+fn binary_texts_reach_a_script_unchanged() {
+    let script = "redis.call('RPUSH', KEYS[1], ARGV[1], ARGV[2]) \
+                  local list = redis.call('LRANGE', KEYS[1], 0, -1) \
+                  local map = cmsgpack.unpack(cmsgpack.pack({[list[1]] = list[2], [list[2]] = list[1]})) \
+                  return {KEYS[1], map[ARGV[2]], map[ARGV[1]]}";
+    let texts: [&[u8]; 3] = [b"\xffkey", b"\xc3\x00", "ä\0".as_bytes()];
+    let words = [b"EVAL", script.as_bytes(), b"1"].into_iter().chain(texts).map(Bytes::copy_from_slice);
+    let evaluated = Dataset::new(1).evaluate(UnixMs(0), 7, &Command::parse(words.collect(), 0).unwrap());
+    let expect = texts.map(|text| Reply::Bulk(Bytes::copy_from_slice(text))).to_vec();
+    assert_eq!(evaluated.outcome, Outcome::Reply(Reply::Array(expect)));
+}

@@ -4,7 +4,7 @@
 //! interpreter is not used again. A script that the supervisor stops leaves it intact.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
-use crate::lua::native::{unlimited, visible};
+use crate::lua::native::{item, sequence, unlimited, visible};
 use crate::lua::redis_functions::{self, Current, Session};
 use crate::lua::registry::Registry;
 use crate::lua::reply::{error_table, failure_text, from_lua};
@@ -241,12 +241,11 @@ impl Interpreter {
     }
 
     fn texts(&self, texts: &[Bytes]) -> mlua::Result<Table> {
-        let table = self.lua.create_table_with_capacity(texts.len(), 0)?;
-        for text in texts {
+        let items = texts.iter().map(|text| {
             self.budget.spend(1)?;
-            table.raw_push(self.lua.create_string(text)?)?;
-        }
-        Ok(table)
+            item(&self.lua, text)
+        });
+        sequence(&self.lua, items)
     }
 }
 

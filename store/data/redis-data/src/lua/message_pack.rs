@@ -5,10 +5,10 @@
 
 use crate::lua::budget::Budget;
 use crate::lua::native::{
-    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results, one,
-    unlimited,
+    Argument, Arguments, Ignored, Item, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results,
+    item, one, unlimited,
 };
-use mlua::{Lua, Number, Table, Value};
+use mlua::{Either, IntoLua, Lua, Number, Table, Value};
 
 /// Tables that are nested deeper are written as nil.
 const PACK_DEPTH_MAX: usize = 16;
@@ -163,7 +163,7 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: N
     let mut read = || {
         while !reader.rest.is_empty() && limit.is_none_or(|limit| (values.len() as i64) < limit) {
             check_results(values.len())?;
-            values.push(reader.value(0)?);
+            values.push(reader.value(0)?.into_lua(lua)?);
         }
         Ok::<(), Raised>(())
     };
@@ -181,8 +181,8 @@ struct Reader<'a> {
     budget: &'a Budget,
 }
 
-impl Reader<'_> {
-    fn bytes(&mut self, len: usize) -> Result<&[u8], Raised> {
+impl<'a> Reader<'a> {
+    fn bytes(&mut self, len: usize) -> Result<&'a [u8], Raised> {
         let missing = || Raised::Here("Missing bytes in input.".to_owned());
         let (bytes, rest) = self.rest.split_at_checked(len).ok_or_else(missing)?;
         self.rest = rest;
@@ -194,12 +194,11 @@ impl Reader<'_> {
         Ok(self.bytes(len)?.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)))
     }
 
-    fn text(&mut self, len: usize) -> Result<Value, Raised> {
-        let lua = self.lua;
-        Ok(Value::String(lua.create_string(self.bytes(len)?)?))
+    fn text(&mut self, len: usize) -> Result<Item<'a>, Raised> {
+        Ok(item(self.lua, self.bytes(len)?)?)
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Raised> {
+    fn value(&mut self, depth: usize) -> Result<Item<'a>, Raised> {
         let wrong = || Raised::Here("Bad data format in input.".to_owned());
         if depth > UNPACK_DEPTH_MAX {
             return Err(wrong());
@@ -207,11 +206,11 @@ impl Reader<'_> {
         self.budget.spend(1)?;
         let tag = self.integer(1)? as u8;
         let number = |value: i64| Value::Number(value as Number);
-        Ok(match tag {
+        Ok(Either::Right(match tag {
             0..0x80 | 0xe0.. => number(i64::from(tag as i8)),
             0x80..0x90 => self.map(usize::from(tag & 15), depth)?,
             0x90..0xa0 => self.array(usize::from(tag & 15), depth)?,
-            0xa0..0xc0 => self.text(usize::from(tag & 31))?,
+            0xa0..0xc0 => return self.text(usize::from(tag & 31)),
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
             0xca => {
@@ -227,7 +226,7 @@ impl Reader<'_> {
             0xc4..=0xc6 | 0xd9..=0xdb => {
                 let first = if tag < 0xd9 { 0xc4 } else { 0xd9 };
                 let len = self.integer(1 << (tag - first))?;
-                self.text(len as usize)?
+                return self.text(len as usize);
             }
             0xdc | 0xdd => {
                 let len = self.integer(2 << (tag - 0xdc))?;
@@ -238,7 +237,7 @@ impl Reader<'_> {
                 self.map(len as usize, depth)?
             }
             _ => return Err(wrong()),
-        })
+        }))
     }
 
     fn array(&mut self, len: usize, depth: usize) -> Result<Value, Raised> {
@@ -254,7 +253,7 @@ impl Reader<'_> {
         for _ in 0..len {
             let key = self.value(depth + 1)?;
             let value = self.value(depth + 1)?;
-            table.set(key, value)?;
+            table.raw_set(key, value)?;
         }
         Ok(Value::Table(table))
     }

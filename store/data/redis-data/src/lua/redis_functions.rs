@@ -95,7 +95,8 @@ impl Session {
 
     fn converted(&self, lua: &Lua, reply: &Reply, budget: &Budget) -> mlua::Result<Value> {
         let convert = || to_lua(lua, reply, self.protocol, budget);
-        if is_short(reply, &mut { SHORT_LEN }) { unlimited(lua, convert) } else { convert() }
+        let needs_memory = !matches!(reply, Reply::Integer(_) | Reply::Null | Reply::NullArray);
+        if needs_memory && is_short(reply, &mut { SHORT_LEN }) { unlimited(lua, convert) } else { convert() }
     }
 
     fn pcall(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
@@ -149,16 +150,18 @@ fn command(arguments: &Arguments<'_>) -> Result<Vec<Bytes>, Raised> {
     if arguments.all.is_empty() {
         return raise("Please specify at least one argument for this redis lib call");
     }
-    let text = |argument: &Argument| match argument {
-        Argument::Text(text) => Some(text.clone()),
-        Argument::Other(Value::Integer(number)) => Some(double_text(*number as mlua::Number).into()),
-        Argument::Other(Value::Number(number)) => Some(double_text(*number).into()),
-        Argument::Other(_) => None,
-    };
-    match arguments.all.iter().map(text).collect() {
-        Some(texts) => Ok(texts),
-        None => raise("Lua redis lib command arguments must be strings or integers"),
+    let mut texts = Vec::with_capacity(arguments.all.len());
+    for argument in arguments.all {
+        texts.push(match argument {
+            Argument::Text(text) => text.clone(),
+            Argument::Other(Value::Integer(number)) => double_text(*number as mlua::Number).into(),
+            Argument::Other(Value::Number(number)) => double_text(*number).into(),
+            Argument::Other(_) => {
+                return raise("Lua redis lib command arguments must be strings or integers");
+            }
+        });
     }
+    Ok(texts)
 }
 
 /// The integer part of a number, or of a text that is a number.

@@ -1,8 +1,9 @@
 //! Converts replies to Lua values and back, as Redis does.
 
 use crate::lua::budget::{Budget, STEP_LEN_BYTES, Stopped};
+use crate::lua::native::{item, sequence};
 use bytes::Bytes;
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Either, Lua, LuaString, Table, Value};
 use quorate_resp::{Protocol, Reply, double_text};
 
 /// The maximum depth of nested tables in a reply. Beyond it, the reply contains an error.
@@ -34,7 +35,7 @@ pub(crate) fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
 
 /// A table with a single field.
 fn field(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
-    let table = lua.create_table()?;
+    let table = lua.create_table_with_capacity(0, 1)?;
     table.raw_set(name, value)?;
     Ok(Value::Table(table))
 }
@@ -113,11 +114,11 @@ fn array<'a>(
     protocol: Protocol,
     budget: &Budget,
 ) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
-    for (place, item) in (1i64..).zip(items) {
-        table.raw_set(place, to_lua(lua, item, protocol, budget)?)?;
-    }
-    Ok(Value::Table(table))
+    let converted = |reply: &'a Reply| match reply {
+        Reply::Bulk(text) => budget.spend(1).map_err(Into::into).and_then(|()| item(lua, text)),
+        other => to_lua(lua, other, protocol, budget).map(Either::Right),
+    };
+    sequence(lua, items.map(converted)).map(Value::Table)
 }
 
 /// The integer part, as C converts it on x86-64.
