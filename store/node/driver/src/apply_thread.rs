@@ -10,7 +10,7 @@ use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::traced::traced;
 use crate::tracer::micros;
 use crate::waiters::Completion;
-use quorate_node::{Input, Machine, MachineEffect, MachineInput, RedisRequest, ToMachine};
+use quorate_node::{Input, Machine, MachineEffect, MachineInput, ToMachine};
 use quorate_redis_data::Request;
 use quorate_types::{GroupId, Time, TraceContext};
 use std::collections::BTreeMap;
@@ -20,6 +20,9 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of jobs that are combined into one.
 const MAX_JOINED: usize = 1024;
+/// A script in a pipeline counts as this many requests. So the machine's own thread runs a long pipeline: another one
+/// would have to undo it after a few milliseconds.
+const SCRIPT_WEIGHT: usize = 8;
 /// Maximum time that the thread sleeps.
 const IDLE: Duration = Duration::from_secs(1);
 
@@ -61,13 +64,9 @@ impl ApplySender {
     /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but unapplied entries), by the
     /// number of watch streams, and by the request limit of each stream.
     pub fn send(&self, job: ApplyJob) {
-        let commands = |request: &RedisRequest| match &request.body {
-            Request::Commands(commands) | Request::Transaction { commands, .. } => commands.len(),
-            _ => 1,
-        };
         let requests = match &job.input {
             MachineInput::Redis { message: ToMachine::Execute { requests }, .. } => {
-                requests.iter().map(commands).sum()
+                requests.iter().map(|request| weight(&request.body)).sum()
             }
             _ => 1,
         };
@@ -79,6 +78,17 @@ impl ApplySender {
     pub fn stop(&self) {
         self.jobs.push(None);
         self.jobs.wake();
+    }
+}
+
+/// For how many requests this one counts when a thread decides whether to wake the machine's own one.
+fn weight(request: &Request) -> usize {
+    match request {
+        Request::Commands(commands) | Request::Transaction { commands, .. } => match commands.len() {
+            count @ 2.. if request.runs_scripts() => count * SCRIPT_WEIGHT,
+            count => count,
+        },
+        _ => 1,
     }
 }
 
@@ -337,4 +347,20 @@ fn join(mut job: ApplyJob, jobs: &Jobs) -> ApplyJob {
         }
     }
     job
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_redis_data::{Command, Request};
+    use quorate_types::Bytes;
+
+    #[test]
+    fn scripts_weigh_more_only_in_a_pipeline() {
+        let weight = |words: &[&'static str], count| {
+            let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+            super::weight(&Request::Commands(vec![Command::parse(words, 0).unwrap(); count]))
+        };
+        assert_eq!([1, 8].map(|count| weight(&["GET", "key"], count)), [1, 8]);
+        assert_eq!([1, 8].map(|count| weight(&["EVAL", "return 1", "0"], count)), [1, 64]);
+    }
 }
