@@ -24,8 +24,6 @@ use xtask::steps;
 const NODES: usize = 3;
 const VALUE_BYTES: &str = "256";
 const WORKLOADS: [&str; 2] = ["put", "get"];
-/// Connections, and requests in flight on each.
-const SHAPES: [(&str, &str); 3] = [("1", "1"), ("8", "1"), ("16", "16")];
 const MEMORY_KEYS: &str = "1000000";
 /// The leader is killed this long after the load has started, which continues for `OUTAGE_LOAD`.
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
@@ -277,13 +275,21 @@ pub fn build(root: &Path) -> Result<PathBuf, String> {
 
 fn measure_loads(setup: &Setup<'_>, options: &Options, figures: &mut Figures) -> Result<(), String> {
     let servers = setup.start()?;
+    // A single connection takes another way at the leader than at a follower. So chance must not choose its server.
+    let ([leader, follower], all) = (servers.leader_and_follower(setup.generator)?, servers.endpoints());
+    let shapes = [
+        (("1", "1"), &leader, ", leader"),
+        (("1", "1"), &follower, ", follower"),
+        (("8", "1"), &all, ""),
+        (("16", "16"), &all, ""),
+    ];
     for workload in WORKLOADS {
-        for (connections, in_flight) in SHAPES {
+        for ((connections, in_flight), endpoints, place) in shapes {
             let shape = ["--connections", connections, "--in-flight", in_flight];
             let pids = servers.pids();
             let rest = ["--duration", &options.seconds, "--server-pids", &pids];
-            let report = finish(bench(setup.generator, &servers, workload, &[&shape[..], &rest].concat())?)?;
-            let shape = format!("{connections} × {in_flight}");
+            let report = finish(bench(setup.generator, endpoints, workload, &[&shape[..], &rest].concat())?)?;
+            let shape = format!("{connections} × {in_flight}{place}");
             let values = [
                 ("per second", &report["per_second"]),
                 ("p50 µs", &report["latency"]["p50_us"]),
@@ -306,7 +312,7 @@ fn measure_loads(setup: &Setup<'_>, options: &Options, figures: &mut Figures) ->
 fn measure_outage(setup: &Setup<'_>, figures: &mut Figures) -> Result<(), String> {
     let mut servers = setup.start()?;
     let load = ["--connections", "8", "--in-flight", "1", "--timeout", "1s", "--duration", OUTAGE_LOAD];
-    let running = bench(setup.generator, &servers, "put", &load)?;
+    let running = bench(setup.generator, &servers.endpoints(), "put", &load)?;
     thread::sleep(OUTAGE_AFTER);
     let killed = servers.kill_leader(setup.generator);
     let report = finish(running)?;
@@ -329,7 +335,7 @@ fn measure_memory(setup: &Setup<'_>, figures: &mut Figures) -> Result<(), String
         "--distribution",
         "sequential",
     ];
-    let report = finish(bench(setup.generator, &servers, "put", &load)?)?;
+    let report = finish(bench(setup.generator, &servers.endpoints(), "put", &load)?)?;
     let rss = report["server"]["rss_bytes"].as_array().ok_or("the report has no memory")?;
     let mib = rss.iter().filter_map(Value::as_f64).sum::<f64>() / NODES as f64 / f64::from(1 << 20);
     let what = "put, a million keys";
@@ -340,17 +346,9 @@ fn measure_memory(setup: &Setup<'_>, figures: &mut Figures) -> Result<(), String
 }
 
 /// Starts the load generator.
-fn bench(quorate: &Path, servers: &Servers, workload: &str, arguments: &[&str]) -> Result<Child, String> {
+fn bench(quorate: &Path, endpoints: &str, workload: &str, arguments: &[&str]) -> Result<Child, String> {
     let mut command = Command::new(quorate);
-    command.args([
-        "bench",
-        workload,
-        "--json",
-        "--value-size",
-        VALUE_BYTES,
-        "--endpoints",
-        &servers.endpoints(),
-    ]);
+    command.args(["bench", workload, "--json", "--value-size", VALUE_BYTES, "--endpoints", endpoints]);
     command.args(arguments).stdout(Stdio::piped());
     command.spawn().map_err(|source| format!("cannot run {}: {source}", quorate.display()))
 }

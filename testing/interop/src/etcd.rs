@@ -188,6 +188,21 @@ impl Servers {
     /// # Errors
     /// If there is no leader.
     pub fn kill_leader(&mut self, quorate: &Path) -> Result<(), String> {
+        let leader = self.leader(quorate)?;
+        self.nodes[leader].process = None;
+        Ok(())
+    }
+
+    /// The endpoints of the leader and of a follower.
+    ///
+    /// # Errors
+    /// If there is no leader.
+    pub fn leader_and_follower(&self, quorate: &Path) -> Result<[String; 2], String> {
+        let leader = self.leader(quorate)?;
+        Ok([leader, (leader + 1) % self.nodes.len()].map(|at| self.nodes[at].client_address.clone()))
+    }
+
+    fn leader(&self, quorate: &Path) -> Result<usize, String> {
         let output = Command::new(quorate)
             .args(["kv", "status", "--json", "--endpoints", &self.endpoints()])
             .output()
@@ -195,9 +210,8 @@ impl Servers {
         let text = String::from_utf8_lossy(&output.stdout);
         let mut lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let leader = lines.find(|status| status["leader"] == true).ok_or("no server leads")?;
-        let node = self.nodes.iter_mut().find(|node| leader["endpoint"] == node.client_address.as_str());
-        node.ok_or("the leader is not one of ours")?.process = None;
-        Ok(())
+        let at = self.nodes.iter().position(|node| leader["endpoint"] == node.client_address.as_str());
+        at.ok_or_else(|| "the leader is not one of ours".to_owned())
     }
 
     fn wait_until_ready(&self, quorate: &Path, within: Duration) -> Result<(), String> {

@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 const GOALS: [(&str, &str, &str, &str, &str); 5] = [
     ("put 16 × 16, throughput beside etcd", "put", "16 × 16", "per second", "2.2"),
     ("put 16 × 16, server CPU beside etcd", "put", "16 × 16", "server CPU µs", "0.35"),
-    ("put 1 × 1, p50 beside one sync and two messages", "put", "1 × 1", "p50 µs", "2"),
-    (SHARED_DISK, "put", "1 × 1", "p50 µs", ""),
+    ("put 1 × 1, p50 beside one sync and two messages", "put", "1 × 1, leader", "p50 µs", "2"),
+    (SHARED_DISK, "put", "1 × 1, leader", "p50 µs", ""),
     ("get 16 × 16, throughput beside etcd", "get", "16 × 16", "per second", "2"),
 ];
 
@@ -26,8 +26,8 @@ pub fn table(figures: &Figures, bounds: &[Bounds]) -> String {
         let name = (load, shape.to_owned(), figure);
         let of = |subject: Subject| {
             let beside = match shape {
-                "1 × 1" if about == SHARED_DISK => Some(bounds.shared_disk),
-                "1 × 1" => Some(bounds.alone),
+                "1 × 1, leader" if about == SHARED_DISK => Some(bounds.shared_disk),
+                "1 × 1, leader" => Some(bounds.alone),
                 _ => figures.median(Subject::Etcd, &name),
             };
             let ratio = figures.median(subject, &name).zip(beside).map(|(own, other)| own / other);

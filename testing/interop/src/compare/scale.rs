@@ -73,7 +73,8 @@ pub fn keys(setup: &Setup<'_>, options: &super::Options, figures: &mut Figures) 
     let fill = ["--keys", &keys, "--batch", &batch, "--connections", CONNECTIONS, "--in-flight", "1"];
     let pids = servers.pids();
     let patient = ["--timeout", "60s", "--server-pids", &pids];
-    let report = finish(bench(setup.generator, &servers, "fill", &[&fill[..], &patient].concat())?)?;
+    let report =
+        finish(bench(setup.generator, &servers.endpoints(), "fill", &[&fill[..], &patient].concat())?)?;
     complain(setup, "fill", &report);
     add("load", "s", &report["elapsed_s"])?;
     let per_txn = report["server"]["cpu_us_per_op"].as_f64().ok_or("the report has no CPU time")?;
@@ -130,7 +131,8 @@ fn measured(
 ) -> Result<Value, String> {
     let pids = servers.pids();
     let rest = ["--duration", seconds, "--server-pids", &pids];
-    let report = finish(bench(setup.generator, servers, workload, &[arguments, &rest].concat())?)?;
+    let report =
+        finish(bench(setup.generator, &servers.endpoints(), workload, &[arguments, &rest].concat())?)?;
     complain(setup, workload, &report);
     Ok(report)
 }
