@@ -4,7 +4,8 @@
 //! interpreter is not used again. A script that the supervisor stops leaves it intact.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
-use crate::lua::native::{item, sequence, unlimited, visible};
+use crate::lua::item::{item, sequence};
+use crate::lua::native::{unlimited, visible};
 use crate::lua::redis_functions::{self, Current, Session};
 use crate::lua::registry::Registry;
 use crate::lua::reply::{error_table, failure_text, from_lua};

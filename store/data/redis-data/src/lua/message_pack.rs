@@ -4,9 +4,10 @@
 //! Redis.
 
 use crate::lua::budget::Budget;
+use crate::lua::item::{Item, item};
 use crate::lua::native::{
-    Argument, Arguments, Ignored, Item, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results,
-    item, one, unlimited,
+    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results, one,
+    unlimited,
 };
 use mlua::{Either, IntoLua, Lua, Number, Table, Value};
 

@@ -15,6 +15,7 @@ mod binary;
 mod bits;
 mod budget;
 mod interpreter;
+mod item;
 mod json;
 mod libraries;
 mod message_pack;

@@ -7,7 +7,7 @@
 use crate::lua::budget::{Budget, Spent};
 use crate::lua::reply::error_table;
 use bytes::{Bytes, BytesMut};
-use mlua::{Either, FromLua, Function, Lua, MultiValue, Number, Table, Value, Variadic};
+use mlua::{FromLua, Function, Lua, MultiValue, Number, Table, Value, Variadic};
 use std::fmt;
 
 /// The largest text that a function makes.
@@ -62,29 +62,6 @@ pub(crate) fn unlimited<T>(lua: &Lua, work: impl FnOnce() -> mlua::Result<T>) ->
     let result = work();
     lua.set_memory_limit(limit)?;
     result
-}
-
-/// A value on its way into a table. The interpreter takes a `str` several times as fast as a value that Rust holds.
-pub(crate) type Item<'a> = Either<&'a str, Value>;
-
-/// A text as an [`Item`].
-pub(crate) fn item<'a>(lua: &Lua, text: &'a [u8]) -> mlua::Result<Item<'a>> {
-    match std::str::from_utf8(text) {
-        Ok(text) => Ok(Either::Left(text)),
-        Err(_) => Ok(Either::Right(Value::String(lua.create_string(text)?))),
-    }
-}
-
-/// A table with these items at the places from 1 on. A nil leaves a gap.
-pub(crate) fn sequence<'a>(
-    lua: &Lua,
-    items: impl Iterator<Item = mlua::Result<Item<'a>>>,
-) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
-    for (place, item) in (1i64..).zip(items) {
-        table.raw_set(place, item?)?;
-    }
-    Ok(table)
 }
 
 /// An argument. Texts are copied, because an interpreter can only lend a few thousand values at a time.

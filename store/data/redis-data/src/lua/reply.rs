@@ -1,7 +1,7 @@
 //! Converts replies to Lua values and back, as Redis does.
 
 use crate::lua::budget::{Budget, STEP_LEN_BYTES, Stopped};
-use crate::lua::native::{item, sequence};
+use crate::lua::item::{item, sequence};
 use bytes::Bytes;
 use mlua::{Either, Lua, LuaString, Table, Value};
 use quorate_resp::{Protocol, Reply, double_text};
