@@ -20,8 +20,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of jobs that are combined into one.
 const MAX_JOINED: usize = 1024;
-/// A script in a pipeline counts as this many requests. So the machine's own thread runs a long pipeline: another one
-/// would have to undo it after a few milliseconds.
+/// Each command of a pipeline or transaction with a script counts as this many requests. So the machine's own thread
+/// runs a long one: another thread would have to undo it after a few milliseconds.
 const SCRIPT_WEIGHT: usize = 8;
 /// Maximum time that the thread sleeps.
 const IDLE: Duration = Duration::from_secs(1);
