@@ -5,17 +5,23 @@
 //!
 //! **Invariant:** a part sees only its own rows. [`Tables::len_bytes`] covers all parts. So does making rows durable:
 //! if several parts want that, the first one does it for the others.
+//!
+//! **Invariant:** a snapshot of a part keeps no old files until that part commits again. Otherwise, each idle part
+//! would keep a copy of all other parts on disk.
 
 use crate::{
     Batch, Bounds, Change, Direction, Persist, Read, Row, Rows, Snapshot, TableError, TableId, Tables,
 };
 use quorate_types::{Bytes, Lock};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-/// How many rows an iterator over live tables reads at a time.
+/// An iterator reads this many rows at a time,
 const PAGE_ROWS: usize = 1_000;
+/// or fewer if they reach this size.
+const PAGE_LEN_BYTES: usize = 256 << 10;
 
 /// Tables that are divided into parts.
 #[derive(Clone)]
@@ -27,13 +33,20 @@ struct All {
     commits: AtomicU64,
     /// So many of them are durable; `None` as long as rows of an earlier process may not be.
     durable: Mutex<Option<u64>>,
+    /// For each part, the snapshot of the state after its last commit, if it is in use.
+    snapshots: Mutex<BTreeMap<u8, Weak<PartSnapshot>>>,
 }
 
 impl DividedTables {
     #[must_use]
     pub fn new(tables: Box<dyn Tables>) -> DividedTables {
         let (tables, commits) = (Mutex::new(tables), AtomicU64::new(0));
-        DividedTables(Arc::new(All { tables, commits, durable: Mutex::new(None) }))
+        DividedTables(Arc::new(All {
+            tables,
+            commits,
+            durable: Mutex::new(None),
+            snapshots: Mutex::default(),
+        }))
     }
 
     /// The tables of a part. There must be only one user of each part.
@@ -70,6 +83,11 @@ impl Persist for PartPersist {
         Ok(())
     }
 
+    fn defragment(&self) -> Result<(), TableError> {
+        let persist = self.all.tables.hold().persist_handle();
+        persist.defragment()
+    }
+
     fn len_bytes(&self) -> u64 {
         let persist = self.all.tables.hold().persist_handle();
         persist.len_bytes()
@@ -77,42 +95,47 @@ impl Persist for PartPersist {
 }
 
 struct PartSnapshot {
-    all: Arc<dyn Snapshot>,
+    all: Arc<All>,
     number: u8,
+    /// The tables before the next commit of the part. Until that commit, the newest tables have the same rows.
+    frozen: OnceLock<Arc<dyn Snapshot>>,
+    /// Other parts can add tables, but the result of [`Snapshot::tables`] must not change.
+    tables: OnceLock<Vec<TableId>>,
 }
 
 fn prefixed(number: u8, key: &[u8]) -> Bytes {
     [&[number], key].concat().into()
 }
 
+impl PartSnapshot {
+    /// The rows of all parts, in which this part is as it was.
+    fn rows(&self) -> Arc<dyn Snapshot> {
+        let tables = self.all.tables.hold();
+        self.frozen.get().cloned().unwrap_or_else(|| tables.snapshot())
+    }
+}
+
 impl Read for PartSnapshot {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.all.get(table, &prefixed(self.number, key))
+        self.rows().get(table, &prefixed(self.number, key))
     }
 
-    fn range(&self, table: TableId, (from, to): Bounds<'_>, direction: Direction) -> Rows<'_> {
-        let end = self.number.checked_add(1).map(|end| [end]);
-        let (from, to) =
-            (from.map(|key| prefixed(self.number, key)), to.map(|key| prefixed(self.number, key)));
-        let from = if from == Bound::Unbounded { Bound::Included(prefixed(self.number, &[])) } else { from };
-        let to = to.as_ref().map(|key| &key[..]);
-        let end = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-        let to = if to == Bound::Unbounded { end } else { to };
-        let rows = self.all.range(table, (from.as_ref().map(|key| &key[..]), to), direction);
-        Box::new(rows.map(|row| row.map(|(key, value)| (key.slice(1..), value))))
+    fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
+        Box::new(Pages::new(self.rows(), self.number, table, keys, direction))
     }
 }
 
 impl Snapshot for PartSnapshot {
     fn tables(&self) -> Vec<TableId> {
-        self.all.tables()
+        self.tables.get_or_init(|| self.rows().tables()).clone()
     }
 }
 
-/// Rows of a snapshot that belongs to the iterator.
+/// Rows of one part, from a snapshot that belongs to the iterator.
 struct Pages {
-    snapshot: PartSnapshot,
+    snapshot: Arc<dyn Snapshot>,
     table: TableId,
+    /// The remaining range, with the number of the part.
     from: Bound<Bytes>,
     to: Bound<Bytes>,
     direction: Direction,
@@ -120,31 +143,56 @@ struct Pages {
     is_last: bool,
 }
 
+impl Pages {
+    fn new(
+        snapshot: Arc<dyn Snapshot>,
+        number: u8,
+        table: TableId,
+        (from, to): Bounds<'_>,
+        direction: Direction,
+    ) -> Pages {
+        let from = match from {
+            Bound::Unbounded => Bound::Included(prefixed(number, &[])),
+            from => from.map(|key| prefixed(number, key)),
+        };
+        let to = match (to, number.checked_add(1)) {
+            (Bound::Unbounded, Some(next)) => Bound::Excluded(prefixed(next, &[])),
+            (to, _) => to.map(|key| prefixed(number, key)),
+        };
+        Pages { snapshot, table, from, to, direction, page: Vec::new().into_iter(), is_last: false }
+    }
+
+    fn read_page(&mut self) {
+        let (from, to) = (self.from.as_ref().map(|key| &key[..]), self.to.as_ref().map(|key| &key[..]));
+        let (mut page, mut len_bytes) = (Vec::new(), 0);
+        self.is_last = true;
+        for row in self.snapshot.range(self.table, (from, to), self.direction) {
+            len_bytes += row.as_ref().map_or(0, |(key, value)| key.len() + value.len());
+            page.push(row);
+            if page.len() == PAGE_ROWS || len_bytes >= PAGE_LEN_BYTES {
+                self.is_last = false;
+                break;
+            }
+        }
+        if let Some(Ok((last, _))) = page.last() {
+            let after = Bound::Excluded(last.clone());
+            match self.direction {
+                Direction::Forward => self.from = after,
+                Direction::Backward => self.to = after,
+            }
+        }
+        self.page = page.into_iter();
+    }
+}
+
 impl Iterator for Pages {
     type Item = Result<Row, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.page.len() == 0 && !self.is_last {
-            let (from, to) = (self.from.as_ref().map(|key| &key[..]), self.to.as_ref().map(|key| &key[..]));
-            let rows = self.snapshot.range(self.table, (from, to), self.direction);
-            let page: Vec<_> = rows.take(PAGE_ROWS).collect();
-            self.is_last = page.len() < PAGE_ROWS;
-            if let Some(Ok((last, _))) = page.last() {
-                let after = Bound::Excluded(last.clone());
-                match self.direction {
-                    Direction::Forward => self.from = after,
-                    Direction::Backward => self.to = after,
-                }
-            }
-            self.page = page.into_iter();
+            self.read_page();
         }
-        self.page.next()
-    }
-}
-
-impl Part {
-    fn now(&self) -> PartSnapshot {
-        PartSnapshot { all: self.all.tables.hold().snapshot(), number: self.number }
+        Some(self.page.next()?.map(|(key, value)| (key.slice(1..), value)))
     }
 }
 
@@ -153,10 +201,8 @@ impl Read for Part {
         self.all.tables.hold().get(table, &prefixed(self.number, key))
     }
 
-    fn range(&self, table: TableId, (from, to): Bounds<'_>, direction: Direction) -> Rows<'_> {
-        let (from, to) = (from.map(Bytes::copy_from_slice), to.map(Bytes::copy_from_slice));
-        let (snapshot, page) = (self.now(), Vec::new().into_iter());
-        Box::new(Pages { snapshot, table, from, to, direction, page, is_last: false })
+    fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
+        Box::new(Pages::new(self.all.tables.hold().snapshot(), self.number, table, keys, direction))
     }
 }
 
@@ -167,6 +213,10 @@ impl Tables for Part {
             all.push(Change { key: prefixed(self.number, &change.key), ..change });
         }
         let mut tables = self.all.tables.hold();
+        let snapshot = self.all.snapshots.hold().remove(&self.number);
+        if let Some(snapshot) = snapshot.as_ref().and_then(Weak::upgrade) {
+            snapshot.frozen.get_or_init(|| tables.snapshot());
+        }
         tables.commit(all)?;
         let number = self.all.commits.fetch_add(1, Ordering::AcqRel) + 1;
         self.last_commit.store(number, Ordering::Release);
@@ -174,7 +224,14 @@ impl Tables for Part {
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(self.now())
+        let mut snapshots = self.all.snapshots.hold();
+        let known = snapshots.entry(self.number).or_default();
+        let snapshot = known.upgrade().unwrap_or_else(|| {
+            let (frozen, tables) = Default::default();
+            Arc::new(PartSnapshot { all: self.all.clone(), number: self.number, frozen, tables })
+        });
+        *known = Arc::downgrade(&snapshot);
+        snapshot
     }
 
     fn persist_handle(&self) -> Arc<dyn Persist> {
@@ -183,6 +240,10 @@ impl Tables for Part {
 
     fn len_bytes(&self) -> u64 {
         self.all.tables.hold().len_bytes()
+    }
+
+    fn spare_len_bytes(&self) -> u64 {
+        self.all.tables.hold().spare_len_bytes()
     }
 }
 

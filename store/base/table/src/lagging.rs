@@ -4,9 +4,11 @@
 //! must catch up from its log. In-memory tables that remember everything would hide bugs in that. **Idea:** each space
 //! keeps the durable state and the state after every commit that no [`Persist::persist`] has covered. The maps are
 //! persistent data structures, so each state costs only what its commit changed. After a power failure, the caller
-//! chooses one of these states. **Invariant:** a power failure leaves the state after some commit, but never an older
+//! chooses one of these states. Durable commits go through the flushes and merges of [`FileSet`](crate::FileSet), and
+//! a power failure leaves what these files contain. **Invariant:** a power failure leaves the state after some commit, but never an older
 //! one than the last persisted one.
 
+use crate::files::MemoryFiles;
 use crate::memory::Maps;
 use crate::{Batch, Bounds, Direction, Engine, Persist, Read, Rows, Snapshot, TableError, TableId, Tables};
 use quorate_types::{Bytes, Lock};
@@ -37,28 +39,36 @@ struct Slots {
 type SlotId = u64;
 
 /// One set of tables.
-#[derive(Default, Debug)]
+#[derive(Clone, Default, Debug)]
 struct Slot {
     durable: Arc<Maps>,
-    /// The states after the commits that are not durable, oldest first. The last one is what readers see.
-    unsynced: Vec<Arc<Maps>>,
+    /// The same rows in files.
+    files: MemoryFiles,
+    /// The commits that are not durable and the states after them, oldest first. The last one is what readers see.
+    unsynced: Vec<(Batch, Arc<Maps>)>,
 }
 
 impl Slot {
     fn visible(&self) -> &Arc<Maps> {
-        self.unsynced.last().unwrap_or(&self.durable)
+        self.unsynced.last().map_or(&self.durable, |(_, state)| state)
     }
 
     /// Makes the first `commits` of the unsynced ones durable and forgets the others.
     fn keep(&mut self, commits: usize) {
-        if let Some(last) = commits.min(self.unsynced.len()).checked_sub(1) {
-            self.durable = self.unsynced.swap_remove(last);
-        }
-        self.unsynced.clear();
+        self.unsynced.truncate(commits);
+        self.durable = self.visible().clone();
+        self.files.flush(self.unsynced.drain(..).map(|(batch, _)| batch));
     }
 
     fn make_durable(&mut self) {
         self.keep(usize::MAX);
+    }
+
+    /// A copy in which all commits are durable.
+    fn durable_copy(&self) -> Slot {
+        let mut copy = self.clone();
+        copy.make_durable();
+        copy
     }
 }
 
@@ -116,8 +126,22 @@ impl LaggingEngine {
         for (id, commits) in kept {
             if let Some(slot) = state.slots.get_mut(&id) {
                 slot.keep(commits);
+                let mut recovered = Maps::default();
+                recovered.apply(&slot.files.recover());
+                slot.durable = Arc::new(recovered);
             }
         }
+    }
+
+    /// Checks that merges bring the files of each space down to twice its rows, and that they finish on a full disk.
+    ///
+    /// # Errors
+    /// What went wrong, and in which space.
+    pub fn check_space(&self) -> Result<(), String> {
+        let state = self.state.hold();
+        state.live.iter().try_for_each(|(space, slot)| {
+            state.slots[slot].files.check_space().map_err(|words| format!("in space {space}, {words}"))
+        })
     }
 
     /// The process ends while the power stays on: everything committed is still there, and as little durable as before.
@@ -151,8 +175,7 @@ impl LaggingEngine {
         let (state, mut copy) = (self.state.hold(), Slots::default());
         for (space, slot) in &state.live {
             let id = copy.new_slot();
-            copy.slots
-                .insert(id, Slot { durable: Arc::clone(state.slots[slot].visible()), unsynced: Vec::new() });
+            copy.slots.insert(id, state.slots[slot].durable_copy());
             copy.live.insert(space.clone(), id);
         }
         LaggingEngine { state: Arc::new(Mutex::new(copy)) }
@@ -162,9 +185,8 @@ impl LaggingEngine {
     pub fn replace(&self, space: &str, copy: &LaggingEngine) {
         let (mut state, copy) = (self.state.hold(), copy.state.hold());
         let Some(copied) = copy.live.get(space) else { return };
-        let durable = Arc::clone(copy.slots[copied].visible());
         let id = state.new_slot();
-        state.slots.insert(id, Slot { durable, unsynced: Vec::new() });
+        state.slots.insert(id, copy.slots[copied].durable_copy());
         state.live.insert(space.to_owned(), id).and_then(|old| state.slots.remove(&old));
     }
 
@@ -247,7 +269,7 @@ impl Tables for LaggingTables {
         }
         Arc::make_mut(&mut self.maps).apply(&batch);
         if let Some(slot) = state.slots.get_mut(&self.place.slot) {
-            slot.unsynced.push(Arc::clone(&self.maps));
+            slot.unsynced.push((batch, Arc::clone(&self.maps)));
         }
         Ok(())
     }

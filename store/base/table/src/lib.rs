@@ -11,6 +11,7 @@
 
 mod batch;
 mod divided;
+mod files;
 mod lagging;
 mod memory;
 mod overlay;
@@ -19,6 +20,7 @@ mod snapshot;
 
 pub use batch::{Batch, Change};
 pub use divided::DividedTables;
+pub use files::{FileSet, Goal, Record, Records, SortedFile, WriteFile};
 pub use lagging::LaggingEngine;
 pub use memory::{MemoryEngine, MemoryTables, is_empty};
 pub use overlay::{Overlay, changed};
@@ -86,6 +88,11 @@ pub trait Tables: Read + Send {
 
     /// Bytes that the tables take where they are kept; never 0.
     fn len_bytes(&self) -> u64;
+
+    /// How many bytes a cleanup may write now without filling the disk.
+    fn spare_len_bytes(&self) -> u64 {
+        u64::MAX
+    }
 }
 
 /// The disk below the tables, for other threads than the one that commits.
@@ -95,6 +102,15 @@ pub trait Persist: Send + Sync {
     /// # Errors
     /// [`TableError`]; then what is durable is unknown, and the node must stop.
     fn persist(&self) -> Result<(), TableError>;
+
+    /// Like [`Persist::persist`], and also waits until the rows that were replaced or deleted before the call have
+    /// left the files. Commits and reads continue meanwhile. Snapshots keep their files until they are dropped.
+    ///
+    /// # Errors
+    /// [`TableError::Full`] if there is no room for a merge; the tables are unchanged. Others as for `persist`.
+    fn defragment(&self) -> Result<(), TableError> {
+        self.persist()
+    }
 
     /// The size of the tables; 0 if they are in memory.
     fn len_bytes(&self) -> u64 {

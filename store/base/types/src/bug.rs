@@ -66,6 +66,7 @@ bugs! {
     LeaseTooLong, "lease-too-long", "A read lease outlasts the followers' election timeout, and ignores clock drift.";
     ReadBeforeApplied, "read-before-applied", "A read is served before its index is applied.";
     SnapshotOverNewer, "snapshot-over-newer", "A snapshot is installed over a log that is ahead of it.";
+    LogDroppedDuringSnapshot, "log-dropped-during-snapshot", "A leader drops the entries after a snapshot while it sends that snapshot.";
     // Leaderless replication.
     SequenceReused, "sequence-reused", "After a crash that may have lost updates, a replica numbers new ones as if nothing was lost.";
     IncarnationUnconfirmed, "incarnation-unconfirmed", "After a clean shutdown, a replica continues to number its updates without \
@@ -186,6 +187,10 @@ bugs! {
     // First start.
     RestoredGroupUnrecorded, "restored-group-unrecorded", "The first voters of a keyspace that began with a backup are not recorded.";
     LostDirectoryVotes, "lost-directory-votes", "A member that lost its data directory votes under its old identity.";
+    // Tables.
+    TombstonesDroppedEarly, "tombstones-dropped-early", "A merge removes tombstones although older files contain their rows.";
+    GarbageIgnored, "garbage-ignored", "Replaced and deleted rows start no merge, so their files stay.";
+    MergeKeepsInputs, "merge-keeps-inputs", "A merge releases its input files only at its end, so it cannot finish on a full disk.";
     // Log.
     IgnoreFailedSync, "ignore-failed-sync", "A failed sync is treated as successful.";
     TornBatchAccepted, "torn-batch-accepted", "Recovery accepts a batch without verifying its checksum.";

@@ -16,6 +16,7 @@
 mod bootstrap_record;
 mod data_dir;
 pub mod disk;
+mod free_space;
 mod gaps;
 mod tables;
 pub mod wal;
@@ -23,6 +24,7 @@ pub mod wal;
 pub use bootstrap_record::BootstrapRecord;
 pub use data_dir::{DataDir, DataDirError, Identity};
 pub use disk::{Disk, DiskError, DiskFile, DiskLock, FaultyDisk, RealDisk};
+pub use free_space::FreeSpace;
 pub use gaps::Gaps;
 pub use quorate_table::REPLACE_MEMBER;
 pub use tables::{DiskEngine, TableOptions};

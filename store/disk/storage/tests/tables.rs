@@ -3,13 +3,14 @@
 use proptest::prelude::*;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{
-    Batch, Direction, Engine, MemoryEngine, Read, Row, Snapshot, TableError, TableId, Tables,
+    Batch, Direction, DividedTables, Engine, MemoryEngine, Read, Row, Snapshot, TableError, TableId, Tables,
 };
-use quorate_types::Bytes;
+use quorate_types::{Bytes, Rng};
 use std::fs;
 use std::ops::Bound;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const SPACE: &str = "orders";
@@ -243,7 +244,7 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
         fs::remove_file(space.join("CURRENT")).expect("it is there");
         fs::remove_dir_all(space.join("1")).expect("it is there");
         fs::create_dir(space.join("1")).expect("room");
-        fs::write(space.join("1").join("current"), b"half").expect("room");
+        fs::write(space.join("1").join("list.new"), b"half").expect("room");
     };
     check("the first start was cut short", &half_made, "");
 }
@@ -263,7 +264,7 @@ fn a_damaged_current_file_is_refused() {
 /// A lost file or directory must not look like a table that was never written.
 #[test]
 fn lost_tables_are_refused_and_nothing_is_removed() {
-    for lost in ["CURRENT", "1", "1/t1", "1/t200", "1/t1/current", "1/t200/tables"] {
+    for lost in ["CURRENT", "1", "1/list", "1/1.sst", "1/2.sst"] {
         let dir = TempDir::new().expect("a directory");
         let engine = engine(dir.path());
         let mut tables = engine.open(SPACE).expect("a new space");
@@ -340,55 +341,112 @@ fn a_crash_leaves_the_state_after_a_commit_that_is_not_older_than_the_last_persi
     assert!(lost > 0, "rows in memory are lost");
 }
 
-/// The list of a table's files: the name of the valid one, and the lists themselves.
-fn lists(tree: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let entries = fs::read_dir(tree).expect("it is there").map(|entry| entry.expect("an entry").path());
-    entries
-        .filter(|path| path.is_file())
-        .map(|path| (path.clone(), fs::read(path).expect("readable")))
-        .collect()
-}
-
-/// A crash after the new list of files of the first table, and before that of the second one.
+/// A crash after new files were written, and before the list that names them.
 #[test]
-fn a_crash_between_two_tables_leaves_the_state_before() {
+fn a_crash_during_a_flush_leaves_the_state_before() {
     let dir = TempDir::new().expect("a directory");
-    let roomy = TableOptions { memtable_bytes: 1 << 20, ..options() };
-    let engine = DiskEngine::new(dir.path(), roomy).expect("a fresh directory");
+    let engine = engine(dir.path());
     let mut tables = engine.open(SPACE).expect("a new space");
     commit(tables.as_mut(), 1);
     tables.persist_handle().persist().expect("the disk works");
-    let generation = dir.path().join(SPACE).join("1");
-    let before = [TABLE_A, TABLE_B].map(|table| (table, lists(&generation.join(format!("t{}", table.0)))));
+    let list = dir.path().join(SPACE).join("1").join("list");
+    let (before, len_bytes) = (fs::read(&list).expect("it is there"), disk_len_bytes(dir.path()));
     commit(tables.as_mut(), 2);
     tables.persist_handle().persist().expect("the disk works");
     drop(tables);
-    let mut saved = Vec::new();
-    for (table, files) in before {
-        for (path, content) in files {
-            if path.ends_with("current") {
-                saved.extend([table.0, content.len() as u8]);
-                saved.extend(&content);
-            }
-            if table == TABLE_B || !path.ends_with("current") {
-                fs::write(path, content).expect("room");
-            }
-        }
-    }
-    fs::write(generation.join("unfinished"), &saved).expect("room");
+    fs::write(&list, &before).expect("room");
     assert_eq!(last_commit(&engine), 1);
-    assert!(!generation.join("unfinished").exists());
-    fs::write(generation.join("unfinished"), &saved[..saved.len() - 1]).expect("room");
+    assert_eq!(disk_len_bytes(dir.path()), len_bytes, "the new files are removed");
+    fs::write(&list, &before[..before.len() - 1]).expect("room");
     assert!(matches!(engine.open(SPACE).err(), Some(TableError::Corrupt { .. })));
 }
 
+/// The size of the files of the first generation.
+fn disk_len_bytes(root: &Path) -> u64 {
+    let entries = fs::read_dir(root.join(SPACE).join("1")).expect("it is there");
+    entries.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len())).sum()
+}
+
+const VALUE_LEN_BYTES: u64 = 1_000;
+
+/// Puts values that cannot be compressed, or deletes them.
+fn change(tables: &mut dyn Tables, keys: impl Iterator<Item = u64>, mut values: Option<&mut Rng>) {
+    for key in keys {
+        let (mut batch, key) = (Batch::new(), Bytes::copy_from_slice(&key.to_be_bytes()));
+        match &mut values {
+            Some(rng) => {
+                batch.put(TABLE_A, key, (0..VALUE_LEN_BYTES).map(|_| rng.next_u64() as u8).collect());
+            }
+            None => batch.delete(TABLE_A, key),
+        }
+        tables.commit(batch).expect("the disk works");
+    }
+}
+
+/// Waits until the files have at most `percent` of the size of this many rows, and one more buffer.
+fn await_size(root: &Path, rows: u64, percent: u64) {
+    let limit = rows * VALUE_LEN_BYTES * percent / 100 + 2 * options().memtable_bytes;
+    let end = Instant::now() + Duration::from_secs(120);
+    while disk_len_bytes(root) > limit {
+        assert!(Instant::now() < end, "{} bytes for {rows} rows", disk_len_bytes(root));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 #[test]
-fn tables_of_an_earlier_release_are_refused() {
-    let dir = TempDir::new().expect("a directory");
-    fs::create_dir_all(dir.path().join(SPACE).join("1").join("keyspaces")).expect("room");
-    fs::write(dir.path().join(SPACE).join("CURRENT"), "1\n").expect("room");
-    let refused = engine(dir.path()).open(SPACE).err().expect("another format").to_string();
-    assert!(refused.contains("an earlier release wrote"), "{refused}");
+fn the_files_follow_the_live_rows() {
+    let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+    let engine = engine(dir.path());
+    let mut tables = engine.open(SPACE).expect("a new space");
+    for round in 0..10 {
+        // As in a history: new rows at the end, and the oldest ones are deleted.
+        change(tables.as_mut(), 100 * round + 100..100 * round + 200, Some(&mut rng));
+        change(tables.as_mut(), 100 * round..100 * round + 100, None);
+    }
+    // The newest snapshot keeps nothing, and deletes reach the files without a request.
+    let newest = tables.snapshot();
+    await_size(dir.path(), 100, 200);
+    assert_eq!(rows(newest.as_ref(), TABLE_A).len(), 100);
+    (0..10).for_each(|_| change(tables.as_mut(), 1_000..1_100, Some(&mut rng)));
+    tables.persist_handle().persist().expect("the disk works");
+    await_size(dir.path(), 2 * 100, 200);
+    assert_eq!(rows(newest.as_ref(), TABLE_A).len(), 100, "an old snapshot keeps only its own files");
+}
+
+#[test]
+fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
+    for reserve_bytes in [0, u64::MAX] {
+        let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+        let options =
+            TableOptions { reserve_bytes: Some(reserve_bytes), memtable_bytes: 128 << 10, ..options() };
+        let engine = DiskEngine::new(dir.path(), options).expect("a fresh directory");
+        let mut tables = engine.open(SPACE).expect("a new space");
+        change(tables.as_mut(), 0..1_000, Some(&mut rng));
+        change(tables.as_mut(), (0..1_000).step_by(5), None);
+        if reserve_bytes == 0 {
+            tables.persist_handle().defragment().expect("the disk works");
+            assert!(disk_len_bytes(dir.path()) < 900 * VALUE_LEN_BYTES);
+        }
+        await_size(dir.path(), 800, 110);
+        drop(tables);
+        assert_eq!(rows(engine.open(SPACE).expect("it is there").as_ref(), TABLE_A).len(), 800);
+    }
+}
+
+#[test]
+fn the_snapshot_of_an_idle_part_keeps_no_files() {
+    let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
+    let engine = engine(dir.path());
+    let all = DividedTables::new(engine.open(SPACE).expect("a new space"));
+    let (mut idle, mut busy) = (all.part(1), all.part(2));
+    change(idle.as_mut(), 0..1, Some(&mut rng));
+    change(busy.as_mut(), 0..500, Some(&mut rng));
+    let snapshot = idle.snapshot();
+    change(busy.as_mut(), 0..500, None);
+    busy.persist_handle().defragment().expect("the disk works");
+    await_size(dir.path(), 1, 200);
+    change(idle.as_mut(), 0..1, None);
+    assert_eq!((rows(snapshot.as_ref(), TABLE_A).len(), rows(idle.as_ref(), TABLE_A).len()), (1, 0));
 }
 
 /// Snapshots stay as they are while their rows are replaced, written to files and merged.

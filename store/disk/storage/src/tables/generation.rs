@@ -1,8 +1,11 @@
 //! One generation of a space: its rows, their directory, and the thread that writes and merges files.
 
 use super::TableOptions;
+use super::directory::Directory;
+use super::file::{Caches, TableFile};
 use super::store::Store;
-use super::trees::Shared;
+use super::worker::Worker;
+use crate::free_space::FreeSpace;
 use quorate_table::TableError;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-/// A directory that only earlier releases made.
-const OLD_FORMAT: &str = "keyspaces";
+/// A cleanup leaves room for this many buffers.
+const UNSPARED_BUFFERS: u64 = 3;
 
 /// Open rows. Once retired, the files are removed when nothing reads them anymore.
 pub(super) struct Generation {
@@ -20,30 +23,25 @@ pub(super) struct Generation {
     worker: Option<JoinHandle<()>>,
     dir: PathBuf,
     number: u64,
+    options: TableOptions,
     retired: AtomicBool,
 }
 
 impl Generation {
-    /// Opens the rows in `dir`, and creates it if it does not exist.
-    pub(super) fn open(dir: &Path, options: &TableOptions, shared: &Shared) -> Result<Self, TableError> {
+    /// Opens the rows in `dir`.
+    pub(super) fn open(dir: &Path, options: &TableOptions, caches: &Caches) -> Result<Self, TableError> {
         let number = dir.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());
-        if dir.join(OLD_FORMAT).exists() {
-            let detail = format!(
-                "an earlier release wrote {}, and this release cannot read it: continue with the earlier one, or {}",
-                dir.display(),
-                crate::REPLACE_MEMBER
-            );
-            return Err(TableError::Io { detail: detail.into() });
-        }
-        let store = Arc::new(Store::open(dir, options, shared)?);
-        let working = Arc::clone(&store);
-        let worker = thread::Builder::new().name("tables".to_owned()).spawn(move || working.work());
+        let directory = Directory::open(dir, options.memtable_bytes / 2, caches)?;
+        let store = Arc::new(Store::new(directory.files().clone(), options.memtable_bytes));
+        let worker = Worker::new(Arc::clone(&store), directory, dir.to_path_buf(), options);
+        let worker = thread::Builder::new().name("tables".to_owned()).spawn(move || worker.run());
         let failed = |source| TableError::Io { detail: format!("cannot start a thread: {source}").into() };
         Ok(Generation {
             store: Some(store),
             worker: Some(worker.map_err(failed)?),
             dir: dir.to_path_buf(),
             number: number.expect("a generation's directory is its number"),
+            options: *options,
             retired: AtomicBool::new(false),
         })
     }
@@ -54,6 +52,14 @@ impl Generation {
 
     pub(super) fn store(&self) -> &Store {
         self.store.as_ref().expect("open until it is dropped")
+    }
+
+    /// How many bytes a cleanup may write now. A small one is always allowed: it frees more than it writes.
+    pub(super) fn spare_len_bytes(&self) -> u64 {
+        let (free, buffer) = (FreeSpace::of(&self.dir, None), self.options.memtable_bytes);
+        free.map_or(u64::MAX, |free| {
+            free.len_bytes.saturating_sub(UNSPARED_BUFFERS * buffer).max(buffer / 16)
+        })
     }
 
     /// Removes the files when the last reader is done.
@@ -68,8 +74,10 @@ impl Drop for Generation {
         if let Some(worker) = self.worker.take() {
             let _ = worker.join();
         }
-        drop(self.store.take());
         if self.retired.load(Ordering::Acquire) {
+            // This also closes them. An open file would keep its space.
+            self.store().newest().versions.newest().files.files().for_each(TableFile::retire);
+            drop(self.store.take());
             // What cannot be removed now is removed when the space is opened again.
             let _ = fs::remove_dir_all(&self.dir);
         }

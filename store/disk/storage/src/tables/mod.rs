@@ -11,18 +11,21 @@
 //!
 //! ```text
 //! <root>/<space>/CURRENT        "<generation>\n"
-//! <root>/<space>/<generation>/  t<number>: the tree of a table, with files of the `lsm-tree` crate
+//! <root>/<space>/<generation>/  the files of all tables, and their list
 //! ```
 
-mod files;
+mod directory;
+mod file;
 mod generation;
-mod readers;
 mod recent;
 mod state;
 mod store;
-mod trees;
+mod versions;
+mod worker;
 
 use crate::disk::{Disk, DiskError, RealDisk, read_file, replace_file};
+use directory::Directory;
+use file::Caches;
 use generation::Generation;
 use quorate_table::{
     Batch, Bounds, Direction, Engine, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
@@ -33,29 +36,35 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
-use trees::Shared;
 
 const CURRENT_FILE: &str = "CURRENT";
 const FIRST_GENERATION: u64 = 1;
 
-/// The maximum length of a row's key; the trees store it in 16 bits.
+/// The maximum length of a row's key; files store it in 16 bits.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 /// Memory and threads for the tables of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TableOptions {
     /// The newest rows of a space are written to files at this size. At least twice as much stays in memory, and up to
-    /// five times as much if the disk is slow.
+    /// five times as much if the disk is slow. A file has half this size.
     pub memtable_bytes: u64,
     /// Block cache for all spaces together.
     pub cache_bytes: u64,
     /// Maximum number of open files for all spaces together, beside those that are being written.
     pub max_open_files: usize,
+    /// With less free space than this, all garbage is merged at once. `None`: see [`crate::FreeSpace::of`].
+    pub reserve_bytes: Option<u64>,
 }
 
 impl Default for TableOptions {
     fn default() -> Self {
-        TableOptions { memtable_bytes: 16 << 20, cache_bytes: 32 << 20, max_open_files: 256 }
+        TableOptions {
+            memtable_bytes: 16 << 20,
+            cache_bytes: 32 << 20,
+            max_open_files: 256,
+            reserve_bytes: None,
+        }
     }
 }
 
@@ -63,7 +72,7 @@ impl Default for TableOptions {
 pub struct DiskEngine {
     root: PathBuf,
     options: TableOptions,
-    shared: Shared,
+    caches: Caches,
     spaces: Mutex<BTreeMap<String, Space>>,
 }
 
@@ -104,14 +113,14 @@ impl DiskEngine {
         Ok(DiskEngine {
             root: root.to_path_buf(),
             options,
-            shared: Shared::new(&options),
+            caches: Caches::new(options.cache_bytes, options.max_open_files),
             spaces: Mutex::default(),
         })
     }
 
     fn open_generation(&self, space: &str, number: u64) -> Result<Arc<Generation>, TableError> {
         let dir = self.generation_dir(space, number);
-        Generation::open(&dir, &self.options, &self.shared).map(Arc::new)
+        Generation::open(&dir, &self.options, &self.caches).map(Arc::new)
     }
 
     fn space_dir(&self, space: &str) -> PathBuf {
@@ -131,12 +140,12 @@ impl DiskEngine {
         let Some(content) = read_file(&RealDisk, &file).map_err(disk_error)? else {
             // An interrupted first start leaves a generation without tables. Any other one has lost this file.
             for number in generations(&dir)? {
-                if !trees::tables_in(&self.generation_dir(space, number))?.is_empty() {
-                    return Err(files::missing(&file));
+                if !directory::numbers_in(&self.generation_dir(space, number))?.is_empty() {
+                    return Err(directory::missing(&file));
                 }
             }
             remove_generations(&dir, |_| false)?;
-            drop(self.open_generation(space, FIRST_GENERATION)?);
+            Directory::create(&self.generation_dir(space, FIRST_GENERATION))?;
             write_current(&dir, FIRST_GENERATION)?;
             return Ok(FIRST_GENERATION);
         };
@@ -183,6 +192,7 @@ impl Engine for DiskEngine {
                 None => remove_dir(&self.generation_dir(space, known.newest))?,
             }
         }
+        Directory::create(&self.generation_dir(space, known.newest + 1))?;
         let generation = self.open_generation(space, known.newest + 1)?;
         known.newest += 1;
         known.live.push(Arc::downgrade(&generation));
@@ -234,8 +244,8 @@ impl Tables for DiskTables {
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.generation.store().add_reader(&self.state);
-        Arc::new(DiskSnapshot { state: self.state.clone(), generation: Arc::clone(&self.generation) })
+        self.state.versions.add_reader(self.state.commit);
+        Arc::new(DiskSnapshot { state: self.state.clone(), _generation: Arc::clone(&self.generation) })
     }
 
     fn persist_handle(&self) -> Arc<dyn Persist> {
@@ -245,12 +255,16 @@ impl Tables for DiskTables {
     fn len_bytes(&self) -> u64 {
         self.generation.store().len_bytes().max(1)
     }
+
+    fn spare_len_bytes(&self) -> u64 {
+        self.generation.spare_len_bytes()
+    }
 }
 
 /// The fields are dropped in this order: the generation, which may remove its files, last.
 struct DiskSnapshot {
     state: CommittedState,
-    generation: Arc<Generation>,
+    _generation: Arc<Generation>,
 }
 
 impl Read for DiskSnapshot {
@@ -265,13 +279,13 @@ impl Read for DiskSnapshot {
 
 impl Snapshot for DiskSnapshot {
     fn tables(&self) -> Vec<TableId> {
-        self.state.trees.iter().map(|(table, _)| table).collect()
+        self.state.tables()
     }
 }
 
 impl Drop for DiskSnapshot {
     fn drop(&mut self) {
-        self.generation.store().remove_reader(&self.state);
+        self.state.versions.remove_reader(self.state.commit);
     }
 }
 
@@ -282,6 +296,10 @@ struct DiskPersist {
 impl Persist for DiskPersist {
     fn persist(&self) -> Result<(), TableError> {
         self.generation.store().persist()
+    }
+
+    fn defragment(&self) -> Result<(), TableError> {
+        self.generation.store().defragment()
     }
 
     fn len_bytes(&self) -> u64 {

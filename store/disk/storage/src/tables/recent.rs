@@ -3,10 +3,9 @@
 //! **Problem.** A map that is always sorted compares each new key with about twenty others, but most tables are
 //! written and hardly ever read. **Idea.** A commit appends its rows. The first lookup of a key adds all rows to an
 //! index, and the first scan of a range sorts them. Later ones only add what is new. **Invariant.** Rows are never
-//! changed or removed, so a state consists of the rows with numbers below its end.
+//! changed or removed, so a state consists of the rows up to its last commit.
 
-use lsm_tree::{InternalValue, SeqNo, ValueType};
-use quorate_table::{Bounds, Change, Direction};
+use quorate_table::{Bounds, Change, Direction, Record};
 use quorate_types::Bytes;
 use std::collections::HashMap;
 use std::ops::{Bound, Range};
@@ -28,7 +27,7 @@ struct Row {
     key: Bytes,
     value: Value,
     /// The number of its commit.
-    number: SeqNo,
+    number: u64,
     /// Where the previous row with this key is, once this one is in the index.
     previous: Option<u32>,
 }
@@ -128,7 +127,7 @@ impl RecentRows {
     }
 
     /// Adds the change of a row by the commit with this number.
-    pub(super) fn push(&self, change: Change, number: SeqNo) {
+    pub(super) fn push(&self, change: Change, number: u64) {
         self.write().push(Row { key: change.key, value: change.value, number, previous: None });
     }
 
@@ -137,8 +136,8 @@ impl RecentRows {
         self.read().len_bytes
     }
 
-    /// What the state with this end has for the key. `None` if these rows do not say.
-    pub(super) fn get(&self, key: &[u8], end: SeqNo) -> Option<Value> {
+    /// What the state after `commit` has for the key. `None` if these rows do not say.
+    pub(super) fn get(&self, key: &[u8], commit: u64) -> Option<Value> {
         let mut rows = self.read();
         if rows.indexed < rows.len {
             drop(rows);
@@ -147,7 +146,7 @@ impl RecentRows {
         }
         let mut at = rows.index.get(key).copied();
         while let Some(row) = at.map(|at| rows.row(at)) {
-            if row.number < end {
+            if row.number <= commit {
                 return Some(row.value.clone());
             }
             at = row.previous;
@@ -155,13 +154,13 @@ impl RecentRows {
         None
     }
 
-    /// What the state with this end has between the bounds, deleted rows included. Of equal keys in several parts,
+    /// What the state after `commit` has between the bounds, deleted rows included. Of equal keys in several parts,
     /// the row in the last part counts.
     pub(super) fn range(
         self: &Arc<Self>,
         (from, to): Bounds<'_>,
         direction: Direction,
-        end: SeqNo,
+        commit: u64,
     ) -> Vec<RecentRange> {
         let mut rows = self.read();
         if rows.sorted < rows.len {
@@ -183,7 +182,7 @@ impl RecentRows {
             let first = run.partition_point(|at| is_before(&rows.row(*at).key));
             let len = run[first..].partition_point(|at| !is_after(&rows.row(*at).key));
             let rest = first..first + len;
-            (len > 0).then(|| RecentRange { rows: self.clone(), run: run.clone(), rest, direction, end })
+            (len > 0).then(|| RecentRange { rows: self.clone(), run: run.clone(), rest, direction, commit })
         };
         rows.runs.iter().filter_map(part).collect()
     }
@@ -198,21 +197,16 @@ impl RecentRows {
     }
 
     /// The last row of each key, sorted by key, after [`RecentRows::close`].
-    pub(super) fn last_rows(&self) -> impl Iterator<Item = InternalValue> {
+    pub(super) fn last_rows(&self) -> Vec<Record> {
         let rows = self.read();
         let mut order = rows.order(0);
         order.dedup_by(|next, kept| rows.row(*next).key == rows.row(*kept).key);
         drop(rows);
-        order.into_iter().map(|at| {
+        let record = |at| {
             let rows = self.read();
-            let Row { key, value, number, .. } = rows.row(at);
-            match value {
-                Some(value) => {
-                    InternalValue::from_components(key.clone(), value.clone(), *number, ValueType::Value)
-                }
-                None => InternalValue::new_tombstone(key.clone(), *number),
-            }
-        })
+            (rows.row(at).key.clone(), rows.row(at).value.clone())
+        };
+        order.into_iter().map(record).collect()
     }
 }
 
@@ -223,7 +217,7 @@ pub(super) struct RecentRange {
     /// What is left of `run`.
     rest: Range<usize>,
     direction: Direction,
-    end: SeqNo,
+    commit: u64,
 }
 
 impl Iterator for RecentRange {
@@ -248,7 +242,7 @@ impl Iterator for RecentRange {
             if versions.is_empty() {
                 return None;
             }
-            if let Some(row) = versions.iter().map(|at| rows.row(*at)).find(|row| row.number < self.end) {
+            if let Some(row) = versions.iter().map(|at| rows.row(*at)).find(|row| row.number <= self.commit) {
                 return Some((row.key.clone(), row.value.clone()));
             }
         }

@@ -1,0 +1,160 @@
+//! A file with sorted rows, in the format of the `lsm-tree` crate.
+
+use lsm_tree::config::BloomConstructionPolicy;
+use lsm_tree::table::Writer;
+use lsm_tree::table::filter::standard_bloom::Builder as Filter;
+use lsm_tree::{
+    Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, Table, ValueType,
+};
+use quorate_table::{Bounds, Direction, Record, Records, SortedFile, TableError};
+use quorate_types::Bytes;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+const BLOCK_BYTES: u32 = 4096;
+/// A machine reads missing keys as often as existing ones, so each file has a Bloom filter in memory.
+const FILTER_BITS_PER_KEY: f32 = 10.0;
+
+/// The block cache and the open files of all spaces.
+#[derive(Clone)]
+pub(super) struct Caches {
+    blocks: Arc<Cache>,
+    files: Arc<DescriptorTable>,
+    /// Files of different directories have the same numbers, so each directory needs an id here.
+    id: u64,
+    next_id: Arc<AtomicU64>,
+}
+
+impl Caches {
+    pub(super) fn new(cache_bytes: u64, max_open_files: usize) -> Self {
+        let blocks = Arc::new(Cache::with_capacity_bytes(cache_bytes));
+        Caches {
+            blocks,
+            files: Arc::new(DescriptorTable::new(max_open_files)),
+            id: 0,
+            next_id: Arc::default(),
+        }
+    }
+
+    /// The same caches, for the files of another directory.
+    pub(super) fn for_directory(&self) -> Caches {
+        Caches { id: self.next_id.fetch_add(1, Ordering::Relaxed), ..self.clone() }
+    }
+}
+
+/// An open file.
+#[derive(Clone)]
+pub(super) struct TableFile(Table);
+
+impl TableFile {
+    /// Creates the file `path`, durably. `records` are sorted and not empty.
+    pub(super) fn write(
+        path: &Path,
+        number: u64,
+        records: &[Record],
+        compression: CompressionType,
+    ) -> Result<(), TableError> {
+        let write = || {
+            let mut writer = Writer::new(path.to_path_buf(), number, 0)?
+                .use_data_block_size(BLOCK_BYTES)
+                .use_data_block_compression(compression)
+                .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY))
+                .use_partitioned_index();
+            for (key, value) in records {
+                writer.write(match value {
+                    Some(value) => {
+                        InternalValue::from_components(key.clone(), value.clone(), 0, ValueType::Value)
+                    }
+                    None => InternalValue::new_tombstone(key.clone(), 0),
+                })?;
+            }
+            writer.finish()
+        };
+        write().map(drop).map_err(|failure| error(path, failure))
+    }
+
+    pub(super) fn open(path: &Path, caches: &Caches) -> Result<TableFile, TableError> {
+        let (blocks, files) = (caches.blocks.clone(), Some(caches.files.clone()));
+        // Each block has a checksum. That of the whole file is not used.
+        let table = Table::recover(
+            PathBuf::from(path),
+            Checksum::from_raw(0),
+            0,
+            caches.id,
+            blocks,
+            files,
+            true,
+            true,
+        );
+        table.map(TableFile).map_err(|failure| error(path, failure))
+    }
+
+    /// Removes the file when its last reader is done.
+    pub(super) fn retire(&self) {
+        self.0.is_deleted.store(true, Ordering::Release);
+    }
+
+    fn records(&self, rows: impl Iterator<Item = lsm_tree::Result<InternalValue>> + 'static) -> Records {
+        let table = self.0.clone();
+        Box::new(rows.map(move |row| row.map(record).map_err(|failure| error(&table.path, failure))))
+    }
+}
+
+fn record(row: InternalValue) -> Record {
+    let value = (!row.key.is_tombstone()).then(|| Bytes::from(row.value));
+    (Bytes::from(row.key.user_key), value)
+}
+
+impl SortedFile for TableFile {
+    fn number(&self) -> u64 {
+        self.0.id()
+    }
+
+    fn keys(&self) -> (&[u8], &[u8]) {
+        (self.0.metadata.key_range.min(), self.0.metadata.key_range.max())
+    }
+
+    fn len_bytes(&self) -> u64 {
+        self.0.metadata.file_size
+    }
+
+    fn has_tombstones(&self) -> bool {
+        self.0.metadata.tombstone_count > 0
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, TableError> {
+        let row = self.0.get(key, SeqNo::MAX, Filter::get_hash(key));
+        Ok(row.map_err(|failure| error(&self.0.path, failure))?.map(|row| record(row).1))
+    }
+
+    fn range(&self, (from, to): Bounds<'_>, direction: Direction) -> Records {
+        let rows = self.0.range((from.map(Slice::from), to.map(Slice::from)));
+        match direction {
+            Direction::Forward => self.records(rows),
+            Direction::Backward => self.records(rows.rev()),
+        }
+    }
+
+    fn scan(&self) -> Records {
+        match self.0.scan() {
+            Ok(rows) => self.records(rows),
+            Err(failure) => self.records(std::iter::once(Err(failure))),
+        }
+    }
+}
+
+fn error(path: &Path, error: lsm_tree::Error) -> TableError {
+    let lsm_tree::Error::Io(source) = error else {
+        return TableError::Corrupt { detail: format!("{}: {error:?}", path.display()).into() };
+    };
+    let detail = format!("{}: {source}", path.display()).into();
+    match source.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => TableError::Full,
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+            TableError::Corrupt { detail }
+        }
+        _ => TableError::Io { detail },
+    }
+}

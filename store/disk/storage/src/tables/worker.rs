@@ -1,0 +1,139 @@
+//! The thread that flushes and merges the files of a space. [`quorate_table::FileSet`] decides what is merged.
+
+use super::TableOptions;
+use super::directory::{Directory, Files};
+use super::state::Buffer;
+use super::store::{Jobs, Store};
+use crate::free_space::FreeSpace;
+use lsm_tree::CompressionType;
+use quorate_table::{Goal, Record, TableError, WriteFile};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often an idle worker checks the free space.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Deletes are flushed after this time, so that their space is freed even if nothing else is written.
+const DELETES_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of merge steps before each flush, while flushes outrun merges.
+const CATCH_UP_STEPS: usize = 8;
+/// A flush on a full disk is tried this often before the tables fail. Other threads free space meanwhile.
+const FLUSH_ATTEMPTS: usize = 20;
+const FLUSH_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Worker {
+    store: Arc<Store>,
+    directory: Directory,
+    path: PathBuf,
+    reserve_bytes: Option<u64>,
+    /// The request to defragment whose merges are in progress.
+    defragmenting: Option<u64>,
+    flushed_at: Instant,
+    /// Flushed buffers that readers still use. Their memory is freed here, and not by commits.
+    flushed: Vec<Arc<Buffer>>,
+}
+
+impl Worker {
+    pub(super) fn new(
+        store: Arc<Store>,
+        directory: Directory,
+        path: PathBuf,
+        options: &TableOptions,
+    ) -> Worker {
+        let (reserve_bytes, flushed_at) = (options.reserve_bytes, Instant::now());
+        Worker { store, directory, path, reserve_bytes, defragmenting: None, flushed_at, flushed: Vec::new() }
+    }
+
+    /// Works until [`Store::stop`] or an error.
+    pub(super) fn run(mut self) {
+        if let Err(error) = self.work() {
+            self.store.on_failed(error);
+        }
+    }
+
+    fn work(&mut self) -> Result<(), TableError> {
+        let mut timeout = Duration::ZERO;
+        while let Some(Jobs { full, defragment }) = self.store.jobs(timeout) {
+            self.flushed.retain(|buffer| Arc::strong_count(buffer) > 1);
+            if self.defragmenting.is_none() && defragment.is_some() {
+                self.directory.files_mut().plan(Goal::Defragment);
+                self.defragmenting = defragment;
+            }
+            let is_busy = match full {
+                Some((buffer, commit)) => self.flush(buffer, commit).map(|()| true)?,
+                None => self.merge()?,
+            };
+            if self.flushed_at.elapsed() >= DELETES_INTERVAL {
+                self.store.flush_deletes();
+            }
+            timeout = if is_busy { Duration::ZERO } else { IDLE_INTERVAL };
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, buffer: Arc<Buffer>, commit: u64) -> Result<(), TableError> {
+        // One step in any case, so that constant flushes delay no merge for ever.
+        self.merge()?;
+        for _ in 1..CATCH_UP_STEPS {
+            if !self.directory.files().is_behind() || !self.merge()? {
+                break;
+            }
+        }
+        let flush = |files: &mut Files, write: WriteFile<'_, _>| {
+            for (table, rows) in buffer.iter() {
+                let records: Vec<Record> = rows.last_rows();
+                files.flush(table, &records, write)?;
+            }
+            Ok(true)
+        };
+        for attempt in 1.. {
+            match self.directory.change(CompressionType::None, flush) {
+                Err(TableError::Full) if attempt < FLUSH_ATTEMPTS => std::thread::sleep(FLUSH_PAUSE),
+                done => {
+                    done?;
+                    break;
+                }
+            }
+        }
+        self.store.on_flushed(self.directory.files().clone(), commit);
+        self.flushed.push(buffer);
+        self.flushed_at = Instant::now();
+        Ok(())
+    }
+
+    /// Executes one merge step. Returns false if there is nothing to merge, or no room for it.
+    fn merge(&mut self) -> Result<bool, TableError> {
+        let free = FreeSpace::of(&self.path, self.reserve_bytes);
+        let is_low = free.is_some_and(FreeSpace::is_low);
+        if is_low {
+            self.store.flush_deletes();
+        }
+        if !self.directory.files().is_reclaiming() {
+            self.end_defragmenting(true);
+        }
+        // Garbage must not use the space that writes need before they reach the reserve.
+        let headroom = free.map_or(u64::MAX, |free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
+        let is_tight = is_low || self.directory.files().garbage_len_bytes() > headroom;
+        if !self.directory.files_mut().plan(if is_tight { Goal::LowDisk } else { Goal::Bounded }) {
+            return Ok(false);
+        }
+        let free_len_bytes = free.map_or(u64::MAX, |free| free.len_bytes);
+        match self.directory.change(CompressionType::Lz4, |files, write| files.merge(free_len_bytes, write)) {
+            Ok(true) => {
+                self.store.on_merged(self.directory.files().clone());
+                Ok(true)
+            }
+            Ok(false) | Err(TableError::Full) => {
+                self.end_defragmenting(false);
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn end_defragmenting(&mut self, has_succeeded: bool) {
+        if let Some(request) = self.defragmenting.take() {
+            self.store.on_defragmented(request, has_succeeded);
+        }
+    }
+}
