@@ -99,8 +99,11 @@ impl Dataset {
     /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current
     /// state. Commit them together with the index of the last applied log entry, once that entry is committed, and
     /// before the next call.
-    pub fn stage(&mut self, batch: &mut Batch) {
-        self.state.stage(batch);
+    ///
+    /// Also rewrites some old rows to free their pages, if that needs at most `spare_bytes` on the disk. Returns whether
+    /// another call would continue with that, even if nothing changes.
+    pub fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
+        self.state.stage(batch, spare_bytes)
     }
 
     /// Applies an effect.

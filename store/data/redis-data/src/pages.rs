@@ -22,6 +22,8 @@ const OLD_MAX_BYTES: u64 = 4 << 10;
 const CARRIED_MIN: usize = 1_024;
 const CARRIED_FOR_EACH: usize = 2;
 const CARRIED_MAX: usize = 16_384;
+/// Without changes, no client waits, so a call writes this many.
+const CARRIED_WHEN_IDLE: usize = 8_192;
 /// How many obsolete pages are removed with each call, plus some for each written page, so that none are left in the
 /// end.
 const REMOVED_MIN: u64 = 256;
@@ -45,10 +47,23 @@ pub(crate) struct Pages {
     /// The size of the newest generation, and its size when it became complete.
     len_bytes: u64,
     complete_len_bytes: u64,
+    /// The memory of the data when the newest generation became complete, or at the first call after loading.
+    complete_memory_bytes: Option<u64>,
+    /// The memory of the data when the newest generation began. `None` after rows were added to a complete one.
+    began_with_memory_bytes: Option<u64>,
     /// The number of changed rows in the last call.
     rows: usize,
     /// The first page of this call.
     staged_from: u64,
+}
+
+/// What decides whether rows are written again.
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    /// The memory of the data.
+    pub(crate) memory_bytes: u64,
+    /// How much the disk has room for.
+    pub(crate) spare_bytes: u64,
 }
 
 /// The type of a row.
@@ -96,24 +111,58 @@ impl Pages {
         of_newest.chain((oldest..self.first).rev().map(move |number| (older, number)))
     }
 
+    /// About the size of a new generation, if the data needs `memory_bytes` now. It is less after deletes.
+    fn live_len_bytes(&self, memory_bytes: u64) -> u64 {
+        let before = self.complete_memory_bytes.unwrap_or(memory_bytes).max(1);
+        let scaled = u128::from(self.complete_len_bytes) * u128::from(memory_bytes) / u128::from(before);
+        u64::try_from(scaled).unwrap_or(u64::MAX).min(memory_bytes)
+    }
+
+    /// Whether a generation should begin: half of the pages are obsolete, or they are much larger than the memory.
+    fn is_due(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
+        let live = self.live_len_bytes(memory_bytes);
+        let limit = (2 * live.min(self.complete_len_bytes)).min(memory_bytes + memory_bytes / 2);
+        let is_complete = !self.needs_older && self.oldest == self.first;
+        // Without a change, another generation would be no smaller.
+        let has_changed = self.began_with_memory_bytes != Some(memory_bytes);
+        self.len_bytes > limit + OLD_MAX_BYTES && is_complete && has_changed && live <= spare_bytes
+    }
+
+    /// Whether old rows wait to be written again, and the disk has room for all of them.
+    fn may_carry(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
+        self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(self.len_bytes) <= spare_bytes
+    }
+
+    /// Whether another call would free space, even if nothing changes.
+    pub(crate) fn has_work(&self, sizes: Sizes) -> bool {
+        self.is_due(sizes) || self.may_carry(sizes) || (!self.needs_older && self.oldest < self.first)
+    }
+
     /// Starts a generation if it is time. Returns how many old rows to write again now.
-    pub(crate) fn begin(&mut self) -> usize {
-        let has_old = self.len_bytes > 2 * self.complete_len_bytes + OLD_MAX_BYTES;
-        if has_old && !self.needs_older && self.oldest == self.first {
+    pub(crate) fn begin(&mut self, sizes: Sizes) -> usize {
+        self.complete_memory_bytes.get_or_insert(sizes.memory_bytes);
+        if self.is_due(sizes) {
             self.generation += 1;
             (self.first, self.needs_older, self.len_bytes) = (self.next, true, 0);
+            self.began_with_memory_bytes = Some(sizes.memory_bytes);
         }
-        let changed = std::mem::take(&mut self.rows);
         self.staged_from = self.next;
-        let carried = (CARRIED_MIN + CARRIED_FOR_EACH * changed).min(CARRIED_MAX.max(changed));
-        if self.needs_older { carried } else { 0 }
+        match std::mem::take(&mut self.rows) {
+            _ if !self.may_carry(sizes) => 0,
+            0 => CARRIED_WHEN_IDLE,
+            changed => (CARRIED_MIN + CARRIED_FOR_EACH * changed).min(CARRIED_MAX.max(changed)),
+        }
     }
 
     /// Ends a call after all changes and `carried` old rows were written. If the newest generation `is_complete`,
     /// removes some of the older pages.
-    pub(crate) fn end(&mut self, is_complete: bool, carried: usize, batch: &mut Batch) {
+    pub(crate) fn end(&mut self, is_complete: bool, carried: usize, memory_bytes: u64, batch: &mut Batch) {
         self.rows = self.rows.saturating_sub(carried);
+        if !self.needs_older && self.next > self.staged_from {
+            self.began_with_memory_bytes = None;
+        }
         if self.needs_older && is_complete {
+            self.complete_memory_bytes = Some(memory_bytes);
             GENERATION_COMPLETE.reach();
             (self.needs_older, self.complete_len_bytes) = (false, self.len_bytes);
         }
@@ -143,8 +192,7 @@ impl Pages {
             len_bytes: input.varint()?,
             complete_len_bytes: input.varint()?,
             needs_older: input.bool()?,
-            rows: 0,
-            staged_from: 0,
+            ..Pages::default()
         };
         let is_sane =
             pages.oldest <= pages.first && pages.first <= pages.next && pages.len_bytes < u64::MAX / 4;

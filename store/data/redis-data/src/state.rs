@@ -10,7 +10,7 @@ use crate::effect::{Applied, Effect};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::locks::Promises;
-use crate::pages::Pages;
+use crate::pages::{Pages, Sizes};
 use crate::rows::{self, Stored};
 use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
@@ -128,8 +128,9 @@ impl ReplicatedState {
         applied
     }
 
-    pub(crate) fn stage(&mut self, batch: &mut Batch) {
-        rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), batch);
+    pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
+        let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
+        rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
     }
 
     /// Starts recording, or stops and forgets everything recorded.

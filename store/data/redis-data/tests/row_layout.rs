@@ -85,7 +85,7 @@ type Row = (u8, Vec<u8>, Vec<u8>);
 
 fn rows(mut dataset: Dataset) -> Vec<Row> {
     let mut batch = Batch::new();
-    dataset.stage(&mut batch);
+    dataset.stage(&mut batch, u64::MAX);
     let row =
         |change: quorate_table::Change| (change.table.0, change.key.to_vec(), change.value.unwrap().to_vec());
     let mut rows: Vec<Row> = batch.into_iter().map(row).collect();

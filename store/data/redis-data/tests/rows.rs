@@ -23,7 +23,7 @@ fn run(dataset: &mut Dataset, words: &[&[u8]]) {
 
 fn stage(dataset: &mut Dataset) -> Batch {
     let mut batch = Batch::new();
-    dataset.stage(&mut batch);
+    dataset.stage(&mut batch, u64::MAX);
     batch
 }
 
@@ -267,4 +267,46 @@ fn a_dataset_can_be_loaded_in_pieces() {
         all.extend(piece);
     }
     assert_eq!(all, sizes(&dataset));
+}
+
+fn pages_len_bytes(tables: &MemoryTables) -> usize {
+    let rows = |table| tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
+    TABLES.into_iter().flat_map(rows).map(|row| row.unwrap().1.len()).sum()
+}
+
+/// Stages as an idle node does, until nothing is left to free.
+fn settle(dataset: &mut Dataset, tables: &mut MemoryTables, spare_bytes: u64) {
+    for calls in 0.. {
+        assert!(calls < 100, "the cleanup ends");
+        let mut batch = Batch::new();
+        let has_work = dataset.stage(&mut batch, spare_bytes);
+        tables.commit(batch).unwrap();
+        if !has_work {
+            break;
+        }
+    }
+}
+
+#[test]
+fn deletes_free_their_pages_without_further_writes_if_the_disk_has_room() {
+    let deletes: [fn(&mut Dataset, &[u8]); 3] = [
+        |dataset, key| run(dataset, &[b"DEL", key]),
+        |dataset, key| run(dataset, &[b"SET", key, b"short"]),
+        |dataset, key| run(dataset, &[b"PEXPIREAT", key, b"-1"]),
+    ];
+    for delete in deletes {
+        let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
+        let keys = || (0..10_000).map(|number: u32| number.to_string().into_bytes());
+        keys().for_each(|key| run(&mut dataset, &[b"SET", &key, &[7; 1_000]]));
+        settle(&mut dataset, &mut tables, u64::MAX);
+        keys().skip(3_000).for_each(|key| delete(&mut dataset, &key));
+        settle(&mut dataset, &mut tables, 1_000_000);
+        assert!((10_000_000..11_000_000).contains(&pages_len_bytes(&tables)), "no room for a new generation");
+        settle(&mut dataset, &mut tables, u64::MAX);
+        assert!(pages_len_bytes(&tables) < 3_500_000, "{}", pages_len_bytes(&tables));
+        assert_eq!(Dataset::load(&tables, 1).unwrap().state_hash(), dataset.state_hash());
+        run(&mut dataset, &[b"FLUSHALL"]);
+        settle(&mut dataset, &mut tables, 0);
+        assert!(pages_len_bytes(&tables) < 1_000, "{}", pages_len_bytes(&tables));
+    }
 }

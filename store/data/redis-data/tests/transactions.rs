@@ -154,7 +154,7 @@ fn a_promise_locks_its_keys_until_it_is_finished() {
     assert_eq!(dataset.state_hash(), replica.state_hash());
     let mut tables = MemoryTables::default();
     let mut batch = Batch::new();
-    replica.stage(&mut batch);
+    replica.stage(&mut batch, u64::MAX);
     tables.commit(batch).unwrap();
     let restarted = Dataset::load(&tables, 1).unwrap();
     for data in [&dataset, &replica, &restarted] {

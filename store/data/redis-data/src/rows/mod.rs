@@ -7,7 +7,7 @@
 //!
 //! **Problem:** a normal table must sort, merge and index its rows again and again, so that it can find each one
 //! quickly. But nobody reads single rows while the data is in memory. **Idea:** rows are stored in *pages*, in the
-//! order in which they were written, and a newer row replaces an older one. When half of the data is obsolete, a new
+//! order in which they were written, and a newer row replaces an older one. When much of the data is obsolete, a new
 //! *generation* of pages begins. All current rows are gradually written to it from memory, and then the older pages are
 //! removed. **Invariant:** the current row of each name is in the newest generation or, while that is incomplete, in
 //! the previous one.
@@ -56,7 +56,7 @@ pub(crate) use load::{Piece, Stored, load, pieces};
 use crate::database::Database;
 use crate::entry::Entry;
 use crate::incarnation::Incarnation;
-use crate::pages::{self, Kind, Pages, Writer};
+use crate::pages::{self, Kind, Pages, Sizes, Writer};
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_table::{Batch, TableError, TableId};
@@ -88,8 +88,15 @@ fn put_entry(entry: &Entry, out: &mut Vec<u8>) {
 }
 
 /// Adds the rows of everything that has changed since the last call to `batch`. `next` is the first unused incarnation.
-pub(crate) fn stage(databases: &mut [Database], pages: &mut Pages, next: Incarnation, batch: &mut Batch) {
-    let granted = pages.begin();
+/// Returns whether another call would free space.
+pub(crate) fn stage(
+    databases: &mut [Database],
+    pages: &mut Pages,
+    next: Incarnation,
+    sizes: Sizes,
+    batch: &mut Batch,
+) -> bool {
+    let granted = pages.begin(sizes);
     let (mut room, generation) = (granted, pages.generation());
     databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut room));
     let mut writer = Writer::new(pages, batch);
@@ -116,11 +123,12 @@ pub(crate) fn stage(databases: &mut [Database], pages: &mut Pages, next: Incarna
     }
     writer.end();
     let is_complete = databases.iter().all(|database| database.keys().all().left() == 0);
-    pages.end(is_complete, granted - room, batch);
+    pages.end(is_complete, granted - room, sizes.memory_bytes, batch);
     let mut row = vec![FORMAT];
     row.put_varint(next.0);
     row.put_varint(databases.len() as u64);
     databases.iter().for_each(|database| row.put_varint(database.keys().incarnation().0));
     pages.put(&mut row);
     batch.put(DATASET, Bytes::from_static(DATASET_KEY), row.into());
+    pages.has_work(sizes)
 }

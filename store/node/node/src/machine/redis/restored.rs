@@ -8,7 +8,7 @@ use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{TableError, Tables};
-use quorate_types::{Bytes, LogIndex, StateHash, Term};
+use quorate_types::{Bytes, LogIndex, StateHash, Term, Time};
 
 /// Rows are written after this many commands.
 const COMMANDS_MAX: usize = 4_096;
@@ -82,6 +82,6 @@ impl RestoredRedis {
         let (last, moment) = (EntrySequence::default(), Moment::NONE);
         let position = Position { at, last, moment, is_deleted: false };
         self.commands = 0;
-        self.tables.commit(Rows::default().stage(&mut self.dataset, &position))
+        self.tables.commit(Rows::default().stage(Time(0), &mut self.dataset, &position, 0))
     }
 }

@@ -24,6 +24,8 @@ const EFFECTS_MAX: usize = 4_096;
 pub(super) const UNWRITTEN_LEN_BYTES: usize = 32 << 20;
 /// or after this time.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while old pages are being freed, and clients write little.
+const CLEANUP_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Rows {
@@ -77,11 +79,18 @@ impl Rows {
         self.effects >= EFFECTS_MAX || self.due_at.is_some_and(|at| at <= now)
     }
 
-    /// Everything that changed, and its position.
-    pub fn stage(&mut self, dataset: &mut Dataset, position: &Position) -> Batch {
+    /// Everything that changed, and its position. The disk has room for a cleanup of `spare_bytes`.
+    pub fn stage(
+        &mut self,
+        now: Time,
+        dataset: &mut Dataset,
+        position: &Position,
+        spare_bytes: u64,
+    ) -> Batch {
         let mut batch = Batch::new();
-        dataset.stage(&mut batch);
-        (self.effects, self.due_at) = (0, None);
+        let has_work = dataset.stage(&mut batch, spare_bytes);
+        let interval = if self.effects < EFFECTS_MAX / 16 { CLEANUP_INTERVAL } else { INTERVAL };
+        (self.effects, self.due_at) = (0, has_work.then_some(now + interval));
         batch.put(TABLE, Bytes::from_static(POSITION), position.encode());
         batch
     }

@@ -465,7 +465,7 @@ mod tests {
         let mut tables = MemoryTables::default();
         let mut before = SpeculativeReplica::of(&tables);
         before.set_unix_time(Time::from_millis(5), UnixMs(STOPPED));
-        tables.commit(before.stage(Time::from_millis(5), Configuration::default()).1).unwrap();
+        tables.commit(before.stage(Time::from_millis(5), Configuration::default(), 0).1).unwrap();
         let mut replica = SpeculativeReplica::of(&tables);
         replica.set_unix_time(now, UnixMs(STOPPED + HOUR_MS as i64));
         replica.on_message(now, ToMachine::LeaderChanged { term: Term(2) }, &mut Vec::new());

@@ -50,11 +50,16 @@ impl SpeculativeReplica {
     ///
     /// # Panics
     /// If [`SpeculativeReplica::may_stage`] returns false.
-    pub fn stage(&mut self, now: Time, configuration: Configuration) -> (SnapshotMeta, Batch) {
+    pub fn stage(
+        &mut self,
+        now: Time,
+        configuration: Configuration,
+        spare_bytes: u64,
+    ) -> (SnapshotMeta, Batch) {
         assert!(self.may_stage(), "tables contain only committed data");
         let (index, term) = self.applied();
         let position = self.position(now, SnapshotMeta { index, term, configuration });
-        let batch = self.rows.stage(&mut self.dataset, &position);
+        let batch = self.rows.stage(now, &mut self.dataset, &position, spare_bytes);
         (position.at, batch)
     }
 
