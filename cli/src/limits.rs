@@ -2,10 +2,12 @@
 
 use crate::failure::Failure;
 use crate::upkeep::duration;
+use quorate_driver::StorageOptions;
 use quorate_server::ServerOptions;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+const UNIT_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=256 << 20;
 /// etcd rejects shorter intervals.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -22,6 +24,13 @@ pub(crate) struct LimitArgs {
     /// disk 5 %, but at least 134217728 or a third]
     #[arg(long, value_name = "BYTES")]
     disk_reserve_bytes: Option<u64>,
+    /// Maximum size of the log while it keeps entries for a member that catches up [default: 4294967296]
+    #[arg(long, value_name = "BYTES")]
+    log_retention_bytes: Option<u64>,
+    /// Size of write buffers and log segments, from 65536 to 268435456. Smaller ones need less memory and disk
+    /// space, and more CPU time [default: 16777216]
+    #[arg(long, value_name = "BYTES")]
+    storage_unit_bytes: Option<u64>,
     /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
@@ -33,9 +42,21 @@ impl LimitArgs {
         options.txn_operations_max = self.max_txn_ops.unwrap_or(options.txn_operations_max);
     }
 
-    /// The reserved disk space, if it was set.
-    pub(crate) fn disk_reserve_len_bytes(&self) -> Option<u64> {
-        self.disk_reserve_bytes
+    /// How the node uses its disk.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the flag.
+    pub(crate) fn storage(&self) -> Result<StorageOptions, Failure> {
+        let default = StorageOptions::default();
+        let unit_bytes = self.storage_unit_bytes.unwrap_or(default.unit_bytes);
+        if !UNIT_BYTES.contains(&unit_bytes) {
+            let (min, max) = UNIT_BYTES.into_inner();
+            return Err(Failure::Usage(format!(
+                "--storage-unit-bytes: {unit_bytes} must be from {min} to {max}"
+            )));
+        }
+        let log_retention_bytes = self.log_retention_bytes.unwrap_or(default.log_retention_bytes);
+        Ok(StorageOptions { reserve_bytes: self.disk_reserve_bytes, unit_bytes, log_retention_bytes })
     }
 
     /// The interval of progress notifications, if it was set.

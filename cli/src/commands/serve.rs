@@ -341,7 +341,7 @@ impl Options {
             members,
             join,
             declarations,
-            disk_reserve_len_bytes: self.limits.disk_reserve_len_bytes(),
+            storage: self.limits.storage()?,
             timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
             watch_progress_interval: self.limits.watch_progress_interval()?,
             upkeep: self.upkeep.options()?,

@@ -212,7 +212,7 @@ fn print_tables(nodes: &[Node]) {
     if let Some(version) = nodes.iter().filter_map(version).max() {
         println!("\ncluster version {version} (all nodes run this version or newer)");
     }
-    let lines = [without_leader(nodes), placements(nodes), caches(nodes)].concat();
+    let lines = [without_leader(nodes), catching_up(nodes), placements(nodes), caches(nodes)].concat();
     lines.iter().chain(&wrong_clocks(nodes)).for_each(|line| println!("{line}"));
 }
 
@@ -342,6 +342,39 @@ pub(super) fn without_leader(nodes: &[Node]) -> Vec<String> {
         format!("{name} has no leader: it refuses writes until a majority of the members is connected")
     };
     has_leader.iter().filter(|(_, has_leader)| !**has_leader).map(|(name, _)| line(name)).collect()
+}
+
+/// The members that catch up, according to the leaders.
+fn catching_up(nodes: &[Node]) -> Vec<String> {
+    let statuses = nodes.iter().filter_map(|(_, status)| status.as_ref().ok());
+    let keyspaces = statuses.flat_map(|status| status["keyspaces"].as_array().into_iter().flatten());
+    let line = |keyspace: &Value, one: &Value| {
+        let size = |field: &str| bytes(one[field].as_u64().unwrap_or_default());
+        let [member, source] = ["member", "source"].map(|field| text(&one[field]));
+        let (name, received, lag) = (text(&keyspace["name"]), size("received_bytes"), &one["lag"]);
+        let mut line =
+            format!("{member} catches up with {name} from the leader's {source}: {received} received");
+        if one["received_bytes_per_s"].is_u64() {
+            line += &format!(" at {}/s", size("received_bytes_per_s"));
+        }
+        line += &format!(", {lag} {}entries to go", if source == "snapshot" { "later " } else { "" });
+        if one["is_outrun"] == true {
+            let written = size("written_bytes_per_s");
+            line += &format!(
+                "; writes of {written}/s outrun it: write less, or make its link or its disk faster"
+            );
+        }
+        line
+    };
+    let lines = |keyspace: &Value| {
+        keyspace["catching_up"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|one| line(keyspace, one))
+            .collect::<Vec<_>>()
+    };
+    keyspaces.flat_map(lines).collect()
 }
 
 /// Which member keeps or leads how much of each divided keyspace, according to the first node that responds.

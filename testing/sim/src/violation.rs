@@ -58,6 +58,10 @@ quorate_types::named! {
         History = "the results of all clients satisfy the declared consistency level",
         /// Every request ends by its deadline, and a healed cluster serves requests.
         Liveness = "requests end by their deadline, and a healed cluster serves requests",
+        /// A leader keeps the entries after a snapshot that it sends, unless its log has reached its limit.
+        CatchUp = "one snapshot is enough for a member to catch up",
+        /// Merges bring the files of the tables down to twice their rows, and they finish on a full disk.
+        DiskSpace = "the disk follows the data, also when it is full",
         /// An assertion in a core.
         Assertion = "no assertion of a core fails",
         /// A node with an undamaged disk starts.

@@ -68,7 +68,7 @@ pub use hash::HistoryHash;
 pub use import::{Import, ImportError, ImportedLease, Record};
 pub use kv::{Applied, Committed, Kv, KvOptions, OpenError};
 pub use marks::MARKS;
-pub use quota::{Quota, deletes_more_than, growth_len_bytes};
+pub use quota::{Quota, deleted_len_bytes, growth_len_bytes};
 pub use request::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, LeaseStatus,
     Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder,

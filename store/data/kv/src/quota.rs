@@ -52,23 +52,27 @@ fn txn_len_bytes(txn: &TxnRequest) -> u64 {
     of_branch(&txn.success).max(of_branch(&txn.failure))
 }
 
-/// Whether `command` deletes keys and values of more than `limit_len_bytes` from the state in `view`. Reads only until
-/// that limit.
+/// The size of the keys and values that `command` deletes from the state in `view`. `None` if it is more than
+/// `limit_len_bytes`. Reads only until that limit.
 ///
 /// # Errors
 /// The tables failed.
-pub fn deletes_more_than(view: &View, command: &Command, limit_len_bytes: u64) -> Result<bool, TableError> {
+pub fn deleted_len_bytes(
+    view: &View,
+    command: &Command,
+    limit_len_bytes: u64,
+) -> Result<Option<u64>, TableError> {
     let (state, mut len_bytes) = (view.state(), 0);
     for range in deleted_ranges(view, command)? {
         for pair in state.pairs(&range, At::Now)? {
             let pair = pair?;
             len_bytes += (pair.key.len() + pair.value.len()) as u64;
             if len_bytes > limit_len_bytes {
-                return Ok(true);
+                return Ok(None);
             }
         }
     }
-    Ok(false)
+    Ok(Some(len_bytes))
 }
 
 /// The ranges that `command` may delete, in both branches.

@@ -129,6 +129,12 @@ impl View {
         self.meta.compacted
     }
 
+    /// This replica has deleted the history before this revision. It follows [`View::compacted`] in the background.
+    #[must_use]
+    pub fn purged(&self) -> Revision {
+        self.meta.purged
+    }
+
     /// The last applied entry, and its term.
     #[must_use]
     pub fn applied(&self) -> (LogIndex, Term) {

@@ -9,7 +9,7 @@
 //! with the reason. Damage is never repaired silently.
 //!
 //! **Boundary:** log and identity access the disk only through [`Disk`], so that [`FaultyDisk`] can replace the file
-//! system. The tables use the `lsm-tree` crate, which accesses the file system itself.
+//! system. The files of the tables use the `lsm-tree` crate, which accesses the file system itself.
 
 #![forbid(unsafe_code)]
 
@@ -28,4 +28,6 @@ pub use free_space::FreeSpace;
 pub use gaps::Gaps;
 pub use quorate_table::REPLACE_MEMBER;
 pub use tables::{DiskEngine, TableOptions};
-pub use wal::{MARKS, Recovered, RecoveredGroup, Wal, WalError, WalOptions};
+pub use wal::{
+    Location, MARKS, Recovered, RecoveredGroup, RetentionLimits, Wal, WalError, WalOptions, WalReader,
+};

@@ -21,7 +21,7 @@ use http::{HeaderMap, HeaderValue};
 use prost::Message;
 use quorate_driver::{Freshness, Keyspace, RequestFailure, RequestOptions};
 use quorate_kv::{
-    By, Command, Envelope, Need, Outcome, Refusal, SessionWrite, View, deletes_more_than, growth_len_bytes,
+    By, Command, Envelope, Need, Outcome, Refusal, SessionWrite, View, deleted_len_bytes, growth_len_bytes,
 };
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
@@ -267,10 +267,10 @@ impl Rpc {
             return Err(error::refusal(Refusal::NoSpace));
         }
         let view = self.served.keyspace.local_view();
-        if let Some(limit) = self.server.handle.max_delete_len_bytes()
-            && deletes_more_than(&view, command, limit).map_err(|source| error::tables(&source))?
-        {
-            return Err(error::delete_too_large(limit));
+        if let Some(limit) = self.server.handle.max_delete_len_bytes() {
+            let deleted =
+                deleted_len_bytes(&view, command, limit).map_err(|source| error::tables(&source))?;
+            self.wait_for_deletes(deleted.ok_or_else(|| error::delete_too_large(limit))?).await?;
         }
         let quota = self.server.handle.quota();
         let Err(refused) = quota.admit(&view, command) else { return Ok(()) };
@@ -278,6 +278,16 @@ impl Rpc {
             self.served.raise_once(alarm, self.options).await;
         }
         Err(error::refusal(refused))
+    }
+
+    /// Waits until a disk that is almost full has room for a delete of this size.
+    async fn wait_for_deletes(&self, len_bytes: u64) -> Result<(), Status> {
+        let turn = async {
+            while len_bytes > 0 && !self.server.handle.admit_delete(len_bytes) {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(self.timeout(), turn).await.map_err(|_| error::overloaded())
     }
 
     /// A state that is not older than this moment, whatever the call's level is.

@@ -1,6 +1,6 @@
 //! etcd's codes and texts. Clients compare them character by character.
 
-use quorate_driver::RequestFailure;
+use quorate_driver::{RequestFailure, TableError};
 use quorate_kv::{ReadError, Refusal};
 use quorate_membership::MemberRefusal;
 use quorate_types::Revision;
@@ -125,6 +125,12 @@ pub(crate) fn delete_too_large(limit_len_bytes: u64) -> Status {
         limit_len_bytes >> 10
     );
     status(Code::ResourceExhausted, &text)
+}
+
+pub(crate) fn defragment_failed(source: &TableError) -> Status {
+    let text =
+        "the disk has no room to defragment, and nothing is lost: free a few megabytes, then try again";
+    if matches!(source, TableError::Full) { status(Code::ResourceExhausted, text) } else { tables(source) }
 }
 
 /// No leader is known, and the client does not want to wait.

@@ -118,6 +118,7 @@ mod tests {
             caught_up: Vec::new(),
             followers: Vec::new(),
             lost_logs: Vec::new(),
+            catching_up: Vec::new(),
         }
     }
 

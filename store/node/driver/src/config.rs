@@ -41,9 +41,7 @@ pub struct NodeConfig {
     /// can reach the address has full access to all data.
     pub trusts_peer_network: bool,
     pub declarations: Declarations,
-    /// Writes that add data are rejected if the disk has less free space than this. `None`: 256 MiB, or less on a
-    /// smaller disk.
-    pub disk_reserve_len_bytes: Option<u64>,
+    pub storage: StorageOptions,
     pub timing: Timing,
     /// How many instructions a Redis script may execute. `None`: [`quorate_redis_data::STEPS_MAX`].
     pub script_instructions_max: Option<u64>,
@@ -59,6 +57,24 @@ pub struct NodeConfig {
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
+}
+
+/// How a node uses its disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StorageOptions {
+    /// Writes that add data are rejected if the disk has less free space than this. `None`: 256 MiB, or less on a
+    /// smaller disk.
+    pub reserve_bytes: Option<u64>,
+    /// The size of a write buffer, of a log segment, and of the log in memory. A table file has half this size. Not 0.
+    pub unit_bytes: u64,
+    /// How large the log may become while it keeps entries for a member that catches up.
+    pub log_retention_bytes: u64,
+}
+
+impl Default for StorageOptions {
+    fn default() -> Self {
+        StorageOptions { reserve_bytes: None, unit_bytes: 16 << 20, log_retention_bytes: 4 << 30 }
+    }
 }
 
 /// The timing of Raft. Shorter times detect failures faster, but mistake slow moments for failures more often.

@@ -15,6 +15,7 @@ use crate::peers::Peers;
 use crate::pressure::run_queue_delay;
 use crate::publishing::propose;
 use crate::round_trips::RoundTrips;
+use crate::shard_status::publish_status;
 use crate::shared::NodeFailure;
 use crate::traced::TracedRequests;
 use crate::waiters::Completion;
@@ -24,7 +25,6 @@ use quorate_node::{
     Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
 };
 use quorate_redis_data::UnixMs;
-use quorate_storage::REPLACE_MEMBER;
 use quorate_types::{GroupId, NodeId, Term, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -316,7 +316,12 @@ impl Executor {
                 let keyspace = self.node.group(group).map_or("?", |shared| &shared.name).into();
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
-            Effect::CompactLog { group, upto } => self.disk.log.send(LogJob::Compact { group, upto }),
+            Effect::CompactLog { group, upto, retention } => {
+                self.disk.log.send(LogJob::Compact { group, upto, retention });
+            }
+            Effect::ReadLog { group, request } => {
+                self.disk.log.send(LogJob::Read { group, request, reader: self.disk.maintenance.clone() });
+            }
             Effect::Became { group, role, term, leader } => self.on_role(group, role, (term, leader)),
             Effect::Ignored { group, from, what } => {
                 let keyspace = self.node.group(group).map(|shared| &*shared.name);
@@ -462,20 +467,7 @@ impl Executor {
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.node.group(shard.id()) {
                 shard.replica().into_iter().for_each(|replica| shared.look_at_replica(replica));
-                let status = shard.status();
-                shared.status.send_if_modified(|old| {
-                    for member in status.lost_logs.iter().filter(|member| !old.lost_logs.contains(member)) {
-                        tracing::error!(
-                            keyspace = shared.name,
-                            %member,
-                            "a member has lost entries that it had acknowledged, and no longer counts \
-                             toward a quorum: {REPLACE_MEMBER}"
-                        );
-                    }
-                    let changed = *old != status;
-                    *old = status;
-                    changed
-                });
+                publish_status(shared, shard.status(), &self.node.roster);
             }
         }
     }

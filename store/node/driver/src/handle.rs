@@ -65,6 +65,8 @@ impl HandleInner {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogCounters {
     pub appended_len_bytes: u64,
+    /// The size of the log on disk.
+    pub disk_len_bytes: u64,
     /// The number of syncs.
     pub syncs: u64,
 }
@@ -168,6 +170,13 @@ impl Handle {
         self.inner.shared.disk_space.max_delete_len_bytes()
     }
 
+    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the delete must wait a moment
+    /// for earlier ones.
+    #[must_use]
+    pub fn admit_delete(&self, len_bytes: u64) -> bool {
+        self.inner.shared.disk_space.admit_delete(len_bytes)
+    }
+
     /// The maximum size of each keyspace.
     #[must_use]
     pub fn quota(&self) -> Quota {
@@ -184,6 +193,7 @@ impl Handle {
     pub fn log_counters(&self) -> LogCounters {
         LogCounters {
             appended_len_bytes: self.inner.shared.log_len_bytes.load(Ordering::Relaxed),
+            disk_len_bytes: self.inner.shared.log_disk_bytes.load(Ordering::Relaxed),
             syncs: self.inner.shared.log_syncs.load(Ordering::Relaxed),
         }
     }

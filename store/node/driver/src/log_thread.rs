@@ -7,14 +7,15 @@ use crate::actors::{self, Actor, Guests, Help};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
+use crate::maintenance::{MaintenanceJob, MaintenanceSender};
 use crate::peers::PeerSenders;
 use crate::shared::{NodeFailure, NodeShared};
 use crate::traced::TracedAppend;
 use crate::tracer::{SpanValue, micros};
-use quorate_consensus::raft::{LogWrite, WriteId};
-use quorate_node::{Input, PeerMessage};
+use quorate_consensus::raft::{LogWrite, Retention, WriteId};
+use quorate_node::{Input, LogRequest, PeerMessage};
 use quorate_recovery::Log;
-use quorate_storage::WalError;
+use quorate_storage::{RetentionLimits, WalError};
 use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -43,8 +44,12 @@ pub enum LogJob {
         /// The traced entries, if there are any.
         traced: Option<TracedAppend>,
     },
-    /// The group no longer needs its log up to this index.
-    Compact { group: GroupId, upto: LogIndex },
+    /// See [`quorate_node::Effect::CompactLog`].
+    Compact { group: GroupId, upto: LogIndex, retention: Retention },
+    /// Finds entries for a follower, which the maintenance thread then reads.
+    Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
+    /// Sets how much space the entries for other members may take.
+    Limit(RetentionLimits),
     /// Syncs the earlier work and stops the thread.
     Stop,
 }
@@ -54,7 +59,7 @@ impl LogJob {
     fn len_bytes(&self) -> usize {
         match self {
             LogJob::Append { log, .. } => log.commands_len_bytes(),
-            LogJob::Compact { .. } | LogJob::Stop => 0,
+            LogJob::Compact { .. } | LogJob::Read { .. } | LogJob::Limit(_) | LogJob::Stop => 0,
         }
     }
 }
@@ -205,7 +210,15 @@ impl LogWriter {
         self.needs_maintenance = true;
         self.batches_since += 1;
         self.written_at = self.clock.now();
+        self.publish_sizes();
         Ok(())
+    }
+
+    fn publish_sizes(&mut self) {
+        if let Some(wal) = self.log.wal() {
+            self.shared.log_written_bytes.store(wal.written_bytes(), Ordering::Relaxed);
+            self.shared.log_disk_bytes.store(wal.len_bytes(), Ordering::Relaxed);
+        }
     }
 
     /// Runs one step of maintenance if it is time. Returns how long the thread can sleep.
@@ -216,6 +229,7 @@ impl LogWriter {
             // Others may wait for what was just written.
             actors::wake_notified();
             self.needs_maintenance = self.log.maintain()?;
+            self.publish_sizes();
         }
         Ok(if self.needs_maintenance { IDLE_BEFORE_HOUSEKEEPING } else { Duration::MAX })
     }
@@ -230,7 +244,7 @@ fn write_batch(
 ) -> Result<bool, WalError> {
     let mut go_on = true;
     let mut done: BTreeMap<GroupId, Done> = BTreeMap::new();
-    let mut compactions = Vec::new();
+    let (mut compactions, mut reads) = (Vec::new(), Vec::new());
     let mut all_traced = Vec::new();
     let appends = batch.len();
     for job in batch {
@@ -245,7 +259,9 @@ fn write_batch(
                     done.then.push((node, group, message));
                 }
             }
-            LogJob::Compact { group, upto } => compactions.push((group, upto)),
+            LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
+            LogJob::Read { group, request, reader } => reads.push((group, request, reader)),
+            LogJob::Limit(limits) => to.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits)),
             LogJob::Stop => go_on = false,
         }
     }
@@ -273,8 +289,12 @@ fn write_batch(
             }
         }
     }
-    for (group, upto) in compactions {
-        to.compact(group, upto)?;
+    for (group, request, reader) in reads {
+        let location = to.wal().and_then(|wal| wal.locate(group, request.first, request.last));
+        reader.send(MaintenanceJob::ReadLog { group, request, location });
+    }
+    for (group, upto, retention) in compactions {
+        to.compact(group, upto, retention)?;
     }
     Ok(go_on)
 }

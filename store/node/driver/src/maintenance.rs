@@ -1,12 +1,16 @@
 //! The maintenance thread does slow work that is not urgent.
 //!
-//! It regularly makes the tables durable, so that the log before them can be dropped. It reads snapshots for followers
-//! that are far behind. And it checks the free disk space.
+//! It regularly makes the tables durable, so that the log before them can be dropped. It reads snapshots and old
+//! entries for followers that are far behind, and limits the space that these entries take.
 
+use crate::disk_space::CHECK_INTERVAL;
+use crate::handle::HandleInner;
 use crate::inbox::Event;
+use crate::log_thread::{LogJob, LogSender};
 use crate::shard_parts::ShardParts;
 use crate::shared::{NodeFailure, NodeShared};
-use quorate_node::{Input, PieceRequest, SnapshotReader};
+use quorate_node::{Input, LogRequest, PieceRequest, SnapshotReader};
+use quorate_storage::{Location, RetentionLimits, WalReader};
 use quorate_types::{GroupId, LogIndex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +18,10 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// How often the thread checks whether there is work.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Tables are made durable when the log has grown by this much,
-const PERSIST_LEN_BYTES: u64 = 16 << 20;
-/// or after this time if anything has changed.
+/// Tables are made durable when the log has grown by a segment, or after this time if anything has changed.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
+/// How often the limits of the log are computed.
+const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 /// A snapshot is released if nobody has read from it for this time, or up to twice as long.
 const FORGET_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -27,6 +29,8 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(30);
 pub enum MaintenanceJob {
     /// See [`quorate_node::Effect::ReadSnapshot`].
     ReadSnapshot { group: GroupId, request: PieceRequest },
+    /// See [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
+    ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
     /// See [`quorate_node::Effect::Persist`].
     Persist { group: GroupId, index: LogIndex },
     /// Stops the thread.
@@ -52,7 +56,7 @@ pub fn channel() -> (MaintenanceSender, mpsc::Receiver<MaintenanceJob>) {
 }
 
 /// The state of one shard in this thread.
-pub struct Maintained {
+struct Maintained {
     shard: Arc<ShardParts>,
     /// Snapshots that are being sent.
     snapshots: SnapshotReader,
@@ -60,59 +64,117 @@ pub struct Maintained {
     durable: LogIndex,
 }
 
-/// The state of all shards before the node starts: their tables are durable.
-pub fn all(shards: &BTreeMap<GroupId, Arc<ShardParts>>) -> BTreeMap<GroupId, Maintained> {
-    let maintained = |shard: &Arc<ShardParts>| {
-        let durable = *shard.group.applied.borrow();
-        Maintained { shard: shard.clone(), snapshots: SnapshotReader::default(), durable }
-    };
-    shards.iter().map(|(id, shard)| (*id, maintained(shard))).collect()
+/// The state of the thread.
+pub struct Maintenance {
+    node: Arc<HandleInner>,
+    groups: BTreeMap<GroupId, Maintained>,
+    log: LogSender,
+    /// `None` for a node in memory.
+    reader: Option<WalReader>,
+    /// The limits that the log has, and when they were computed.
+    limits: (RetentionLimits, Instant),
+    /// When the tables were last made durable, and how much the log had written then.
+    persisted: (Instant, u64),
+    forgot_at: Instant,
 }
 
-/// Runs until [`MaintenanceJob::Stop`], and then makes the tables durable once more.
-pub fn run(
-    mut groups: BTreeMap<GroupId, Maintained>,
-    jobs: &mpsc::Receiver<MaintenanceJob>,
-    shared: &Arc<NodeShared>,
-) {
-    let (mut persisted_at, mut forgot_at) = (Instant::now(), Instant::now());
-    let mut persisted_len_bytes = 0;
-    loop {
-        match jobs.recv_timeout(LOOK_INTERVAL) {
-            Ok(MaintenanceJob::ReadSnapshot { group, request }) => {
-                if let Some(maintained) = groups.get_mut(&group) {
-                    read_snapshot(maintained, &request);
+impl Maintenance {
+    /// Must be called before the node starts: then the tables of all shards are durable.
+    pub fn new(node: Arc<HandleInner>, log: LogSender, reader: Option<WalReader>) -> Maintenance {
+        let maintained = |shard: &Arc<ShardParts>| {
+            let durable = *shard.group.applied.borrow();
+            Maintained { shard: shard.clone(), snapshots: SnapshotReader::default(), durable }
+        };
+        let groups = node.shards.iter().map(|(id, shard)| (*id, maintained(shard))).collect();
+        let now = Instant::now();
+        let (limits, persisted) = ((RetentionLimits::NONE, now), (now, 0));
+        Maintenance { node, groups, log, reader, limits, persisted, forgot_at: now }
+    }
+
+    /// Runs until [`MaintenanceJob::Stop`], and then makes the tables durable once more.
+    pub fn run(mut self, jobs: &mpsc::Receiver<MaintenanceJob>) {
+        loop {
+            let done = match jobs.recv_timeout(CHECK_INTERVAL) {
+                Ok(MaintenanceJob::ReadSnapshot { group, request }) => {
+                    self.groups.get_mut(&group).into_iter().for_each(|one| read_snapshot(one, &request));
+                    Ok(())
                 }
-            }
-            Ok(MaintenanceJob::Persist { group, index }) => {
-                if let Some(maintained) = groups.get(&group)
-                    && persist_one(maintained, index, shared).is_err()
-                {
+                Ok(MaintenanceJob::ReadLog { group, request, location }) => {
+                    self.read_log(group, request, location);
+                    Ok(())
+                }
+                Ok(MaintenanceJob::Persist { group, index }) => {
+                    self.groups.get(&group).map_or(Ok(()), |one| persist_one(one, index, &self.node.shared))
+                }
+                Err(RecvTimeoutError::Timeout) => Ok(()),
+                Ok(MaintenanceJob::Stop) | Err(RecvTimeoutError::Disconnected) => {
+                    let _ = persist(&mut self.groups, &self.node.shared);
                     return;
                 }
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Ok(MaintenanceJob::Stop) | Err(RecvTimeoutError::Disconnected) => {
-                let _ = persist(&mut groups, shared);
+            };
+            self.forget_idle();
+            self.limit_log();
+            if done.and_then(|()| self.persist_if_due()).is_err() {
                 return;
             }
         }
-        shared.disk_space.look();
-        if forgot_at.elapsed() >= FORGET_INTERVAL {
-            forgot_at = Instant::now();
-            for Maintained { shard, snapshots, .. } in groups.values_mut() {
+    }
+
+    fn read_log(&mut self, group: GroupId, request: LogRequest, location: Option<Location>) {
+        let Some(Maintained { shard, .. }) = self.groups.get(&group) else { return };
+        let LogRequest { to, first, max_bytes, .. } = request;
+        let read =
+            self.reader.as_mut().zip(location).map(|(reader, location)| reader.read(location, max_bytes));
+        let entries = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
+            tracing::error!(keyspace = shard.group.name, %error, "cannot read the log for a member");
+            Vec::new()
+        });
+        shard.inbox.complete(Event::Input(Input::LogRead { group, to, first, entries }));
+    }
+
+    fn forget_idle(&mut self) {
+        if self.forgot_at.elapsed() >= FORGET_INTERVAL {
+            self.forgot_at = Instant::now();
+            self.reader.iter_mut().for_each(WalReader::clear);
+            for Maintained { shard, snapshots, .. } in self.groups.values_mut() {
                 snapshots.forget_idle(*shard.group.applied.borrow());
             }
         }
-        let log_len_bytes = shared.log_len_bytes.load(Ordering::Relaxed);
-        let grown = log_len_bytes.saturating_sub(persisted_len_bytes) >= PERSIST_LEN_BYTES;
-        if grown || persisted_at.elapsed() >= PERSIST_INTERVAL {
-            persisted_at = Instant::now();
-            persisted_len_bytes = log_len_bytes;
-            if persist(&mut groups, shared).is_err() {
-                return;
-            }
+    }
+
+    fn limit_log(&mut self) {
+        if self.limits.1.elapsed() < LIMIT_INTERVAL {
+            return;
         }
+        let shared = &self.node.shared;
+        // The shards of a keyspace share their tables.
+        let tables = self.node.keyspaces.values().map(|shards| shards[0].group.persist_handle().len_bytes());
+        let limits =
+            shared.disk_space.retention_limits(shared.log_disk_bytes.load(Ordering::Relaxed), tables.sum());
+        if std::mem::replace(&mut self.limits, (limits, Instant::now())).0 != limits {
+            self.log.send(LogJob::Limit(limits));
+        }
+    }
+
+    fn persist_if_due(&mut self) -> Result<(), ()> {
+        let shared = &self.node.shared;
+        let (elapsed, written_bytes) =
+            (self.persisted.0.elapsed(), shared.log_written_bytes.load(Ordering::Relaxed));
+        let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.unit_bytes;
+        // On a low disk, the free space must soon show what deletes have taken and freed.
+        let is_low = shared.disk_space.is_low() && elapsed >= CHECK_INTERVAL;
+        if !(has_grown || is_low || elapsed >= PERSIST_INTERVAL) {
+            return Ok(());
+        }
+        self.persisted = (Instant::now(), written_bytes);
+        for Maintained { shard, .. } in
+            self.groups.values().filter(|one| has_grown && !one.shard.group.level.has_leader())
+        {
+            shard.inbox.complete(Event::Input(Input::LogGrown { group: shard.group.id }));
+        }
+        persist(&mut self.groups, shared)?;
+        shared.disk_space.on_flushed();
+        Ok(())
     }
 }
 
@@ -123,6 +185,9 @@ fn read_snapshot(maintained: &mut Maintained, request: &PieceRequest) {
         tracing::error!(keyspace = maintained.shard.group.name, %error, "cannot read a snapshot");
         None
     });
+    if let Some(piece) = piece.as_ref().filter(|_| request.index.is_none()) {
+        tracing::info!(keyspace = maintained.shard.group.name, %to, index = %piece.meta.index, "sending a snapshot to a member");
+    }
     if piece.as_ref().is_some_and(|piece| piece.last) {
         tracing::info!(keyspace = maintained.shard.group.name, %to, "sent the last piece of a snapshot");
     }

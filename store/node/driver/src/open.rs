@@ -1,21 +1,18 @@
 //! Opens the data of a node according to its configuration.
 
 use crate::clock::Clock;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, StorageOptions};
 use crate::node_identity::NodeIdentity;
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
 use quorate_node::declaration::Keyspace;
 use quorate_recovery::{OpenError, Opened, Plan, RestoreError, RestoredData};
-use quorate_storage::{Disk, DiskEngine, RealDisk, TableOptions, WalOptions};
+use quorate_storage::{Disk, DiskEngine, RealDisk, TableOptions};
 use quorate_table::{Engine, TableError, Tables};
 use quorate_types::{ClusterId, NodeId};
 use std::path::Path;
 use std::sync::Arc;
-
-/// Maximum size of the log in memory for followers that are behind. Followers that are further behind get a snapshot.
-const LOG_TAIL_LEN_BYTES: usize = 16 << 20;
 
 /// Opens or creates the data of the node in `config`.
 ///
@@ -34,7 +31,7 @@ pub fn open(
     let plan = Plan { bootstrap, start, ..plan(config, own.cluster, own.me, &own.initial_voters) };
     let now = || clock.now();
     match &config.data_dir {
-        Some(path) => quorate_recovery::open(&plan, disk, path, open_engine, now, seed),
+        Some(path) => quorate_recovery::open(&plan, disk, path, |dir| open_engine(config, dir), now, seed),
         None => quorate_recovery::open_ephemeral(&plan, now, seed),
     }
 }
@@ -57,7 +54,14 @@ pub fn restore<T, E: std::error::Error + 'static>(
     let path = config.data_dir.as_deref().expect("a restored node has a directory");
     let members = members(config);
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    quorate_recovery::restore(&plan(config, cluster, me, &members), keyspaces, &disk, path, open_engine, fill)
+    quorate_recovery::restore(
+        &plan(config, cluster, me, &members),
+        keyspaces,
+        &disk,
+        path,
+        |dir| open_engine(config, dir),
+        fill,
+    )
 }
 
 fn members(config: &NodeConfig) -> Vec<NodeId> {
@@ -77,7 +81,7 @@ fn plan<'a>(config: &'a NodeConfig, cluster: ClusterId, me: NodeId, members: &'a
         leaderless: quorate_leaderless::Config::new(me),
         hub: hub_options(config),
         machine: KvOptions::default(),
-        segment_bytes: WalOptions::new(cluster, me).segment_bytes,
+        segment_bytes: config.storage.unit_bytes,
         accepts_loss: config.accepts_loss,
     }
 }
@@ -88,8 +92,10 @@ fn hub_options(config: &NodeConfig) -> HubOptions {
     HubOptions { progress_interval, ..default }
 }
 
-fn open_engine(dir: &Path) -> Result<Arc<dyn Engine>, TableError> {
-    Ok(Arc::new(DiskEngine::new(dir, TableOptions::default())?))
+fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<dyn Engine>, TableError> {
+    let StorageOptions { unit_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
+    let options = TableOptions { memtable_bytes, reserve_bytes, ..TableOptions::default() };
+    Ok(Arc::new(DiskEngine::new(dir, options)?))
 }
 
 fn raft_config(config: &NodeConfig, me: NodeId) -> Config {
@@ -99,7 +105,8 @@ fn raft_config(config: &NodeConfig, me: NodeId) -> Config {
         election_timeout_min: timing.election_min,
         election_timeout_max: timing.election_max,
         lease_reads: timing.lease_read_drift_ppm,
-        max_log_tail_bytes: LOG_TAIL_LEN_BYTES,
+        max_log_tail_bytes: usize::try_from(config.storage.unit_bytes).unwrap_or(usize::MAX),
+        reads_log_from_disk: config.data_dir.is_some(),
         ..Config::new(me)
     }
 }

@@ -269,10 +269,15 @@ pub struct NodeShared {
     is_leaving: AtomicBool,
     /// Bytes appended to the write-ahead log since the start.
     pub log_len_bytes: AtomicU64,
+    /// The space that these writes have taken on the disk, and the size of the log there now.
+    pub log_written_bytes: AtomicU64,
+    pub log_disk_bytes: AtomicU64,
     /// Syncs of the write-ahead log since the start.
     pub log_syncs: AtomicU64,
     /// Checks the free space on the disk.
     pub disk_space: DiskSpace,
+    /// Locked while the tables are defragmented.
+    pub defragmenting: Arc<tokio::sync::Mutex<()>>,
     /// Measured durations.
     pub meters: Meters,
     /// Records traces of requests, if tracing is on.
@@ -305,8 +310,11 @@ impl NodeShared {
             failure: watch::Sender::new(None),
             is_leaving: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
+            log_written_bytes: AtomicU64::new(0),
+            log_disk_bytes: AtomicU64::new(0),
             log_syncs: AtomicU64::new(0),
-            disk_space: DiskSpace::new(config.data_dir.as_deref(), config.disk_reserve_len_bytes),
+            disk_space: DiskSpace::new(config.data_dir.as_deref(), config.storage),
+            defragmenting: Arc::default(),
             meters: Meters::new(),
             tracer: config.tracer.clone(),
             pubsub: Arc::new(PubSub::new(clock, seeds.next_u64())),

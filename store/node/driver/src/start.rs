@@ -2,13 +2,14 @@
 
 use crate::clock::Clock;
 use crate::config::NodeConfig;
+use crate::disk_space::{CHECK_INTERVAL, release_ballast};
 use crate::executor::DiskThreads;
 use crate::executor_thread::ExecutorThread;
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Event, Inbox};
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
 use crate::machine_setup::MachineSetup;
-use crate::maintenance::{self, MaintenanceJob};
+use crate::maintenance::{self, Maintenance, MaintenanceJob};
 use crate::membership::MembersChanged;
 use crate::node_identity::NodeIdentity;
 use crate::open::open;
@@ -29,6 +30,7 @@ use quorate_storage::{Disk, RealDisk};
 use quorate_types::{DirectoryId, Rng};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -42,6 +44,8 @@ pub struct Running {
     inboxes: Vec<Inbox>,
     runners: Vec<Arc<Runner>>,
     disk: DiskThreads,
+    /// Stops the thread that checks the free space.
+    stop: std::sync::mpsc::Sender<()>,
     executors: Threads,
     others: Threads,
 }
@@ -65,6 +69,9 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let random =
         || getrandom::u64().map_err(|error| StartError::System(std::io::Error::other(error.to_string())));
     let directory = DirectoryId(random()?.max(1));
+    if let Some(dir) = &config.data_dir {
+        release_ballast(dir, &config.storage);
+    }
     let own = NodeIdentity::find(&config, disk.as_ref(), &security, directory)?;
     let listeners = listen(&config)?;
     let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
@@ -140,14 +147,16 @@ impl Running {
         handle: Handle,
         peer_address: Option<SocketAddr>,
         mut executors: Vec<ExecutorThread>,
-        log: Log,
+        mut log: Log,
         security: &PeerSecurity,
     ) -> Result<Running, StartError> {
         let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
         let threads = || Threads::new(&node.config.name, &shared);
         let shared_log = Arc::<SharedLog>::default();
         let (maintenance, maintenance_jobs) = maintenance::channel();
+        let (stop, stopped) = std::sync::mpsc::channel();
         let mut running = Running {
+            stop,
             handle,
             peer_address,
             inboxes: executors.iter().map(|executor| executor.inbox.clone()).collect(),
@@ -159,12 +168,21 @@ impl Running {
         let (pubsub, inbox) = (shared.pubsub.clone(), running.inboxes[0].clone());
         running.others.spawn("pubsub", move || pubsub.run(&inbox))?;
         let exits = executors.iter().flat_map(ExecutorThread::exits).collect();
+        let maintenance =
+            Maintenance::new(node.clone(), running.disk.log.clone(), log.wal().map(|wal| wal.reader()));
         let writer = LogWriter::new(log, exits, node.clock, shared.clone());
         running.others.spawn("log", move || shared_log.run(writer))?;
-        let (maintained, to_tables) = (maintenance::all(&node.shards), shared.clone());
-        running
-            .others
-            .spawn("tables", move || maintenance::run(maintained, &maintenance_jobs, &to_tables))?;
+        running.others.spawn("tables", move || maintenance.run(&maintenance_jobs))?;
+        if node.config.data_dir.is_some() {
+            let shared = shared.clone();
+            // This has its own thread, because the others may wait for the space that it frees.
+            running.others.spawn("disk", move || {
+                while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    shared.disk_space.adjust_ballast();
+                    shared.disk_space.check();
+                }
+            })?;
+        }
 
         let members_changed =
             MembersChanged { roster: node.roster.clone(), executors: running.inboxes.clone(), shared };
@@ -235,6 +253,7 @@ impl Drop for Running {
         self.handle.inner.shards.values().for_each(|shard| shard.apply.stop());
         self.disk.maintenance.send(MaintenanceJob::Stop);
         self.handle.inner.shared.pubsub.stop();
+        let _ = self.stop.send(());
         self.others.join();
         self.handle.inner.shared.waiters.close();
         let has_failed = self.handle.inner.shared.failure.borrow().is_some();

@@ -3,7 +3,9 @@
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::staleness::Staleness;
-use quorate_consensus::raft::{Configuration, Contradiction, LogWrite, Role, SnapshotMeta, WriteId};
+use quorate_consensus::raft::{
+    Configuration, Contradiction, Entry, LogWrite, Retention, Role, SnapshotMeta, WriteId,
+};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{MemberCommand, Members};
 use quorate_redis_data::UnixMs;
@@ -106,6 +108,10 @@ pub enum Input {
     Propose { group: GroupId, command: Command, term: Term },
     /// The tables of the machine are durable up to `index`, inclusive.
     Durable { group: GroupId, index: LogIndex },
+    /// The shared log has grown. A replica without a leader makes its tables durable, so that the log can shrink.
+    LogGrown { group: GroupId },
+    /// The response to [`Effect::ReadLog`]. Empty if the log on disk no longer has `first`.
+    LogRead { group: GroupId, to: NodeId, first: LogIndex, entries: Vec<Entry> },
     /// The response to [`Effect::ReadSnapshot`]. `None` if the piece could not be read.
     SnapshotRead { group: GroupId, to: NodeId, piece: Option<SnapshotPiece> },
     /// The response to [`Effect::StoreSnapshot`].
@@ -147,12 +153,23 @@ impl Input {
             | Input::Checkpoint { group, .. }
             | Input::Propose { group, .. }
             | Input::Durable { group, .. }
+            | Input::LogGrown { group }
+            | Input::LogRead { group, .. }
             | Input::SnapshotRead { group, .. }
             | Input::SnapshotStored { group, .. }
             | Input::FromMachine { group, .. }
             | Input::TransferLeadership { group, .. } => Some(*group),
         }
     }
+}
+
+/// Entries that a follower needs from the log on disk: at least `first`, and none after `last` or beyond `max_bytes`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogRequest {
+    pub to: NodeId,
+    pub first: LogIndex,
+    pub last: LogIndex,
+    pub max_bytes: usize,
 }
 
 /// The next piece of a snapshot that a follower needs.
@@ -195,7 +212,7 @@ pub enum Effect {
     Apply {
         group: GroupId,
         /// Committed entries, in order and without gaps.
-        entries: Vec<quorate_consensus::raft::Entry>,
+        entries: Vec<Entry>,
     },
     /// The newest view of the group is recent enough for these reads.
     ReadReady {
@@ -213,6 +230,8 @@ pub enum Effect {
     Respond { sequence: u64, response: RedisResponse },
     /// Send these messages to the subscribers on all nodes.
     PublishMessages { messages: Vec<Message> },
+    /// Read entries from the log on disk after the earlier appends, then respond with [`Input::LogRead`].
+    ReadLog { group: GroupId, request: LogRequest },
     /// Read a piece of a snapshot, then respond with [`Input::SnapshotRead`].
     ReadSnapshot { group: GroupId, request: PieceRequest },
     /// Store a piece of a snapshot, then respond with [`Input::SnapshotStored`].
@@ -223,8 +242,8 @@ pub enum Effect {
     ChangeMembers { command: MemberCommand },
     /// The tables of the shard have failed. It serves no more requests.
     TablesFailed { group: GroupId, detail: Arc<str> },
-    /// The log is no longer needed up to `upto`, inclusive.
-    CompactLog { group: GroupId, upto: LogIndex },
+    /// This node no longer needs the log up to `upto`, inclusive. Other members may need some of it.
+    CompactLog { group: GroupId, upto: LogIndex, retention: Retention },
     /// The role, the term or the known leader of a group has changed.
     Became {
         group: GroupId,

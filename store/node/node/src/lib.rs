@@ -34,7 +34,9 @@ mod wall_clocks;
 pub use division::{Division, Parts};
 pub use group::Group;
 pub use group::restore::{RecoveredLog, TablesBehindLog, restore};
-pub use input::{Effect, Impossible, Input, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest};
+pub use input::{
+    Effect, Impossible, Input, LogRequest, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest,
+};
 pub use kept::kept_configuration;
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;
@@ -53,6 +55,7 @@ pub use marks::MARKS;
 pub use node::Node;
 pub use optimistic::{Optimistic, Progress};
 pub use peer::{Lane, PeerMessage};
+pub use quorate_consensus::raft::CatchUp;
 pub use redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };

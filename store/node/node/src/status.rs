@@ -1,7 +1,7 @@
 //! The status of a shard, for operators.
 
 use crate::replica::Replica;
-use quorate_consensus::raft::{Configuration, Role};
+use quorate_consensus::raft::{CatchUp, Configuration, Role};
 use quorate_types::{GroupId, LogIndex, NodeId, Term};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,6 +28,8 @@ pub struct ShardStatus {
     pub followers: Vec<(NodeId, LogIndex)>,
     /// Members that have lost acknowledged entries. Only known to the leader.
     pub lost_logs: Vec<NodeId>,
+    /// Members that receive a snapshot, or entries from the disk. Only known to the leader.
+    pub catching_up: Vec<CatchUp>,
 }
 
 impl ShardStatus {
@@ -54,6 +56,7 @@ impl ShardStatus {
             caught_up: Vec::new(),
             followers: Vec::new(),
             lost_logs: Vec::new(),
+            catching_up: Vec::new(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The log of a node, on disk or in memory.
 
-use quorate_consensus::raft::LogWrite;
+use quorate_consensus::raft::{LogWrite, Retention};
 use quorate_storage::{Wal, WalError};
 use quorate_types::{GroupId, LogIndex};
 
@@ -72,14 +72,22 @@ impl Log {
         }
     }
 
-    /// The entries of `group` up to and including `upto` are no longer needed.
+    /// The files of the log; `None` in memory.
+    pub fn wal(&mut self) -> Option<&mut Wal> {
+        match self {
+            Log::Durable { wal, .. } => Some(wal),
+            Log::Memory => None,
+        }
+    }
+
+    /// This node no longer needs the entries of `group` up to and including `upto`. `retention` says which ones other
+    /// members need.
     ///
     /// # Errors
     /// [`WalError`]; the log takes no more writes.
-    pub fn compact(&mut self, group: GroupId, upto: LogIndex) -> Result<(), WalError> {
-        match self {
-            Log::Durable { wal, .. } => wal.compact(group, upto),
-            Log::Memory => Ok(()),
-        }
+    pub fn compact(&mut self, group: GroupId, upto: LogIndex, retention: Retention) -> Result<(), WalError> {
+        let Some(wal) = self.wal() else { return Ok(()) };
+        wal.retain(group, retention);
+        wal.compact(group, upto)
     }
 }

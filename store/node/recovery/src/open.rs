@@ -5,7 +5,7 @@ use crate::spaces::{self, Shard};
 use crate::undeclared::{self, Known};
 use crate::{Bootstrap, Log, OpenError, databases};
 use quorate_consensus::raft::{
-    Config, Configuration, Entry, HardState, LogWrite, Raft, Restored, SnapshotMeta,
+    CompactedTerms, Config, Configuration, Entry, HardState, LogWrite, Raft, Restored, SnapshotMeta,
 };
 use quorate_kv::watch::{HubOptions, WatchHub};
 use quorate_kv::{Kv, KvOptions};
@@ -84,6 +84,7 @@ pub fn open(
         engine,
         log: Log::durable(wal),
         recovered: recovered.groups,
+        compacted_terms: recovered.compacted_terms,
         known: data_dir.identity().map(undeclared::known).unwrap_or_default(),
         gaps: data_dir.gaps(disk.as_ref())?,
         complete_since: BTreeMap::new(),
@@ -122,6 +123,7 @@ pub fn open_ephemeral(
         engine: Arc::new(MemoryEngine::default()),
         log: Log::Memory,
         recovered: BTreeMap::new(),
+        compacted_terms: BTreeMap::new(),
         known: Vec::new(),
         gaps: Gaps::default(),
         complete_since: BTreeMap::new(),
@@ -162,6 +164,7 @@ struct Opener<'a> {
     engine: Arc<dyn Engine>,
     log: Log,
     recovered: BTreeMap<GroupId, RecoveredGroup>,
+    compacted_terms: BTreeMap<GroupId, CompactedTerms>,
     /// The keyspaces that have had a log here.
     known: Vec<Known>,
     /// The gaps that the last run left in logs that are acknowledged before they are synced.
@@ -307,7 +310,9 @@ impl Opener<'_> {
         );
         self.plan.raft.validate()?;
         let config = self.plan.raft.clone().one_of(keyspace.shards().len());
+        restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
         let raft = Raft::new(config, restored, now(), seed);
+        self.log.wal().into_iter().for_each(|wal| wal.retain(id, raft.retention().clone()));
         let mut group = Group::new(id, raft);
         if keyspace.durability == Durability::Memory {
             group.acknowledge_from_memory();

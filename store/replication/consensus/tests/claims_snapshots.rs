@@ -92,6 +92,7 @@ fn a_machine_ahead_of_its_log_applies_no_entry_twice() {
     let hard_state = HardState { term: Term(2), vote: None };
     let restored = Restored {
         lacks_data: false,
+        compacted_terms: Default::default(),
         hard_state,
         snapshot,
         entries: entries(&[1, 1]),
@@ -128,6 +129,7 @@ fn a_log_that_does_not_contain_the_snapshot_is_reset() {
         let hard_state = HardState { term: Term(6), vote: None };
         let restored = Restored {
             lacks_data: false,
+            compacted_terms: Default::default(),
             hard_state,
             snapshot: meta,
             entries: entries(terms),
@@ -220,4 +222,82 @@ fn found_the_commit_index_may_pass_a_snapshot_that_is_being_installed() {
         })
         .collect();
     assert_eq!(applied, [LogIndex(3)], "only the entry after the snapshot");
+}
+
+/// A leader in term 4 that has entries of the terms 1, 1, 3, 3 and 4, all of them only on its disk.
+fn leader_with_log_on_disk() -> Lone {
+    let mut leader = Lone::leader_with(&[1, 1, 3, 3], |config| {
+        (config.max_log_tail_entries, config.reads_log_from_disk) = (0, true);
+    });
+    leader.hear(2, Body::AppendAccepted { matched: LogIndex(5) });
+    leader.step(Input::Applied { index: LogIndex(5) });
+    leader.step(Input::Compactable { index: LogIndex(5) });
+    leader.effects.clear();
+    leader
+}
+
+/// Member 3 has entries of the terms 1, 1, 2 and 2. The leader finds that two of them match, and reads the rest.
+fn leader_that_reads_its_disk() -> Lone {
+    let mut leader = leader_with_log_on_disk();
+    leader
+        .hear(3, Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(4), hint_term: Term(2) });
+    let (previous_index, previous_term, commit) = (LogIndex(2), Term(1), LogIndex(5));
+    assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries: vec![], commit }]);
+    leader.effects.clear();
+    leader.hear(3, Body::AppendAccepted { matched: LogIndex(2) });
+    let read = Effect::ReadLog { to: id(3), first: LogIndex(3), last: LogIndex(5), max_bytes: 1 << 20 };
+    assert!(leader.effects.contains(&read), "{:?}", leader.effects);
+    leader.effects.clear();
+    leader
+}
+
+#[test]
+fn a_member_that_is_behind_gets_entries_from_the_disk() {
+    let mut leader = leader_that_reads_its_disk();
+    let entries = crate::support::entries(&[1, 1, 3, 3, 4]).split_off(2);
+    leader.step(Input::LogRead { to: id(3), first: LogIndex(3), entries: entries.clone() });
+    let (previous_index, previous_term, commit) = (LogIndex(2), Term(1), LogIndex(5));
+    assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries, commit }]);
+    assert_eq!(leader.raft.catching_up().iter().map(|one| one.lag).collect::<Vec<_>>(), [3]);
+    leader.hear(3, Body::AppendAccepted { matched: LogIndex(5) });
+    assert_eq!(leader.raft.catching_up(), []);
+}
+
+#[test]
+fn missing_or_replaced_entries_on_the_disk_start_a_snapshot() {
+    for terms in [&[1, 1][..], &[1, 1, 2], &[1, 1, 3, 3, 4, 4]] {
+        let mut leader = leader_that_reads_its_disk();
+        let entries = crate::support::entries(terms).split_off(2);
+        leader.step(Input::LogRead { to: id(3), first: LogIndex(3), entries });
+        assert_eq!(
+            leader.effects,
+            [Effect::ReadSnapshot { to: id(3), index: None, sequence: 0 }],
+            "{terms:?}"
+        );
+    }
+}
+
+#[test]
+fn the_disk_keeps_what_members_need_and_less_for_stalled_ones() {
+    let mut leader = leader_that_reads_its_disk();
+    let mut need_at = |at_ms| {
+        leader.now = quorate_types::Time::from_millis(at_ms);
+        leader.step(Input::Compactable { index: LogIndex(5) });
+        let retention = leader.raft.retention().clone();
+        assert_eq!(leader.sent_to(2).last(), Some(&Body::Retain { retention: retention.clone() }));
+        retention.0.iter().find(|need| need.member == id(3)).map(|need| (need.after.0, need.is_stalled))
+    };
+    assert_eq!([1_000, 61_000].map(&mut need_at), [Some((2, false)), Some((2, true))]);
+}
+
+#[test]
+fn a_leader_notices_that_writes_outrun_a_member() {
+    let mut leader = leader_that_reads_its_disk();
+    for (at_ms, is_outrun) in [(1_000, false), (11_000, true)] {
+        (at_ms..at_ms + 10).for_each(|sequence| leader.propose(sequence));
+        leader.now = quorate_types::Time::from_millis(at_ms);
+        leader.hear(3, Body::HeartbeatReply { round: 0 });
+        leader.step(Input::Compactable { index: LogIndex(5) });
+        assert_eq!(leader.raft.catching_up()[0].is_outrun(), is_outrun);
+    }
 }

@@ -92,6 +92,7 @@ fn election_body() -> impl Strategy<Value = Body> {
         (any::<bool>(), 0..400u64)
             .prop_map(|(granted, term)| Body::VoteReply { granted, gap_before: Term(term) }),
         Just(Body::TimeoutNow),
+        Just(Body::Retain { retention: quorate_consensus::raft::Retention::unknown() }),
     ]
 }
 

@@ -68,6 +68,8 @@ const APPLY_BYTES: [(u64, Range); 2] = [(3, (1, 1_000)), (1, (4_000, 64_000))];
 const APPLY_ENTRIES: [(u64, Range); 2] = [(3, (1, 6)), (1, (16, 256))];
 const UNAPPLIED_BYTES: [(u64, Range); 2] = [(3, (1, 2_000)), (1, (8_000, 64_000))];
 const LOG_TAIL_BYTES: [(u64, Range); 2] = [(5, (0, 3_000)), (1, (64_000, 128_000))];
+/// None, a few segments, or more than a run writes.
+const LOG_RETENTION_KIB: [(u64, Range); 3] = [(1, (0, 0)), (1, (1, 200)), (1, (1 << 20, 1 << 20))];
 const LOG_TAIL_ENTRIES: [(u64, Range); 2] = [(5, (0, 20)), (1, (200, 1_000))];
 const SNAPSHOT_RETRY_MS: Range = (100, 300);
 const PIECE_BYTES: [(u64, Range); 2] = [(1, (100, 600)), (1, (600, 4_100))];
@@ -187,6 +189,7 @@ fn bounds(rng: &mut Rng) -> Bounds {
         log_tail_bytes: banded(rng, &LOG_TAIL_BYTES),
         log_tail_entries: banded(rng, &LOG_TAIL_ENTRIES),
         snapshot_retry_ms: within(rng, SNAPSHOT_RETRY_MS),
+        log_retention_kib: banded(rng, &LOG_RETENTION_KIB),
     }
 }
 

@@ -71,7 +71,7 @@ impl Default for DiskSettings {
     }
 }
 
-/// The limits of production.
+/// The limits of production. With them, the whole log of a run stays in memory.
 impl Default for Bounds {
     fn default() -> Self {
         Bounds {
@@ -85,6 +85,7 @@ impl Default for Bounds {
             unapplied_bytes: 32 << 20,
             log_tail_bytes: 32 << 20,
             log_tail_entries: 100_000,
+            log_retention_kib: 0,
             snapshot_retry_ms: 2_000,
         }
     }

@@ -88,6 +88,9 @@ pub struct Bounds {
     pub unapplied_bytes: u64,
     pub log_tail_bytes: u64,
     pub log_tail_entries: u64,
+    /// How large the log may become for members that are behind. 0: they never get entries from the disk.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub log_retention_kib: u64,
     pub snapshot_retry_ms: u64,
 }
 

@@ -1,8 +1,8 @@
 //! Scheduled events.
 
-use quorate_consensus::raft::{LogWrite, WriteId};
+use quorate_consensus::raft::{LogWrite, Retention, WriteId};
 use quorate_kv::watch::{StreamId, WatchMessage};
-use quorate_node::{Input, PeerMessage, PieceRequest};
+use quorate_node::{Input, LogRequest, PeerMessage, PieceRequest};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 
@@ -125,7 +125,10 @@ pub enum LogJob {
         group: GroupId,
         /// Inclusive.
         upto: LogIndex,
+        retention: Retention,
     },
+    /// Reads old entries for a follower.
+    Read { group: GroupId, request: LogRequest },
 }
 
 /// The event queue: in order of time, then in order of scheduling.

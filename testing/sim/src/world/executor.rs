@@ -68,6 +68,9 @@ impl World {
             }
             Local::ReadSnapshot { group, request } => {
                 let input = running.machine(group).read_snapshot(&request);
+                if let Input::SnapshotRead { piece: Some(piece), .. } = &input {
+                    running.log.on_snapshot(group, request.to, piece.meta.index);
+                }
                 self.step(id, input);
             }
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
@@ -150,7 +153,10 @@ impl World {
                 let (running, disk) = host.up_with_disk();
                 running.fail_replica(&detail, disk, env);
             }
-            Effect::CompactLog { group, upto } => host.queue_log(LogJob::Compact { group, upto }, env),
+            Effect::CompactLog { group, upto, retention } => {
+                host.queue_log(LogJob::Compact { group, upto, retention }, env);
+            }
+            Effect::ReadLog { group, request } => host.queue_log(LogJob::Read { group, request }, env),
             Effect::Send { to, group, message } => self.send(id, to, group, &message),
             Effect::Apply { group, entries } => {
                 host.queue_machine(group, MachineInput::Apply { entries }, env);
@@ -179,6 +185,7 @@ impl World {
             }
             Effect::Became { group, role, term, leader } => {
                 self.counts.elections += u64::from(role == Role::Leader);
+                host.up().log.on_role(group);
                 if role == Role::Leader && self.network.is_partitioned() {
                     marks::ELECTED_IN_PARTITION.reach();
                 }

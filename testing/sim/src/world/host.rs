@@ -1,6 +1,7 @@
 //! A host: a node, and the disk and the clocks that survive its restarts.
 
 use crate::scenario::{Settings, Wiped};
+use crate::violation::Invariant;
 use crate::world::clock::HostClock;
 use crate::world::disk::{DATA_DIR, HostDisk};
 use crate::world::environment::Environment;
@@ -213,6 +214,9 @@ impl Host {
             self.disk.lose_power(&mut rng);
         } else {
             self.disk.kill_processes();
+        }
+        if let Err(words) = self.disk.tables().check_space() {
+            env.break_promise(Invariant::DiskSpace, format!("On node {}, {words}.", self.id));
         }
         streams
     }

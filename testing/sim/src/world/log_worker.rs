@@ -8,10 +8,10 @@ use super::{MS, marks};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_consensus::raft::{LogWrite, WriteId};
-use quorate_node::{Input, PeerMessage};
+use quorate_node::{Input, LogRequest, PeerMessage};
 use quorate_recovery::Log;
-use quorate_storage::WalError;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_storage::{RetentionLimits, WalError, WalReader};
+use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum time until a report reaches the executor.
@@ -26,6 +26,7 @@ struct Batch {
     writes: Vec<(GroupId, LogWrite)>,
     newest: BTreeMap<GroupId, WriteId>,
     then: Vec<(NodeId, GroupId, PeerMessage)>,
+    reads: Vec<(GroupId, LogRequest)>,
 }
 
 /// Writes `jobs` as one batch. All of it is durable when this returns.
@@ -40,14 +41,15 @@ fn write_batch(log: &mut Log, jobs: impl Iterator<Item = LogJob>) -> Result<Batc
                 batch.then.extend(then.into_iter().map(|(to, message)| (to, group, message)));
                 batch.writes.push((group, what));
             }
-            LogJob::Compact { group, upto } => compactions.push((group, upto)),
+            LogJob::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
+            LogJob::Read { group, request } => batch.reads.push((group, request)),
         }
     }
     if !batch.writes.is_empty() {
         log.sync()?;
     }
-    for (group, upto) in compactions {
-        log.compact(group, upto)?;
+    for (group, upto, retention) in compactions {
+        log.compact(group, upto, retention)?;
     }
     Ok(batch)
 }
@@ -74,13 +76,27 @@ pub struct LogWorker {
     reports_at: Time,
     /// See [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
+    reader: Option<WalReader>,
+    /// The position of the newest snapshot for each follower, in the current leadership.
+    snapshots: BTreeMap<(GroupId, NodeId), LogIndex>,
 }
 
 impl LogWorker {
     #[must_use]
-    pub fn new(owner: Incarnation, log: Log, last_batch: Option<u64>, now: Time) -> LogWorker {
+    pub fn new(
+        owner: Incarnation,
+        mut log: Log,
+        retention_kib: u64,
+        last_batch: Option<u64>,
+        now: Time,
+    ) -> LogWorker {
+        let limits =
+            RetentionLimits { progressing_bytes: retention_kib << 10, stalled_bytes: retention_kib << 9 };
+        log.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits));
         LogWorker {
             owner,
+            reader: log.wal().map(|wal| wal.reader()),
+            snapshots: BTreeMap::new(),
             log: Some(log),
             jobs: VecDeque::new(),
             writing: 0,
@@ -198,7 +214,7 @@ impl LogWorker {
     /// have followed a misdirected write to detect the loss.
     #[must_use]
     pub fn on_done(&mut self, disk: &mut HostDisk, env: &mut Environment) -> bool {
-        let batch = match self.finish() {
+        let mut batch = match self.finish() {
             Some(Ok(batch)) => batch,
             Some(Err(error)) => {
                 self.on_failure(&error, disk, env);
@@ -206,6 +222,9 @@ impl LogWorker {
             }
             None => return false,
         };
+        for (group, request) in std::mem::take(&mut batch.reads) {
+            self.read(group, request, disk, env);
+        }
         if !batch.writes.is_empty() {
             self.report(batch, env);
             if disk.on_batch() {
@@ -219,7 +238,43 @@ impl LogWorker {
         false
     }
 
-    fn report(&mut self, Batch { writes, newest, then }: Batch, env: &mut Environment) {
+    /// This node has read a piece of the snapshot at `index` for a follower.
+    pub fn on_snapshot(&mut self, group: GroupId, to: NodeId, index: LogIndex) {
+        self.snapshots.insert((group, to), index);
+    }
+
+    /// The role of this node in `group` has changed.
+    pub fn on_role(&mut self, group: GroupId) {
+        self.snapshots.retain(|(other, _), _| *other != group);
+    }
+
+    /// Reads entries for a follower. Checks that those after its snapshot are there, unless the limit was reached.
+    fn read(&mut self, group: GroupId, request: LogRequest, disk: &HostDisk, env: &mut Environment) {
+        let (id, LogRequest { to, first, last, max_bytes }) = (self.owner.node, request);
+        let Some((wal, reader)) = self.log.as_mut().and_then(Log::wal).zip(self.reader.as_mut()) else {
+            return;
+        };
+        let read = wal.locate(group, first, last).map(|location| reader.read(location, max_bytes));
+        // As in the driver, a follower gets a snapshot if the log cannot be read.
+        let entries = read.and_then(Result::ok).unwrap_or_default();
+        let had_room =
+            wal.written_bytes() + wal.len_bytes() < env.scenario.settings.bounds.log_retention_kib << 9;
+        let snapshot = self.snapshots.remove(&(group, to)).filter(|index| *index < first);
+        if let Some(index) = snapshot.filter(|_| entries.is_empty() && had_room && !disk.is_harmed()) {
+            let words = format!(
+                "Node {id} sent node {to} a snapshot at {index}, and then no longer has entry {first}."
+            );
+            return env.break_promise(Invariant::CatchUp, words);
+        }
+        let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
+        env.timeline.schedule_local(
+            self.owner,
+            delay,
+            Local::Report(Input::LogRead { group, to, first, entries }),
+        );
+    }
+
+    fn report(&mut self, Batch { writes, newest, then, .. }: Batch, env: &mut Environment) {
         let (now, id) = (env.now(), self.owner.node);
         let mut last = BTreeMap::new();
         for (group, write) in &writes {
@@ -264,8 +319,13 @@ mod tests {
 
     #[test]
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
-        let mut worker = LogWorker::new(Incarnation { node: NodeId(1), life: 1 }, Log::Memory, None, Time(5));
-        worker.jobs.extend((1..=3).map(|upto| LogJob::Compact { group: GroupId(1), upto: LogIndex(upto) }));
+        let mut worker =
+            LogWorker::new(Incarnation { node: NodeId(1), life: 1 }, Log::Memory, 0, None, Time(5));
+        worker.jobs.extend((1..=3).map(|upto| LogJob::Compact {
+            group: GroupId(1),
+            upto: LogIndex(upto),
+            retention: Default::default(),
+        }));
         assert_eq!(worker.ready(), 3);
         worker.writing = 2;
         assert_eq!(worker.ready(), 0);

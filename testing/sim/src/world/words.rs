@@ -53,6 +53,7 @@ pub fn raft_kind(body: &Body) -> &'static str {
         Body::ForwardRejected { .. } => "ForwardRejected",
         Body::ReadIndex { .. } => "ReadIndex",
         Body::ReadIndexReply { .. } => "ReadIndexReply",
+        Body::Retain { .. } => "Retain",
         Body::TimeoutNow => "TimeoutNow",
     }
 }
@@ -108,7 +109,7 @@ pub fn raft_message(body: &Body) -> String {
         Body::SnapshotProgress { index, next } => format!("{index}, next piece: {next}"),
         Body::Forward { proposals, .. } => format!("{} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("{} proposals: {reason:?}", ids.len()),
-        Body::ReadIndex { .. } | Body::TimeoutNow => String::new(),
+        Body::ReadIndex { .. } | Body::Retain { .. } | Body::TimeoutNow => String::new(),
         Body::ReadIndexReply { index: Some(index), .. } => format!("at {index}"),
         Body::ReadIndexReply { index: None, .. } => "not available, try again".to_owned(),
     }

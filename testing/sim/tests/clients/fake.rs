@@ -94,6 +94,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         unapplied_bytes: 1,
         log_tail_bytes: 1,
         log_tail_entries: 1,
+        log_retention_kib: 0,
         snapshot_retry_ms: 1,
     };
     let settings = Settings {

@@ -56,6 +56,7 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64)) -> 
         applied: LogIndex(0),
         complete_since: Term(0),
         lacks_data: false,
+        compacted_terms: Default::default(),
         committed: LogIndex(0),
     };
     let mut node = Node::new();

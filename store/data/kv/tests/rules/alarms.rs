@@ -3,7 +3,7 @@
 use super::{abc, apply, delete, do_put, empty, grant, one, put, range, read};
 use quorate_kv::{
     ALARMS_MAX, Alarm, AlarmCommand, AlarmKind, Command, KeyRange, Kv, Operation, Outcome, Quota, RaisedBy,
-    Refusal, TxnRequest, deletes_more_than, growth_len_bytes, verify,
+    Refusal, TxnRequest, deleted_len_bytes, growth_len_bytes, verify,
 };
 use quorate_types::{LeaseId, NodeId, Revision};
 
@@ -62,10 +62,10 @@ fn the_size_of_a_delete_is_known_before_its_execution() {
     let view = kv.commit().unwrap().view;
     let all = || Command::Delete(delete(KeyRange::prefix(b"")));
     let one_of_two = || txn(vec![Operation::Delete(delete(one("a"))), Operation::Put(put("d", "4"))]);
-    for (command, limit_len_bytes, is_more) in
-        [(all(), 5, true), (all(), 6, false), (one_of_two(), 1, true), (one_of_two(), 2, false)]
+    for (command, limit_len_bytes, expect) in
+        [(all(), 5, None), (all(), 6, Some(6)), (one_of_two(), 1, None), (one_of_two(), 9, Some(2))]
     {
-        assert_eq!(deletes_more_than(&view, &command, limit_len_bytes).unwrap(), is_more, "{command:?}");
+        assert_eq!(deleted_len_bytes(&view, &command, limit_len_bytes).unwrap(), expect, "{command:?}");
     }
 }
 

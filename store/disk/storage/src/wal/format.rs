@@ -39,6 +39,7 @@ use super::WalOptions;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, SnapshotMeta};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::{Bytes, ClusterId, GroupId, NodeId};
+use std::ops::Range;
 
 /// The alignment: the largest unit that disks write.
 pub(super) const BLOCK_BYTES: u64 = 4096;
@@ -241,23 +242,28 @@ pub(super) enum Record {
     Floor(SnapshotMeta),
 }
 
-/// The records of a valid batch. Payloads share the memory of `batch`.
-pub(super) fn records(batch: &Bytes) -> Result<Vec<(GroupId, Record)>, DecodeError> {
+/// The records of a valid batch, each with its place in the batch. Payloads share the memory of `batch`.
+pub(super) fn records(batch: &Bytes) -> Result<Vec<(GroupId, Record, Range<usize>)>, DecodeError> {
     let mut reader = Reader::new(batch.slice(BATCH_HEADER_BYTES..));
     let mut records = Vec::new();
     while reader.remaining() > 0 {
-        let kind = reader.u8()?;
-        let group = reader.read()?;
-        let record = match kind {
-            HARD_STATE => Record::HardState(reader.read()?),
-            RESET => Record::Reset(reader.read()?),
-            ENTRIES => Record::Entries(entries(&mut reader)?),
-            FLOOR => Record::Floor(reader.read()?),
-            _ => return Err(DecodeError::Invalid { field: "record type" }),
-        };
-        records.push((group, record));
+        let start = batch.len() - reader.remaining();
+        let (group, record) = record(&mut reader)?;
+        records.push((group, record, start..batch.len() - reader.remaining()));
     }
     Ok(records)
+}
+
+pub(super) fn record(reader: &mut Reader) -> Result<(GroupId, Record), DecodeError> {
+    let (kind, group) = (reader.u8()?, reader.read()?);
+    let record = match kind {
+        HARD_STATE => Record::HardState(reader.read()?),
+        RESET => Record::Reset(reader.read()?),
+        ENTRIES => Record::Entries(entries(reader)?),
+        FLOOR => Record::Floor(reader.read()?),
+        _ => return Err(DecodeError::Invalid { field: "record type" }),
+    };
+    Ok((group, record))
 }
 
 fn entries(reader: &mut Reader) -> Result<Vec<Entry>, DecodeError> {

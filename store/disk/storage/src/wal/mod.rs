@@ -10,7 +10,8 @@
 //! ([`recovery`] has the rules).
 //!
 //! **Invariant:** the first batch of each segment repeats, for every group, what recovery needs from earlier segments.
-//! So these can be deleted as soon as all their entries are at or below the floor of their group.
+//! So these can be deleted as soon as all their entries are at or below the floor of their group. They stay
+//! longer if other members need their entries: see [`Wal::retain`].
 //!
 //! After a failed write or sync, the log stops: it is unknown what is on the disk until it is read again, so nothing
 //! may be appended (Rebello et al., USENIX ATC 2020).
@@ -20,19 +21,21 @@ mod extent;
 mod format;
 mod group;
 mod marks;
+mod reader;
 pub mod recovery;
 mod segment;
 mod usage;
 
 pub use error::WalError;
 pub use marks::MARKS;
+pub use reader::{Location, RetentionLimits, WalReader};
 pub use recovery::{Recovered, RecoveredGroup, TruncatedTail};
 
 use crate::disk::{Disk, DiskError};
 use extent::Extent;
 use format::{BLOCK_BYTES, BatchId};
 use group::GroupLog;
-use quorate_consensus::raft::LogWrite;
+use quorate_consensus::raft::{LogWrite, Retention};
 use quorate_types::bug;
 use quorate_types::{ClusterId, GroupId, LogIndex, NodeId};
 use segment::Segment;
@@ -55,6 +58,8 @@ const FILL_STEP_BYTES: u64 = 1 << 20;
 static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; FILL_STEP_BYTES as usize]);
 /// With more segments than this, entries of idle groups in the oldest one are written again, so that it can be deleted.
 const MAX_PINNED_SEGMENTS: usize = 6;
+/// Maximum number of segments that one step deletes.
+const RETIRED_AT_A_TIME: usize = 8;
 /// A group is idle if this number of newest segments has no entries of it.
 const RECENT_SEGMENTS: usize = 3;
 
@@ -70,10 +75,10 @@ pub struct WalOptions {
 }
 
 impl WalOptions {
-    /// The default sizes: 64 MiB segments.
+    /// The default sizes: 16 MiB segments.
     #[must_use]
     pub fn new(cluster: ClusterId, node: NodeId) -> Self {
-        WalOptions { cluster, node, segment_bytes: 64 << 20 }
+        WalOptions { cluster, node, segment_bytes: 16 << 20 }
     }
 }
 
@@ -90,6 +95,11 @@ pub struct Wal {
     buffer: Vec<u8>,
     groups: BTreeMap<GroupId, GroupLog>,
     usage: Usage,
+    /// What other members need of each group, and how much space that may take.
+    retentions: BTreeMap<GroupId, Retention>,
+    limits: RetentionLimits,
+    /// The size of the batches since the start, with their padding.
+    written_bytes: u64,
     /// At `end`, there is an empty batch, which proves that the last one was synced.
     marked: bool,
     /// The last recorded end of the log.
@@ -154,6 +164,9 @@ impl Wal {
             buffer: format::empty_batch(),
             groups,
             usage: replayed.usage,
+            retentions: BTreeMap::new(),
+            limits: RetentionLimits::NONE,
+            written_bytes: 0,
             marked: false,
             noted,
             stopped: None,
@@ -178,6 +191,9 @@ impl Wal {
             buffer: format::empty_batch(),
             groups: BTreeMap::new(),
             usage: Usage::starting_at(first),
+            retentions: BTreeMap::new(),
+            limits: RetentionLimits::NONE,
+            written_bytes: 0,
             marked: false,
             noted: Extent::default(),
             stopped: None,
@@ -349,7 +365,8 @@ impl Wal {
 
     fn on_batch_durable(&mut self, checksum: u32) {
         assert!(self.end.is_multiple_of(BLOCK_BYTES), "batches begin at blocks");
-        self.usage.on_batch();
+        self.usage.on_batch(self.end);
+        self.written_bytes += self.buffer.len() as u64;
         self.next_batch = self.next_batch.next(checksum);
         self.marked = false;
         format::clear_batch(&mut self.buffer);
@@ -381,12 +398,16 @@ impl Wal {
         Ok(false)
     }
 
-    /// Deletes unneeded segments, of which there is seldom more than one; returns whether there were any. All floors
+    /// Deletes unneeded segments; returns whether there were any. All floors
     /// are durable, because the buffer is empty.
     fn retire_unneeded(&mut self) -> Result<bool, DiskError> {
         assert!(format::is_empty_batch(&self.buffer), "floors are durable before they cost a segment");
         let before = self.usage.segment_count();
-        while let Some(oldest) = self.usage.unneeded(|group| self.floor(group)) {
+        // Few at a time, because appends wait for this.
+        while let Some(oldest) = self.usage.unneeded(|group| self.floor(group))
+            && !self.usage.is_retained(&self.retentions, self.limits)
+            && before - self.usage.segment_count() < RETIRED_AT_A_TIME
+        {
             segment::retire(self.disk.as_ref(), &self.dir, oldest, 2 * self.options.segment_bytes)?;
             self.usage.on_retired(oldest);
             marks::RETIRED.reach();
@@ -421,7 +442,15 @@ impl Wal {
         if step == 0 || from + step > wanted {
             return Ok(false);
         }
-        self.active.file.write_at(from, &ZEROS[..usize::try_from(step).expect("a step fits into memory")])?;
+        match self
+            .active
+            .file
+            .write_at(from, &ZEROS[..usize::try_from(step).expect("a step fits into memory")])
+        {
+            // The zeros only make syncs faster. Batches that still fit can free space.
+            Err(DiskError::Full { .. }) => return Ok(false),
+            written => written?,
+        }
         segment::sync(self.active.file.as_ref())?;
         self.active.len_bytes += step;
         Ok(true)
@@ -449,7 +478,10 @@ impl Wal {
         if !self.marked && self.end + BLOCK_BYTES <= self.options.segment_bytes {
             let mut mark = format::empty_batch();
             format::finish_batch(&mut mark, self.active.sequence, self.end, self.next_batch);
-            self.active.file.write_at(self.end, &mark)?;
+            match self.active.file.write_at(self.end, &mark) {
+                Err(DiskError::Full { .. }) => return Ok(()),
+                written => written?,
+            }
             self.active.len_bytes = self.active.len_bytes.max(self.end + BLOCK_BYTES);
             self.marked = true;
         }

@@ -28,11 +28,12 @@ use super::segment;
 use super::usage::Usage;
 use super::{WalError, WalOptions};
 use crate::disk::{Disk, DiskError, DiskFile};
-use quorate_consensus::raft::{Entry, HardState, SnapshotMeta};
+use quorate_consensus::raft::{CompactedTerms, Entry, HardState, SnapshotMeta};
 use quorate_types::bug;
+use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 /// How much to read at a time.
@@ -43,6 +44,8 @@ const WINDOW_BYTES: usize = 1 << 20;
 pub struct Recovered {
     /// By group, for all groups that were ever written.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
+    /// By group, the terms up to its snapshot, as far as the segments show them.
+    pub compacted_terms: BTreeMap<GroupId, CompactedTerms>,
     /// The batch that the last crash interrupted, if there are traces of one.
     pub truncated_tail: Option<TruncatedTail>,
     /// There was no log, and an empty one was created. In a directory that contained data before, this is a loss.
@@ -118,9 +121,11 @@ pub(super) fn replay(
     }
     let last = last.expect("there is a segment");
     let truncated_tail = last.check_tail()?;
+    let terms = |(id, log): (&GroupId, &mut GroupReplay)| (*id, std::mem::take(&mut log.compacted_terms));
+    let compacted_terms = logs.groups.iter_mut().map(terms).collect();
     let groups = logs.finish(&last)?;
     Ok(Replayed {
-        recovered: Recovered { groups, truncated_tail, created: false },
+        recovered: Recovered { groups, compacted_terms, truncated_tail, created: false },
         usage: logs.usage,
         end: last.end,
         next_batch: last.next_batch,
@@ -146,6 +151,25 @@ pub(super) fn read_entries(
     Ok(logs.groups.into_iter().map(|(group, log)| (group, log.entries)).collect())
 }
 
+/// Calls `each` with the offset and the bytes of the batches that begin in `offsets` of a segment.
+pub(super) fn for_each_batch(
+    disk: &dyn Disk,
+    dir: &Path,
+    sequence: u64,
+    mut offsets: Range<u64>,
+    mut each: impl FnMut(u64, &Bytes) -> Result<(), DecodeError>,
+) -> Result<(), WalError> {
+    let reader = SegmentReader::open(disk, dir, sequence)?;
+    let mut window = reader.window();
+    while !offsets.is_empty() {
+        let damaged = || reader.corrupt(offsets.start, "an acknowledged batch is damaged");
+        let (_, batch) = reader.batch_at(&mut window, offsets.start)?.ok_or_else(damaged)?;
+        each(offsets.start, &batch).map_err(|_| damaged())?;
+        offsets.start += format::padded(batch.len());
+    }
+    Ok(())
+}
+
 /// The logs of the groups, as far as they were replayed.
 struct Logs {
     groups: BTreeMap<GroupId, GroupReplay>,
@@ -156,6 +180,7 @@ struct Logs {
 struct GroupReplay {
     hard_state: HardState,
     floor: SnapshotMeta,
+    compacted_terms: CompactedTerms,
     entries: Vec<Entry>,
     /// Everything up to here is not in the existing segments, so the floor must turn out to be at least this.
     missing_upto: LogIndex,
@@ -168,7 +193,8 @@ impl Logs {
             Record::HardState(hard_state) => log.hard_state = hard_state,
             Record::Reset(meta) => {
                 self.usage.on_reset(group);
-                *log = GroupReplay { hard_state: log.hard_state, floor: meta, ..GroupReplay::default() };
+                *log = GroupReplay { hard_state: log.hard_state, ..GroupReplay::default() };
+                log.raise_floor(meta);
             }
             Record::Entries(entries) => {
                 let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
@@ -182,7 +208,7 @@ impl Logs {
     fn finish(&mut self, last: &Scanned) -> Result<BTreeMap<GroupId, RecoveredGroup>, WalError> {
         let mut groups = BTreeMap::new();
         for (id, log) in std::mem::take(&mut self.groups) {
-            let GroupReplay { hard_state, floor: snapshot, entries, missing_upto } = log;
+            let GroupReplay { hard_state, floor: snapshot, entries, missing_upto, .. } = log;
             let follows = entries.first().is_none_or(|entry| entry.index == snapshot.index.next());
             if missing_upto > snapshot.index || !follows {
                 return Err(last.corrupt("the entries of a group have a gap"));
@@ -211,11 +237,12 @@ impl GroupReplay {
     fn raise_floor(&mut self, meta: SnapshotMeta) {
         self.floor = meta;
         self.drop_below_floor();
+        self.compacted_terms.push(self.floor.index, self.floor.term);
     }
 
     fn drop_below_floor(&mut self) {
         let dropped = self.entries.partition_point(|entry| entry.index <= self.floor.index);
-        self.entries.drain(..dropped);
+        self.entries.drain(..dropped).for_each(|entry| self.compacted_terms.push(entry.index, entry.term));
     }
 }
 
@@ -328,13 +355,13 @@ impl SegmentReader {
                 return Err(self.corrupt(end, "the previous batch is not the acknowledged one"));
             }
             let records = format::records(&bytes);
-            for (group, record) in
+            for (group, record, _) in
                 records.map_err(|_| self.corrupt(end, "the records of a batch are inconsistent"))?
             {
                 logs.apply(group, record);
             }
-            logs.usage.on_batch();
             let len_bytes = format::padded(bytes.len());
+            logs.usage.on_batch(end + len_bytes);
             last_batch = Some(LastBatch { offset: end, bytes });
             end += len_bytes;
             expected = claim.id.next(claim.checksum);

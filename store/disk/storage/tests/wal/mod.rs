@@ -3,4 +3,5 @@
 mod crash;
 mod damage;
 mod golden;
+mod retention;
 mod script;

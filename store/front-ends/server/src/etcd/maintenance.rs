@@ -25,7 +25,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
     let len_bytes = |len: u64| i64::try_from(len).unwrap_or(i64::MAX);
     // Data that is only in memory does not count as disk size yet, but clients expect the part in use to be smaller
     // than the total.
-    let db_size = len_bytes(view.len_bytes().max(view.live_len_bytes())).max(1);
+    let db_size = len_bytes(call.served.keyspace.tables_len_bytes().max(view.live_len_bytes())).max(1);
     let response = pb::StatusResponse {
         header: Some(call.header(view.revision())),
         version: COMPATIBILITY_VERSION.to_owned(),
@@ -46,8 +46,9 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
     Ok(Reply { write_session: session.map(id), ..Reply::new(&response)? })
 }
 
-/// Space is reclaimed continuously, so there is nothing to do.
-pub(super) async fn defragment(_: Rpc, _: pb::DefragmentRequest) -> Result<Reply, Status> {
+/// Frees the space of all keyspaces on this node. Unlike etcd, the node serves clients meanwhile.
+pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Reply, Status> {
+    call.server.handle.defragment().await.map_err(|source| error::defragment_failed(&source))?;
     Reply::new(&pb::DefragmentResponse::default())
 }
 

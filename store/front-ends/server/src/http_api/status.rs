@@ -4,10 +4,11 @@ use crate::server::Server;
 use quorate_driver::{Handle, Keyspace, MemberState};
 use quorate_membership::{Member, Members};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
-use quorate_node::{RedisStatus, ShardStatus};
+use quorate_node::{CatchUp, RedisStatus, ShardStatus};
 use quorate_redis_data::Eviction;
 use quorate_types::{NodeId, ReplicaId, VersionVector};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The status as JSON. Ids are hexadecimal strings, sizes are in bytes.
@@ -48,7 +49,7 @@ pub(super) fn status(server: &Server) -> String {
         "access_control": server.default_keyspace().keyspace.local_view().auth().is_enabled(),
         "members": members,
         "keyspaces": keyspaces,
-        "log": { "appended_len_bytes": log.appended_len_bytes, "syncs": log.syncs },
+        "log": { "appended_len_bytes": log.appended_len_bytes, "disk_len_bytes": log.disk_len_bytes, "syncs": log.syncs },
         "failure": failure,
     })
     .to_string()
@@ -121,6 +122,7 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
         "keys": keys,
         "tables_len_bytes": keyspace.tables_len_bytes(),
         "live_len_bytes": live_len_bytes,
+        "catching_up": catching_up(&statuses, name_of),
         "cache": cache(handle, keyspace, &redis),
     })
 }
@@ -141,6 +143,28 @@ fn updates(keyspace: &Keyspace) -> Map<String, Value> {
 fn log_positions(me: NodeId, parts: &[ShardStatus]) -> Map<String, Value> {
     let here = parts.iter().enumerate().filter(|(_, part)| part.members.contains(me));
     here.map(|(number, part)| (format!("{number}/log"), part.applied.0.into())).collect()
+}
+
+/// The members that catch up with the shards that this node leads, each with the sums over these shards.
+fn catching_up(shards: &[ShardStatus], name_of: impl Fn(NodeId) -> Option<String>) -> Vec<Value> {
+    let mut by_member: BTreeMap<NodeId, Vec<&CatchUp>> = BTreeMap::new();
+    for one in shards.iter().flat_map(|shard| &shard.catching_up) {
+        by_member.entry(one.member).or_default().push(one);
+    }
+    let of_member = |(id, all): (NodeId, Vec<&CatchUp>)| {
+        let total = |number: fn(&CatchUp) -> u64| all.iter().map(|one| number(one)).sum::<u64>();
+        let rates = all.iter().filter_map(|one| one.received_bytes_per_s);
+        json!({
+            "member": name_of(id).filter(|name| !name.is_empty()).unwrap_or_else(|| id.to_string()),
+            "source": if all.iter().any(|one| one.snapshot.is_some()) { "snapshot" } else { "log" },
+            "lag": total(|one| one.lag),
+            "received_bytes": total(|one| one.received_bytes),
+            "received_bytes_per_s": rates.reduce(|sum, rate| sum + rate),
+            "written_bytes_per_s": total(|one| one.written_bytes_per_s),
+            "is_outrun": all.iter().any(|one| one.is_outrun()),
+        })
+    };
+    by_member.into_iter().map(of_member).collect()
 }
 
 /// The limit of a cache, and how well it works on this node.

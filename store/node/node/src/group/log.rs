@@ -45,6 +45,15 @@ impl Group {
         }
     }
 
+    /// Informs the log if its first entries are no longer needed, or if other members need other ones.
+    pub(crate) fn compact_log(&mut self, out: &mut Vec<Effect>) {
+        let (upto, retention) = (self.raft.droppable_index().max(self.compacted.0), self.raft.retention());
+        if upto > self.compacted.0 || *retention != self.compacted.1 {
+            self.compacted = (upto, retention.clone());
+            out.push(Effect::CompactLog { group: self.id, upto, retention: retention.clone() });
+        }
+    }
+
     /// The log is on disk up to and including `write`.
     pub(crate) fn on_synced(&mut self, now: Time, write: WriteId, out: &mut Vec<Effect>) {
         if let Some(unsynced) = &mut self.unsynced {

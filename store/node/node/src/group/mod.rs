@@ -21,11 +21,11 @@ use crate::group::non_members::NonMembers;
 use crate::group::pending::Pending;
 use crate::group::reads::Reads;
 use crate::group::unsynced::Unsynced;
-use crate::input::{Effect, Input, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest};
+use crate::input::{Effect, Input, LogRequest, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest};
 use crate::marks;
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
-use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Role};
+use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterVersion, MembershipReconciler, PreferredLeader};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, UNANSWERED, bug};
@@ -51,7 +51,8 @@ pub struct Group {
     /// Cluster time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
     /// entry of the term.
     pub(crate) clock_offset_ns: Option<(Term, i64)>,
-    log_start: LogIndex,
+    /// The content of the last [`Effect::CompactLog`].
+    compacted: (LogIndex, Retention),
     retry_at: Option<Time>,
     sweep_at: Option<Time>,
     reconciler: MembershipReconciler,
@@ -68,7 +69,7 @@ impl Group {
     /// Continues from the restored state of `raft`.
     #[must_use]
     pub fn new(id: GroupId, raft: Raft) -> Self {
-        let (me, log_start) = (raft.id(), raft.droppable_index());
+        let (me, compacted) = (raft.id(), (raft.droppable_index(), raft.retention().clone()));
         Group {
             id,
             me,
@@ -79,7 +80,7 @@ impl Group {
             disk_failed: false,
             applied_term: Term(0),
             clock_offset_ns: None,
-            log_start,
+            compacted,
             retry_at: None,
             sweep_at: None,
             reconciler: MembershipReconciler::default(),
@@ -115,6 +116,7 @@ impl Group {
             members,
             followers: self.raft.followers(),
             lost_logs: self.raft.lost_logs(),
+            catching_up: self.raft.catching_up(),
         }
     }
 
@@ -152,7 +154,7 @@ impl Group {
                 self.on_redis_message(now, (from, sent_at), message, out);
             }
             // For shards without a leader.
-            Input::Peer { .. } | Input::Wait { .. } | Input::Suspected { .. } => {}
+            Input::Peer { .. } | Input::Wait { .. } | Input::Suspected { .. } | Input::LogGrown { .. } => {}
             Input::FromMachine { message, .. } => self.on_machine_message(now, message, out),
             Input::Redis { requests, .. } => self.on_redis_requests(now, requests, out),
             Input::Requests { writes, reads, .. } => self.on_requests(now, writes, reads, out),
@@ -167,6 +169,9 @@ impl Group {
             Input::Checkpoint { index, hash, .. } => self.on_checkpoint(index, hash, out),
             Input::Propose { command, term, .. } => self.on_propose(now, command, term, out),
             Input::Durable { index, .. } => self.on_durable(now, index, out),
+            Input::LogRead { to, first, entries, .. } => {
+                self.raft_step(now, raft::Input::LogRead { to, first, entries }, out);
+            }
             Input::SnapshotRead { to, piece, .. } => {
                 let input = match piece {
                     Some(SnapshotPiece { meta, sequence, data, last }) => {
@@ -268,6 +273,9 @@ impl Group {
             self.on_raft_effect(now, effect, out);
         }
         self.scratch = effects;
+        if *self.raft.retention() != self.compacted.1 {
+            self.compact_log(out);
+        }
         self.report_acknowledged(now, out);
         if leader_changed {
             self.on_new_leader(now, out);
@@ -293,6 +301,9 @@ impl Group {
             }
             raft::Effect::ReadRejected { id, reason } => self.on_read_rejected(now, id, reason, out),
             raft::Effect::Rejected { ids, reason } => self.on_rejected(now, &ids, reason, out),
+            raft::Effect::ReadLog { to, first, last, max_bytes } => {
+                out.push(Effect::ReadLog { group, request: LogRequest { to, first, last, max_bytes } });
+            }
             raft::Effect::ReadSnapshot { to, index, sequence } => {
                 let members = self.raft.first_configuration();
                 let request = PieceRequest { to, index, sequence, members };
@@ -409,15 +420,6 @@ impl Group {
         for sequence in self.pending.take_sent() {
             marks::GIVEN_UP_FOR_SNAPSHOT.reach();
             out.push(Effect::Fail { sequence, failure: RequestFailure::TimedOut });
-        }
-    }
-
-    /// Informs the log if its first entries are no longer needed.
-    fn compact_log(&mut self, out: &mut Vec<Effect>) {
-        let start = self.raft.droppable_index();
-        if start > self.log_start {
-            self.log_start = start;
-            out.push(Effect::CompactLog { group: self.id, upto: start });
         }
     }
 

@@ -29,7 +29,7 @@ use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Origin, RedisMessage, RedisResponse};
 use forwarding::Forwarding;
-use quorate_consensus::raft::{Entry, LogWrite, WriteId};
+use quorate_consensus::raft::{Entry, LogWrite, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
     self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Record, Rows,
@@ -287,6 +287,7 @@ impl Replica {
             Input::Members { list } => self.on_members(now, &list, out),
             Input::Suspected { members } => self.forwarding.set_suspected(members),
             Input::Durable { index, .. } => self.on_rows_durable(now, index, out),
+            Input::LogGrown { .. } => self.rows.hurry(now),
             Input::DiskFailed | Input::MachineFailed { .. } => self.fail(now, out),
             Input::Tick { unix } => {
                 if let Some(before_ms) = unix.and_then(|unix| self.wall_clock.set(now, unix)) {
@@ -465,7 +466,7 @@ impl Replica {
 
     fn on_rows_durable(&mut self, now: Time, index: LogIndex, out: &mut Vec<Effect>) {
         let group = self.id;
-        out.push(Effect::CompactLog { group, upto: index });
+        out.push(Effect::CompactLog { group, upto: index, retention: Retention::default() });
         match self.rows.on_durable() {
             Durable::Done => {}
             Durable::Again(index) => out.push(Effect::Persist { group, index }),

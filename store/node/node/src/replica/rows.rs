@@ -94,6 +94,8 @@ pub struct RowStore {
     committed: LogIndex,
     persisted: (LogIndex, Time),
     is_persisting: bool,
+    /// Whether the next write must be made durable, because the log has grown.
+    is_hurried: bool,
     outgoing: BTreeMap<Reader, Outgoing>,
     incoming: Vec<Bytes>,
     merge: Option<Merge>,
@@ -120,6 +122,7 @@ impl RowStore {
             committed: stored.position,
             persisted: (stored.position, now),
             is_persisting: false,
+            is_hurried: false,
             outgoing: BTreeMap::new(),
             incoming: Vec::new(),
             merge: None,
@@ -150,6 +153,13 @@ impl RowStore {
         self.write_at = Some(self.write_at.map_or(soon, |at| at.min(soon)));
     }
 
+    /// The shared log has grown. Its segments stay until the rows of their entries are durable.
+    pub fn hurry(&mut self, now: Time) {
+        if self.write_at.is_some() && !self.is_emptying() {
+            (self.is_hurried, self.write_at) = (true, Some(now));
+        }
+    }
+
     /// Whether there are merged rows of another replica that are not durable yet.
     pub fn is_merging(&self) -> bool {
         self.merge.is_some()
@@ -173,7 +183,7 @@ impl RowStore {
         let look_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
         let (persisted, at) = self.persisted;
         let is_due = now.since(at) >= PERSIST_INTERVAL || self.committed.0 - persisted.0 >= PERSIST_ENTRIES;
-        if self.is_persisting || !(is_due || self.is_merging()) {
+        if self.is_persisting || !(is_due || self.is_hurried || self.is_merging()) {
             // The log can be compacted later, even if there are no more changes.
             let later = (at + PERSIST_INTERVAL).max(now + WRITE_INTERVAL);
             self.write_at = (self.committed > persisted).then_some(later).or(look_again);
@@ -184,7 +194,7 @@ impl RowStore {
     }
 
     fn persist(&mut self) -> LogIndex {
-        self.is_persisting = true;
+        (self.is_persisting, self.is_hurried) = (true, false);
         self.merge.iter_mut().for_each(|merge| merge.is_persisting = true);
         self.committed
     }

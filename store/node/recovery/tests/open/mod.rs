@@ -186,7 +186,7 @@ fn used(floor: u64) -> Machinery {
     opened.log.sync().unwrap();
     apply(&mut opened.groups[0], 1, 8);
     opened.groups[0].machine.persist_handle().persist().unwrap();
-    opened.log.compact(DEFAULT_GROUP, LogIndex(floor)).unwrap();
+    opened.log.compact(DEFAULT_GROUP, LogIndex(floor), Default::default()).unwrap();
     opened.log.close().unwrap();
     machinery.disk.kill_processes();
     machinery.tables.restart();

@@ -15,10 +15,11 @@ use super::input::Effect;
 use super::log::Budget;
 use super::marks;
 use super::progress::Progress;
+use super::retention::Retention;
 use quorate_types::LogIndex;
 use std::collections::VecDeque;
 
-/// The log keeps up to this many times its usual tail for connected followers that still need it.
+/// Without a disk to read from, memory keeps up to this many times its usual tail for connected followers.
 const LONGEST_TAIL: usize = 8;
 
 pub(super) struct ApplyQueue {
@@ -29,11 +30,14 @@ pub(super) struct ApplyQueue {
     in_flight_bytes: usize,
     /// See [`super::Restored::lacks_data`].
     pub(super) lacks_data: bool,
+    /// Computed by the leader.
+    pub(super) retention: Retention,
 }
 
 impl ApplyQueue {
     pub(super) fn new(applied: LogIndex, lacks_data: bool) -> Self {
-        ApplyQueue { emitted: applied, applied, in_flight: VecDeque::new(), in_flight_bytes: 0, lacks_data }
+        let (in_flight, retention) = Default::default();
+        ApplyQueue { emitted: applied, applied, in_flight, in_flight_bytes: 0, lacks_data, retention }
     }
 
     pub(super) fn applied(&self) -> LogIndex {
@@ -64,7 +68,8 @@ impl ApplyQueue {
     /// A snapshot has replaced the state machine.
     pub(super) fn reset(&mut self, index: LogIndex) {
         assert!(index >= self.emitted, "a snapshot is never older than the state machine");
-        *self = ApplyQueue::new(index, false);
+        *self =
+            ApplyQueue { retention: std::mem::take(&mut self.retention), ..ApplyQueue::new(index, false) };
     }
 }
 
@@ -108,6 +113,7 @@ impl Raft {
         self.apply.on_applied(index);
         self.emit_committed(out);
         self.serve_applied_reads(out);
+        self.send_withheld_acknowledgment(out);
     }
 
     /// The last entry that no connected follower needs. A follower that receives a large snapshot must find the entries
@@ -118,7 +124,8 @@ impl Raft {
         heard.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
     }
 
-    pub(super) fn on_compactable(&mut self, index: LogIndex) {
+    pub(super) fn on_compactable(&mut self, index: LogIndex, out: &mut Vec<Effect>) {
+        self.update_retention(out);
         // The tail is for members that are behind.
         let has_others = self.log.configuration().members().any(|id| id != self.config.id);
         let config = &self.config;
@@ -129,9 +136,10 @@ impl Raft {
         // the entry at its index in this log can be a different one. And a write of entries that are not durable here
         // may be in progress while the driver drops the front of the log on disk.
         let allowed = index.min(self.apply.applied).min(self.commit).min(self.disk.durable());
+        let tails = if config.reads_log_from_disk { 1 } else { LONGEST_TAIL };
         let longest = Budget {
-            len_bytes: LONGEST_TAIL * config.max_log_tail_bytes,
-            entries: LONGEST_TAIL * config.max_log_tail_entries,
+            len_bytes: tails * config.max_log_tail_bytes,
+            entries: tails * config.max_log_tail_entries,
         };
         self.log.compact(allowed, tail, self.unneeded_up_to(), longest);
         if allowed < index {

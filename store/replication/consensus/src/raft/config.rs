@@ -42,7 +42,9 @@ pub struct Config {
     /// So many groups share the limits of the tail. But a follower that is receiving a snapshot needs the entries of
     /// its group, however many groups there are.
     pub log_tail_groups: usize,
-    /// An unacknowledged piece of a snapshot is sent again after this time.
+    /// Whether members that are behind the tail get entries from the disk. Otherwise, they get a snapshot.
+    pub reads_log_from_disk: bool,
+    /// An unacknowledged piece of a snapshot is sent again after this time. So is the [retention](super::Retention).
     pub snapshot_retry: Duration,
     /// Lets the leader serve reads without a round of heartbeats. This is safe if no clock of a member runs fast or
     /// slow by more than this many parts per million (dissertation §6.4.1). `None`: do not rely on clocks.
@@ -74,6 +76,7 @@ impl Config {
             max_log_tail_bytes: 32 << 20,
             max_log_tail_entries: 100_000,
             log_tail_groups: 1,
+            reads_log_from_disk: false,
             snapshot_retry: Duration::from_secs(2),
             lease_reads: None,
             disk_stall_timeout: Duration::from_millis(600),

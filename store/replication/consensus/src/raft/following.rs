@@ -21,12 +21,14 @@ pub(super) struct Following {
     verified: LogIndex,
     /// The leader gets a response when this write is durable.
     acknowledge_after: Option<WriteId>,
+    /// The leader gets a response when the state machine has applied more.
+    is_withholding: bool,
 }
 
 impl Following {
     /// Only committed entries are known to be equal in the log of a new leader.
     pub(super) fn reset(&mut self, commit: LogIndex) {
-        *self = Following { verified: commit, acknowledge_after: None };
+        *self = Following { verified: commit, ..Following::default() };
     }
 
     pub(super) fn verify(&mut self, index: LogIndex) {
@@ -69,7 +71,14 @@ impl Raft {
         }
         self.take_entries(entries);
         self.following.verify(last.max(self.commit));
-        self.acknowledge(leader, out);
+        // A leader's disk can send faster than the state machine applies, and the difference would fill the memory.
+        self.following.is_withholding =
+            self.config.reads_log_from_disk && commit > last && self.has_backlog();
+        if self.following.is_withholding {
+            marks::ACKNOWLEDGEMENT_WITHHELD.reach();
+        } else {
+            self.acknowledge(leader, out);
+        }
         // The write to disk starts before the state machine applies entries.
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         bug!(CommitBeyondMatched, self.following.verify(commit.min(self.log.last_index())));
@@ -128,6 +137,20 @@ impl Raft {
         } else {
             marks::ACKNOWLEDGEMENT_OWED.reach();
             self.following.acknowledge_after = Some(self.disk.last_issued());
+        }
+    }
+
+    /// Whether more committed entries wait for the state machine than it accepts at a time.
+    fn has_backlog(&self) -> bool {
+        self.log.exceeds_between(self.apply.emitted(), self.commit, self.config.max_unapplied_bytes)
+    }
+
+    /// Sends the response that waited for the state machine.
+    pub(super) fn send_withheld_acknowledgment(&mut self, out: &mut Vec<Effect>) {
+        let is_due = self.following.is_withholding && self.leadership.is_none() && !self.has_backlog();
+        if let Some(leader) = self.leader.filter(|_| is_due) {
+            self.following.is_withholding = false;
+            self.acknowledge(leader, out);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Inputs and effects of a Raft core.
 
+use super::compacted_terms::CompactedTerms;
 use super::configuration::Configuration;
 use super::contradiction::Contradiction;
 use super::message::{
@@ -35,6 +36,8 @@ pub enum Input {
     /// The tables of the state machine are durable up to and including `index`. The log can drop its entries up to
     /// there, except for the configured tail.
     Compactable { index: LogIndex },
+    /// Response to [`Effect::ReadLog`]. Without entries, the disk no longer has `first`, and `to` gets a snapshot.
+    LogRead { to: NodeId, first: LogIndex, entries: Vec<Entry> },
     /// Response to [`Effect::ReadSnapshot`].
     SnapshotRead {
         to: NodeId,
@@ -111,6 +114,9 @@ pub enum Effect {
     ReadRejected { id: ReadId, reason: Rejection },
     /// These proposals are in no log and never will be.
     Rejected { ids: Vec<ProposalId>, reason: Rejection },
+    /// Read entries from the log on disk, then respond with [`Input::LogRead`]. Return at least `first`, and no entry
+    /// after `last` or beyond `max_bytes`. All of them were in earlier [`Effect::Append`]s.
+    ReadLog { to: NodeId, first: LogIndex, last: LogIndex, max_bytes: usize },
     /// Read one piece of a snapshot, then respond with [`Input::SnapshotRead`] or [`Input::SnapshotReadFailed`]. The
     /// first piece (`sequence` 0) selects the newest state of the machine. Later pieces must be of the same snapshot;
     /// otherwise the read fails.
@@ -177,6 +183,8 @@ pub struct Restored {
     /// The log starts after this snapshot. For a new group: index 0, term 0 and the initial members.
     pub snapshot: SnapshotMeta,
     pub entries: Vec<Entry>,
+    /// The terms of the entries up to `snapshot`, as far as the disk knows them.
+    pub compacted_terms: CompactedTerms,
     /// The last entry that the state machine has applied; at least `snapshot.index`.
     pub applied: LogIndex,
     /// The log is known to be committed up to here. This is the applied position if the term there is the same in the

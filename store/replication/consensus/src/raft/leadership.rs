@@ -23,6 +23,9 @@ pub(super) struct Leadership {
     heartbeat_due: Time,
     /// The size of the entries after the commit index. A running sum, because each proposal needs it.
     uncommitted_bytes: usize,
+    /// The size of all entries that this leader has appended.
+    appended_bytes: u64,
+    retention_due: Time,
     reads: ReadRounds,
     /// Whether another leader may be elected at any moment, because a member may have started an election that ignores
     /// leases. It is never reset.
@@ -50,6 +53,8 @@ impl Leadership {
             no_op,
             heartbeat_due,
             uncommitted_bytes,
+            appended_bytes: 0,
+            retention_due: heartbeat_due,
             reads: ReadRounds::default(),
             leases_are_invalid: false,
             transfer: None,
@@ -132,6 +137,17 @@ impl Leadership {
 
     pub(super) fn on_appended(&mut self, len_bytes: usize) {
         self.uncommitted_bytes += len_bytes;
+        self.appended_bytes += len_bytes as u64;
+    }
+
+    pub(super) fn is_retention_due(&self, now: Time) -> bool {
+        now >= self.retention_due
+    }
+
+    /// The retention is computed again at `due`. Returns the size of all entries that this leader has appended.
+    pub(super) fn on_retention_updated(&mut self, due: Time) -> u64 {
+        self.retention_due = due;
+        self.appended_bytes
     }
 
     pub(super) fn on_committed(&mut self, len_bytes: usize) {

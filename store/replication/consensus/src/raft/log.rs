@@ -11,6 +11,7 @@
 //!
 //! Source: Raft §5.3, §6 (configurations count when appended), §7 (compaction).
 
+use super::compacted_terms::CompactedTerms;
 use super::configuration::Configuration;
 use super::message::{Entry, Payload, SnapshotMeta};
 use quorate_types::{LogIndex, Term};
@@ -42,6 +43,8 @@ pub(super) struct Budget {
 pub(super) struct Log {
     /// The log starts after this snapshot.
     snapshot: SnapshotMeta,
+    /// The terms up to and including the snapshot.
+    compacted_terms: CompactedTerms,
     entries: VecDeque<Entry>,
     /// The configurations in `entries`, oldest first.
     configurations: VecDeque<(LogIndex, Configuration)>,
@@ -53,7 +56,13 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn new(snapshot: SnapshotMeta) -> Self {
+        Log::with_terms(snapshot, CompactedTerms::default())
+    }
+
+    pub(super) fn with_terms(snapshot: SnapshotMeta, mut compacted_terms: CompactedTerms) -> Self {
+        compacted_terms.push(snapshot.index, snapshot.term);
         Log {
+            compacted_terms,
             compactable: snapshot.index,
             snapshot,
             entries: VecDeque::new(),
@@ -86,6 +95,21 @@ impl Log {
         }
         let offset = index.0.checked_sub(self.first_index().0)?;
         self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
+    }
+
+    /// The term of a compacted entry, if it is known.
+    pub(super) fn compacted_term_at(&self, index: LogIndex) -> Option<Term> {
+        self.compacted_terms.term_at(index)
+    }
+
+    /// No compacted entry after the result has a term up to `term`.
+    pub(super) fn last_compacted_not_above(&self, term: Term) -> LogIndex {
+        self.compacted_terms.last_not_above(term).unwrap_or_default()
+    }
+
+    /// The last entry that the state machine no longer needs.
+    pub(super) fn compactable(&self) -> LogIndex {
+        self.compactable
     }
 
     /// The newest configuration in the log, committed or not.
@@ -144,6 +168,14 @@ impl Log {
         self.entries.range(start.min(end)..end).map(Entry::len_bytes).sum()
     }
 
+    /// Whether the entries after `after`, up to `to`, are larger than `len_bytes`. Visits only that many bytes.
+    pub(super) fn exceeds_between(&self, after: LogIndex, to: LogIndex, len_bytes: usize) -> bool {
+        let start = after.0.saturating_sub(self.snapshot.index.0) as usize;
+        let end = to.0.saturating_sub(self.snapshot.index.0) as usize;
+        let mut entries = self.entries.range(start.min(end)..end);
+        entries.try_fold(len_bytes, |left, entry| left.checked_sub(entry.len_bytes())).is_none()
+    }
+
     pub(super) fn append(&mut self, entry: Entry) {
         assert!(entry.index == self.last_index().next(), "entry {} would leave a gap", entry.index);
         assert!(entry.term >= self.last_term(), "terms never decrease along the log");
@@ -199,6 +231,7 @@ impl Log {
             self.tail_bytes -= entry.len_bytes();
             self.snapshot.index = entry.index;
             self.snapshot.term = entry.term;
+            self.compacted_terms.push(entry.index, entry.term);
             if let Payload::Configuration(configuration) = entry.payload {
                 self.snapshot.configuration = configuration;
                 self.configurations.pop_front();

@@ -38,6 +38,9 @@ quorate_types::marks! {
     APPLY_BOUND_MET, "raft: committed entries were applied in several batches";
     COMPACTION_KEPT_TAIL, "raft: compaction kept a tail for followers that are behind";
     COMPACTION_WAITED, "raft: compaction waited for entries to be committed or durable";
+    LOG_READ_FROM_DISK, "raft: a follower got entries from the leader's disk";
+    LOG_NOT_RETAINED, "raft: a follower got a snapshot because the disk no longer had its entries";
+    ACKNOWLEDGEMENT_WITHHELD, "raft: a follower that catches up acknowledged later because its machine was behind";
     // Proposals.
     PROPOSALS_OVERLOADED, "raft: proposals were refused as overloaded";
     PROPOSALS_DURING_TRANSFER, "raft: proposals were refused during a transfer";

@@ -1,6 +1,7 @@
 //! The messages between members, and the entries of their logs.
 
 use super::configuration::Configuration;
+use super::retention::Retention;
 pub use quorate_types::ProposalId;
 use quorate_types::{Bytes, LogIndex, NodeId, Term};
 
@@ -77,7 +78,10 @@ impl Body {
     /// Whether only the leader of a term sends this message.
     #[must_use]
     pub fn is_of_leader(&self) -> bool {
-        matches!(self, Body::Append { .. } | Body::Heartbeat { .. } | Body::SnapshotChunk { .. })
+        matches!(
+            self,
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::SnapshotChunk { .. } | Body::Retain { .. }
+        )
     }
 }
 
@@ -188,6 +192,8 @@ pub enum Body {
         /// `None` if the sender is not the leader or is overloaded. Then the follower asks again.
         index: Option<LogIndex>,
     },
+    /// Keep these entries on disk, because members that are behind need them.
+    Retain { retention: Retention },
     /// Start an election now: the sender transfers its leadership (dissertation §3.10).
     TimeoutNow,
 }

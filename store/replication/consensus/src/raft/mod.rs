@@ -17,6 +17,7 @@
 //! the deviations.
 
 mod apply;
+mod compacted_terms;
 mod config;
 mod configuration;
 mod contradiction;
@@ -33,10 +34,12 @@ mod progress;
 mod proposal;
 mod read;
 mod replication;
+mod retention;
 mod snapshot;
 mod transfer;
 mod wire;
 
+pub use compacted_terms::CompactedTerms;
 pub use config::{Config, InvalidConfig, MAX_DRIFT_PPM};
 pub use configuration::Configuration;
 pub use contradiction::Contradiction;
@@ -48,6 +51,7 @@ pub use message::{
 };
 pub use progress::{Progress, ProgressState};
 pub use proposal::SeenForwards;
+pub use retention::{CatchUp, Need, Retention};
 
 use apply::ApplyQueue;
 use disk::Disk;
@@ -107,7 +111,7 @@ impl Raft {
         );
         let mut rng = Rng::new(seed);
         let commit = restored.snapshot.index.max(restored.committed);
-        let (log, needs_reset) = restore_log(restored.snapshot, restored.entries);
+        let (log, needs_reset) = restore_log(restored.snapshot, restored.entries, restored.compacted_terms);
         assert!(commit <= log.last_index(), "the log contains every committed entry");
         let mut disk = Disk::new(log.last_index());
         if restored.applied > log.last_index() {
@@ -139,6 +143,9 @@ impl Raft {
             commit,
             following,
         };
+        if raft.config.reads_log_from_disk {
+            raft.apply.retention = Retention::unknown();
+        }
         raft.role = raft.passive_role();
         raft.restart_election_timer();
         let is_alone = |members: &Configuration| members.has_quorum(|voter| voter == raft.config.id);
@@ -165,7 +172,8 @@ impl Raft {
             Input::Persisted { write } => self.on_persisted(write, out),
             Input::DiskFailed => self.on_disk_failed(out),
             Input::Applied { index } => self.on_applied(index, out),
-            Input::Compactable { index } => self.on_compactable(index),
+            Input::Compactable { index } => self.on_compactable(index, out),
+            Input::LogRead { to, first, entries } => self.on_log_read(to, first, entries, out),
             Input::SnapshotRead { to, meta, sequence, data, last } => {
                 self.on_snapshot_read(to, meta, (sequence, data, last), out);
             }
@@ -294,6 +302,7 @@ impl Raft {
             }
             Body::ReadIndex { id } => self.on_read_index(from, id, out),
             Body::ReadIndexReply { id, index } => self.on_read_index_reply(id, index, out),
+            Body::Retain { retention } => self.apply.retention = retention,
             Body::TimeoutNow => self.on_timeout_now(from),
         }
     }
@@ -313,14 +322,14 @@ impl Raft {
 }
 
 /// The log in memory, from the log on disk and the snapshot. True if the log on disk must be reset to match.
-fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>) -> (Log, bool) {
+fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>, terms: CompactedTerms) -> (Log, bool) {
     let after = snapshot.index.next();
     let reaches_snapshot = match entries.iter().find(|entry| entry.index >= snapshot.index) {
         Some(entry) if entry.index == snapshot.index => entry.term == snapshot.term,
         Some(entry) => entry.index == after,
         None => entries.is_empty() && snapshot.index == LogIndex(0),
     };
-    let mut log = Log::new(snapshot);
+    let mut log = Log::with_terms(snapshot, terms);
     if reaches_snapshot {
         for entry in entries.into_iter().filter(|entry| entry.index >= after) {
             log.append(entry);
@@ -380,11 +389,15 @@ impl Raft {
         self.log.first_index()
     }
 
-    /// The log on disk can drop its entries up to here. They are no longer in memory, and no unfinished write contains
-    /// or replaces them.
+    /// A restart does not need the entries up to here, and no unfinished write contains or replaces them. The log on
+    /// disk can drop them, except for its [retention](Raft::retention).
     #[must_use]
     pub fn droppable_index(&self) -> LogIndex {
-        let compacted = self.first_index().previous();
+        let compacted = if self.config.reads_log_from_disk {
+            self.log.compactable()
+        } else {
+            self.first_index().previous()
+        };
         if compacted <= self.disk.durable() { compacted } else { LogIndex(0) }
     }
 

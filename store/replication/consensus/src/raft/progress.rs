@@ -4,17 +4,20 @@
 //! have a limit, and a leader with a wrong guess must find the right position quickly.
 //!
 //! Idea: three states. *Probe*: one message at a time until one is accepted. *Replicate*: many messages, within a
-//! window of messages and bytes. *Snapshot*: the entries that the member needs are gone.
+//! window of messages and bytes. *Snapshot*: the entries that the member needs are gone, also from the disk.
 //!
 //! **Invariant:** `matched < next`. `matched` never decreases within one leadership.
 //!
 //! Source: dissertation §10.2.1 (pipelining), §10.2.2 (flow control).
 
+mod meter;
 mod outgoing;
 
 use super::config::Config;
+use super::retention::CatchUp;
+use meter::Meter;
 pub(super) use outgoing::OutgoingSnapshot;
-use quorate_types::{LogIndex, Time};
+use quorate_types::{LogIndex, NodeId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -57,6 +60,11 @@ pub struct Progress {
     confirmed_sent_at: Time,
     /// Only in state `Snapshot`.
     snapshot: Option<OutgoingSnapshot>,
+    /// The first entry that is being read from the disk. Only in state `Replicate`.
+    reading: Option<LogIndex>,
+    /// When the member last acknowledged something new.
+    progressed_at: Time,
+    meter: Option<Meter>,
 }
 
 impl Progress {
@@ -75,6 +83,9 @@ impl Progress {
             confirmed_round: 0,
             confirmed_sent_at: Time(0),
             snapshot: None,
+            reading: None,
+            progressed_at: now,
+            meter: None,
         }
     }
 
@@ -234,12 +245,64 @@ impl Progress {
                 while self.in_flight.front().is_some_and(|(last, _)| *last <= matched) {
                     let (_, len_bytes) = self.in_flight.pop_front().expect("the front was checked above");
                     self.in_flight_bytes -= len_bytes;
+                    self.on_received(len_bytes, now);
                 }
             }
         }
         if is_news {
-            self.waiting_since = now;
+            (self.waiting_since, self.progressed_at) = (now, now);
         }
+    }
+
+    /// The member has acknowledged entries or a piece of a snapshot.
+    pub(super) fn on_received(&mut self, len_bytes: usize, now: Time) {
+        self.progressed_at = now;
+        if let Some(meter) = &mut self.meter {
+            meter.received_bytes += len_bytes as u64;
+        }
+    }
+
+    pub(super) fn progressed_at(&self) -> Time {
+        self.progressed_at
+    }
+
+    /// Whether to read the next entries from the disk now: no read is in progress, and the window has room.
+    pub(super) fn begin_read(&mut self, window_bytes: usize) -> bool {
+        let begins = self.reading != Some(self.next) && self.in_flight_bytes < window_bytes;
+        if begins {
+            self.reading = Some(self.next);
+            self.meter.get_or_insert_default();
+        }
+        begins
+    }
+
+    /// Entries from `first` on were read. Returns whether they must be sent next.
+    pub(super) fn end_read(&mut self, first: LogIndex) -> bool {
+        self.reading.take_if(|reading| *reading == first).is_some_and(|first| first == self.next)
+    }
+
+    /// The member has all entries that are only on the disk.
+    pub(super) fn on_caught_up(&mut self) {
+        self.meter = None;
+    }
+
+    /// Measures the speed of a member that catches up, over `interval`.
+    pub(super) fn measure(&mut self, now: Time, interval: Duration, appended_bytes: u64) {
+        self.meter.iter_mut().for_each(|meter| meter.measure(now, interval, appended_bytes));
+    }
+
+    /// `None` unless this member is catching up.
+    pub(super) fn catch_up(&self, member: NodeId, commit: LogIndex) -> Option<CatchUp> {
+        let meter = self.meter.as_ref()?;
+        let snapshot = self.snapshot.as_ref().and_then(OutgoingSnapshot::index);
+        Some(CatchUp {
+            member,
+            snapshot,
+            lag: commit.0.saturating_sub(snapshot.unwrap_or(self.matched).0),
+            received_bytes: meter.received_bytes,
+            received_bytes_per_s: meter.rates.map(|(received, _)| received),
+            written_bytes_per_s: meter.rates.map_or(0, |(_, written)| written),
+        })
     }
 
     /// Whether a rejection of the entry at `rejected` is new information. An old message must not undo later progress.
@@ -268,6 +331,7 @@ impl Progress {
         self.enter(ProgressState::Snapshot);
         self.waiting_since = now;
         self.snapshot = Some(OutgoingSnapshot::default());
+        self.meter.get_or_insert_default();
     }
 
     pub(super) fn snapshot(&mut self) -> Option<&mut OutgoingSnapshot> {
@@ -286,6 +350,7 @@ impl Progress {
         self.in_flight_bytes = 0;
         self.is_probing = false;
         self.snapshot = None;
+        self.reading = None;
     }
 
     pub(super) fn check_invariants(&self, last_index: LogIndex) {

@@ -68,27 +68,33 @@ impl Raft {
 
     pub(super) fn replicate_to_all(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
         let (term, commit) = (self.hard_state.term, self.commit);
+        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
-            sender.replicate(to, progress, (term, commit), out);
+            sender.replicate(to, progress, out);
         }
     }
 
     pub(super) fn replicate_to(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
         let Some(progress) = leadership.progress_mut(to) else { return };
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
-        sender.replicate(to, progress, (self.hard_state.term, self.commit), out);
+        let (term, commit) = (self.hard_state.term, self.commit);
+        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        sender.replicate(to, progress, out);
     }
 
     pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: LogIndex, out: &mut Vec<Effect>) {
-        let (now, first) = (self.now, self.log.first_index());
+        let (now, is_in_memory) = (self.now, matched.next() >= self.log.first_index());
+        let is_continued = self.continues_after(matched);
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_heard(now);
         progress.on_accepted(matched, now);
+        if is_in_memory {
+            progress.on_caught_up();
+        }
         if progress.state() == ProgressState::Snapshot {
-            if matched.next() >= first {
+            // A late response from before the snapshot must not end it.
+            if is_in_memory || (is_continued && progress.has_outgrown_snapshot()) {
                 progress.become_replicate();
             } else if progress.has_outgrown_snapshot() {
                 // This took so long that the log after the snapshot is gone. The member needs a newer snapshot.
@@ -111,7 +117,10 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         let now = self.now;
-        let (found, _) = self.log.last_not_above(hint.0, hint.1);
+        let (mut found, term) = self.log.last_not_above(hint.0, hint.1);
+        if self.config.reads_log_from_disk && term > hint.1 {
+            found = self.log.last_compacted_not_above(hint.1);
+        }
         // If the hint is before the compaction point, so is the entry that the member needs.
         let next = found.min(hint.0).next().min(rejected);
         if next < rejected && self.log.term_at(next.previous()) != self.log.term_at(next) {
@@ -202,6 +211,9 @@ impl Raft {
         }
         self.forget_former_members();
         self.start_round(out);
+        if self.leadership.as_ref().is_some_and(|leadership| leadership.is_retention_due(self.now)) {
+            self.update_retention(out);
+        }
         self.repeat_unanswered(out);
     }
 
@@ -220,19 +232,19 @@ impl Raft {
 
     fn repeat_unanswered(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now };
-        let at = (self.hard_state.term, self.commit);
+        let (term, commit) = (self.hard_state.term, self.commit);
+        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
             let is_overdue = progress.is_overdue(self.now, self.config.heartbeat_interval);
             match progress.state() {
                 ProgressState::Probe if is_overdue => {
                     progress.forget_probe();
-                    sender.replicate(to, progress, at, out);
+                    sender.replicate(to, progress, out);
                 }
                 ProgressState::Replicate if is_overdue && progress.is_waiting() => {
-                    sender.ask_for_position(to, progress, at, out);
+                    sender.ask_for_position(to, progress, out);
                 }
-                ProgressState::Snapshot => sender.repeat_snapshot(to, progress, at.0, out),
+                ProgressState::Snapshot => sender.repeat_snapshot(to, progress, out),
                 ProgressState::Probe | ProgressState::Replicate => {}
             }
         }
@@ -290,55 +302,70 @@ pub(super) struct Sender<'a> {
     pub(super) config: &'a super::Config,
     pub(super) log: &'a super::log::Log,
     pub(super) now: Time,
+    pub(super) term: Term,
+    pub(super) commit: LogIndex,
 }
 
 impl Sender<'_> {
-    /// Sends as many entries as the window of the member allows. `at` is the term and the commit index of the leader.
-    fn replicate(
-        &mut self,
-        to: NodeId,
-        progress: &mut Progress,
-        at: (Term, LogIndex),
-        out: &mut Vec<Effect>,
-    ) {
+    /// Sends as many entries as the window of the member allows.
+    fn replicate(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
         // Each iteration adds a message to the window or returns. So there are at most `max_inflight_appends`.
         while progress.may_send(self.config) {
             let is_probe = progress.state() == ProgressState::Probe;
             if progress.next() > self.log.last_index() && !is_probe {
                 return;
             }
-            let previous_index = progress.next().previous();
-            let Some(previous_term) = self.log.term_at(previous_index) else {
+            let Some(previous_term) = self.previous_term(progress) else {
                 return self.start_snapshot(to, progress, out);
             };
             let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
-            let (entries, len_bytes) = self.log.slice(progress.next(), self.log.last_index(), budget);
-            let last = LogIndex(previous_index.0 + entries.len() as u64);
-            progress.on_sent(last, len_bytes, self.now);
-            progress.on_commit_sent(at.1.min(last));
-            let body = Body::Append { previous_index, previous_term, entries, commit: at.1 };
-            out.push(Effect::Send { to, message: super::Message { term: at.0, body } });
+            let entries = match progress.next() >= self.log.first_index() {
+                true => self.log.slice(progress.next(), self.log.last_index(), budget).0,
+                // The member may be down, or may have other entries. Only a match is worth a read.
+                false if is_probe => Vec::new(),
+                false => return self.read_from_disk(to, progress, out),
+            };
+            let last = self.append(to, progress, previous_term, entries, out);
             if last < self.log.last_index() && !is_probe && !progress.may_send(self.config) {
                 marks::INFLIGHT_WINDOW_FULL.reach();
             }
         }
     }
 
-    /// Asks a silent member whether everything that was sent has arrived.
-    fn ask_for_position(
+    /// The term of the entry before the next one for this member. `None`: it needs a snapshot.
+    fn previous_term(&self, progress: &Progress) -> Option<Term> {
+        let index = progress.next().previous();
+        let compacted = || self.log.compacted_term_at(index).filter(|_| self.config.reads_log_from_disk);
+        self.log.term_at(index).or_else(compacted)
+    }
+
+    /// Sends the next entries of a member, and returns the last one.
+    pub(super) fn append(
         &mut self,
         to: NodeId,
         progress: &mut Progress,
-        at: (Term, LogIndex),
+        previous_term: Term,
+        entries: Vec<Entry>,
         out: &mut Vec<Effect>,
-    ) {
+    ) -> LogIndex {
+        let (previous_index, commit) = (progress.next().previous(), self.commit);
+        let last = LogIndex(previous_index.0 + entries.len() as u64);
+        progress.on_sent(last, entries.iter().map(Entry::len_bytes).sum(), self.now);
+        progress.on_commit_sent(commit.min(last));
+        let body = Body::Append { previous_index, previous_term, entries, commit };
+        out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
+        last
+    }
+
+    /// Asks a silent member whether everything that was sent has arrived.
+    fn ask_for_position(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
         let previous_index = progress.next().previous();
-        let Some(previous_term) = self.log.term_at(previous_index) else {
+        let Some(previous_term) = self.previous_term(progress) else {
             return self.start_snapshot(to, progress, out);
         };
         marks::SILENT_FOLLOWER_ASKED.reach();
         progress.wait_again(self.now);
-        let body = Body::Append { previous_index, previous_term, entries: Vec::new(), commit: at.1 };
-        out.push(Effect::Send { to, message: super::Message { term: at.0, body } });
+        let body = Body::Append { previous_index, previous_term, entries: Vec::new(), commit: self.commit };
+        out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
     }
 }

@@ -22,7 +22,7 @@ use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
 pub(super) use incoming::IncomingSnapshot;
 use incoming::{Received, Stored};
-use quorate_types::{Bytes, LogIndex, NodeId, Term, bug};
+use quorate_types::{Bytes, LogIndex, NodeId, bug};
 
 /// The value of `next` in [`Body::SnapshotProgress`] after the installation.
 const INSTALLED: u64 = u64::MAX;
@@ -34,13 +34,7 @@ impl Sender<'_> {
         out.push(Effect::ReadSnapshot { to, index: None, sequence: 0 });
     }
 
-    pub(super) fn repeat_snapshot(
-        &mut self,
-        to: NodeId,
-        progress: &mut Progress,
-        term: Term,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn repeat_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
         if !progress.is_overdue(self.now, self.config.snapshot_retry) {
             return;
         }
@@ -49,7 +43,7 @@ impl Sender<'_> {
         if let Some((meta, (sequence, data, last))) = snapshot.unacknowledged() {
             marks::SNAPSHOT_PIECE_REPEATED.reach();
             let body = Body::SnapshotChunk { meta, sequence, data, last };
-            out.push(Effect::Send { to, message: super::Message { term, body } });
+            out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
         } else {
             let (index, sequence) = (snapshot.index(), snapshot.sequence());
             out.push(Effect::ReadSnapshot { to, index, sequence });
@@ -58,6 +52,12 @@ impl Sender<'_> {
 }
 
 impl Raft {
+    /// Whether the entries after `index` are in memory, or may be on the disk.
+    pub(super) fn continues_after(&self, index: LogIndex) -> bool {
+        let is_on_disk = self.config.reads_log_from_disk && self.log.compacted_term_at(index).is_some();
+        index.next() >= self.log.first_index() || is_on_disk
+    }
+
     pub(super) fn on_snapshot_read(
         &mut self,
         to: NodeId,
@@ -66,13 +66,13 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         assert!(!meta.configuration.voters().is_empty(), "a snapshot contains the members");
-        let (now, first) = (self.now, self.log.first_index());
+        let (now, is_continued) = (self.now, self.continues_after(meta.index));
         let Some(progress) = self.progress_mut(to) else { return };
         let (sequence, data, last) = piece;
         let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence)) else {
             return;
         };
-        if meta.index.next() < first {
+        if !is_continued {
             marks::SNAPSHOT_OUTRUN.reach();
             // The log after this snapshot is already gone, so the snapshot would not help. The timer requests a newer
             // one.
@@ -112,7 +112,8 @@ impl Raft {
             // The timer starts a snapshot. Until then, the state machine has stored a state that is new enough.
             return progress.become_snapshot(now);
         }
-        if progress.snapshot().is_some_and(|snapshot| snapshot.advance(index, next)) {
+        if let Some(len_bytes) = progress.snapshot().and_then(|snapshot| snapshot.advance(index, next)) {
+            progress.on_received(len_bytes, now);
             progress.wait_again(now);
             out.push(Effect::ReadSnapshot { to: from, index: Some(index), sequence: next });
         }

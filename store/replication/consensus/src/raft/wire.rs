@@ -22,6 +22,7 @@ use super::configuration::Configuration;
 use super::message::{
     Body, Entry, ForwardId, HardState, Message, Payload, Proposal, ReadId, Rejection, SnapshotMeta,
 };
+use super::retention::{Need, Retention};
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write, encode_list};
 use quorate_types::layout::or_zero;
 use quorate_types::{LogIndex, NodeId, Term, layout};
@@ -51,6 +52,7 @@ layout! {
         16 = TimeoutNow,
         17 = PreVoteReply { granted, gap_before if is_gap },
         18 = VoteReply { granted, gap_before if is_gap },
+        19 = Retain { retention },
     }
     enum Payload: "entry kind" {
         1 = NoOp,
@@ -62,6 +64,8 @@ layout! {
     struct Proposal { id, command }
     struct ForwardId { life, number }
     struct ReadId(number)
+    struct Retention(needs)
+    struct Need { member, after if is_index, is_stalled }
 }
 
 fn is_index(index: &LogIndex) -> bool {

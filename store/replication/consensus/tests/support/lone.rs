@@ -4,7 +4,7 @@ use quorate_consensus::raft::{
     Body, Config, Configuration, Effect, HardState, Input, Message, Proposal, ProposalId, Raft, Restored,
     Role, SnapshotMeta, WriteId,
 };
-use quorate_types::{Bytes, LogIndex, NodeId, Term, Time};
+use quorate_types::{Bytes, NodeId, Term, Time};
 
 pub struct Lone {
     pub raft: Raft,
@@ -25,13 +25,10 @@ impl Lone {
         let configuration = Configuration::of_voters((1..=3).map(NodeId).collect());
         let term = Term(terms.last().copied().unwrap_or(0));
         let restored = Restored {
-            lacks_data: false,
             hard_state: HardState { term, vote: None },
             snapshot: SnapshotMeta { configuration, ..SnapshotMeta::default() },
             entries: super::entries(terms),
-            applied: LogIndex(0),
-            complete_since: Term(0),
-            committed: LogIndex(0),
+            ..Restored::default()
         };
         Lone { raft: Raft::new(config, restored, Time(0), 1), now: Time(0), effects: Vec::new() }
     }

@@ -172,6 +172,7 @@ impl Cluster {
                 }
                 self.step(id, Input::SnapshotStored { index: meta.index, sequence });
             }
+            Effect::ReadLog { .. } => unreachable!("these members do not read their disks"),
             Effect::Became { .. } => {}
         }
     }
@@ -309,6 +310,7 @@ impl Cluster {
         member.applied = member.table.clone();
         let restored = Restored {
             lacks_data: false,
+            compacted_terms: Default::default(),
             hard_state: member.disk.hard_state,
             snapshot: member.disk.snapshot.clone(),
             entries: member.disk.entries.clone(),

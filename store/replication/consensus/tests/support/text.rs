@@ -59,6 +59,7 @@ fn body(body: &Body) -> String {
         Body::ReadIndex { .. } => "read index?".to_string(),
         Body::ReadIndexReply { index: Some(index), .. } => format!("read index {index}"),
         Body::ReadIndexReply { index: None, .. } => "read index unknown".to_string(),
+        Body::Retain { .. } => "retain".to_string(),
         Body::TimeoutNow => "timeout now".to_string(),
     }
 }
@@ -94,7 +95,7 @@ pub fn effect(id: NodeId, effect: &Effect) -> Option<String> {
         Effect::ReadReady { id: read, index } => format!("  {id} serves read {} at {index}\n", read.0),
         Effect::ReadRejected { id: read, reason } => format!("  {id} refuses read {}: {reason:?}\n", read.0),
         Effect::Rejected { ids, reason } => format!("  {id} refuses {} proposals: {reason:?}\n", ids.len()),
-        Effect::ReadSnapshot { .. } => return None,
+        Effect::ReadSnapshot { .. } | Effect::ReadLog { .. } => return None,
         Effect::StoreSnapshot { meta, sequence, .. } => {
             format!("  {id} stores snapshot {} piece {sequence}\n", meta.index)
         }

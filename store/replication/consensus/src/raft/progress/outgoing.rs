@@ -44,13 +44,12 @@ impl OutgoingSnapshot {
         Some((self.meta.clone()?, (self.sequence, data, last)))
     }
 
-    /// The member asks for the piece `next`. Returns whether this is new. A request for the current piece is a repeated
-    /// one. The timer handles lost pieces.
-    pub(in crate::raft) fn advance(&mut self, index: LogIndex, next: u64) -> bool {
-        let is_new = self.index() == Some(index) && next != self.sequence && self.piece.is_some();
-        if is_new {
-            (self.sequence, self.piece) = (next, None);
-        }
-        is_new
+    /// The member asks for the piece `next`. If this is new, returns the size of the last piece. A request for the
+    /// current piece is a repeated one. The timer handles lost pieces.
+    pub(in crate::raft) fn advance(&mut self, index: LogIndex, next: u64) -> Option<usize> {
+        let is_new = self.index() == Some(index) && next != self.sequence;
+        let (data, _) = self.piece.take_if(|_| is_new)?;
+        self.sequence = next;
+        Some(data.len())
     }
 }

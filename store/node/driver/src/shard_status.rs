@@ -1,0 +1,77 @@
+//! Publishes the status of a shard, and logs what operators must know about its members.
+
+use crate::roster::Roster;
+use crate::shared::GroupShared;
+use quorate_consensus::raft::CatchUp;
+use quorate_node::ShardStatus;
+use quorate_storage::REPLACE_MEMBER;
+
+pub fn publish_status(shared: &GroupShared, status: ShardStatus, roster: &Roster) {
+    shared.status.send_if_modified(|old| {
+        for member in status.lost_logs.iter().filter(|member| !old.lost_logs.contains(member)) {
+            tracing::error!(
+                keyspace = shared.name,
+                %member,
+                "a member has lost entries that it had acknowledged, and no longer counts toward a quorum: \
+                 {REPLACE_MEMBER}"
+            );
+        }
+        log_catching_up(&shared.name, &old.catching_up, &status.catching_up, |one| {
+            let member = roster
+                .members()
+                .into_iter()
+                .find(|member| member.id == one.member && !member.name.is_empty());
+            member.map_or_else(|| one.member.to_string(), |member| member.name)
+        });
+        let changed = *old != status;
+        *old = status;
+        changed
+    });
+}
+
+/// Logs what has changed between two statuses of a leader. `name` returns the name of a member.
+fn log_catching_up(keyspace: &str, before: &[CatchUp], now: &[CatchUp], name: impl Fn(&CatchUp) -> String) {
+    for one in now {
+        let was = before.iter().find(|was| was.member == one.member);
+        let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *one;
+        let source = if one.snapshot.is_some() { "snapshot" } else { "log" };
+        let rates = |one: &CatchUp| (one.received_bytes_per_s, one.written_bytes_per_s);
+        if was.is_none() {
+            tracing::info!(keyspace, member = name(one), lag, "a member is catching up");
+        }
+        let Some(received_bytes_per_s) =
+            one.received_bytes_per_s.filter(|_| was.map(rates) != Some(rates(one)))
+        else {
+            continue;
+        };
+        if one.is_outrun() {
+            tracing::warn!(
+                keyspace,
+                member = name(one),
+                source,
+                lag,
+                received_bytes_per_s,
+                written_bytes_per_s,
+                "writes outrun a member that is catching up: write less, or make its link or its disk faster"
+            );
+        } else {
+            tracing::info!(
+                keyspace,
+                member = name(one),
+                source,
+                lag,
+                received_bytes,
+                received_bytes_per_s,
+                "a member is still catching up"
+            );
+        }
+    }
+    for was in before.iter().filter(|was| now.iter().all(|one| one.member != was.member)) {
+        tracing::info!(
+            keyspace,
+            member = name(was),
+            received_bytes = was.received_bytes,
+            "a member is no longer catching up"
+        );
+    }
+}

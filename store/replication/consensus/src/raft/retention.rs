@@ -1,0 +1,173 @@
+//! The log on disk, for members that are behind.
+//!
+//! Problem: memory holds only the end of the log. A member that needs more would get a snapshot. If the entries after
+//! the snapshot have left memory when it is installed, the member needs the next one, and never catches up.
+//!
+//! Idea: the leader reads older entries from its disk. It computes which entries each member still needs, and the disk
+//! keeps them, up to a limit of space. The leader sends this [`Retention`] to the other members, so that the next
+//! leader has the entries, too.
+//!
+//! **Invariant:** the leader sends only committed entries from its disk, and only if their terms are the known ones.
+//! Retention is advice: if entries are missing, the member gets a snapshot.
+
+use super::Raft;
+use super::input::Effect;
+use super::marks;
+use super::message::{Body, Entry};
+use super::progress::{Progress, ProgressState};
+use super::replication::Sender;
+use quorate_types::{LogIndex, NodeId, bug};
+
+/// A member is stalled after this many times `snapshot_retry` without progress.
+const STALLED_RETRIES: u32 = 30;
+/// The progress of members that catch up is measured over this many times `snapshot_retry`.
+const MEASURED_RETRIES: u32 = 5;
+
+/// The entries that one member still needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Need {
+    /// 0 for any member that is not listed.
+    pub member: NodeId,
+    /// It needs the entries after this one. 0 if the position of the member is unknown.
+    pub after: LogIndex,
+    /// Whether it has received nothing for a minute. Then less disk space is spent on it.
+    pub is_stalled: bool,
+}
+
+/// The entries that the log on disk should keep, although the state machine no longer needs them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Retention(pub Vec<Need>);
+
+impl Retention {
+    /// The retention after a restart, until a leader sends its own.
+    #[must_use]
+    pub fn unknown() -> Retention {
+        Retention(vec![Need { member: NodeId(0), after: LogIndex(0), is_stalled: true }])
+    }
+
+    fn of(&self, member: NodeId) -> Option<Need> {
+        let need = self.0.iter().find(|need| need.member == member || need.member == NodeId(0))?;
+        Some(Need { member, ..*need })
+    }
+}
+
+/// A member that needs a snapshot, or entries that are only on the leader's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CatchUp {
+    pub member: NodeId,
+    /// The log position of the snapshot that it receives, once that is selected.
+    pub snapshot: Option<LogIndex>,
+    /// The number of committed entries that it lacks, not counting those in the snapshot.
+    pub lag: u64,
+    /// The size of the entries and snapshots that it has received since it fell behind.
+    pub received_bytes: u64,
+    /// How much it received per second in the last measurement. `None` before the first one.
+    pub received_bytes_per_s: Option<u64>,
+    /// How much the log grew per second in the same time.
+    pub written_bytes_per_s: u64,
+}
+
+impl CatchUp {
+    /// Whether the log grows faster than the member receives it. Then it cannot catch up.
+    #[must_use]
+    pub fn is_outrun(&self) -> bool {
+        self.received_bytes_per_s.is_some_and(|received| received < self.written_bytes_per_s)
+    }
+}
+
+impl Sender<'_> {
+    /// Requests the next entries of a member from the disk, unless a read is in progress.
+    pub(super) fn read_from_disk(&self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+        // All groups of a node catch up at the same time, and share one connection.
+        let window_bytes = (self.config.max_inflight_bytes / self.config.log_tail_groups).max(1);
+        if progress.begin_read(window_bytes) {
+            let (first, last) = (progress.next(), self.log.snapshot().index);
+            out.push(Effect::ReadLog {
+                to,
+                first,
+                last,
+                max_bytes: self.config.max_append_bytes.min(window_bytes),
+            });
+        }
+    }
+}
+
+impl Raft {
+    /// The entries that the log on disk should keep after [`Raft::droppable_index`].
+    #[must_use]
+    pub fn retention(&self) -> &Retention {
+        &self.apply.retention
+    }
+
+    /// The members that respond and are catching up. Empty if this node is not the leader.
+    #[must_use]
+    pub fn catching_up(&self) -> Vec<CatchUp> {
+        let heard = self.progress().filter(|(id, _)| self.hears(*id));
+        heard.filter_map(|(id, progress)| progress.catch_up(id, self.commit)).collect()
+    }
+
+    /// Computes the retention and sends it to the other members, if this member leads.
+    pub(super) fn update_retention(&mut self, out: &mut Vec<Effect>) {
+        let Some(leadership) = self.leadership.as_mut().filter(|_| self.config.reads_log_from_disk) else {
+            return;
+        };
+        let (now, retry) = (self.now, self.config.snapshot_retry);
+        let appended_bytes = leadership.on_retention_updated(now + retry);
+        let mut needs = Vec::new();
+        for (member, progress) in leadership.followers_mut() {
+            progress.measure(now, retry * MEASURED_RETRIES, appended_bytes);
+            bug!(
+                LogDroppedDuringSnapshot,
+                if progress.state() == ProgressState::Snapshot {
+                    continue;
+                }
+            );
+            // Until the member responds, the previous leader knows best.
+            let need = match progress.state() {
+                ProgressState::Probe if progress.matched() == LogIndex(0) => self.apply.retention.of(member),
+                _ => progress.unneeded_up_to().map(|after| Need { member, after, is_stalled: false }),
+            };
+            let is_stalled = now.since(progress.progressed_at()) >= retry * STALLED_RETRIES;
+            needs.extend(need.map(|need| Need { is_stalled: need.is_stalled || is_stalled, ..need }));
+        }
+        let followers: Vec<NodeId> = leadership.followers().map(|(id, _)| id).collect();
+        if !followers.is_empty() {
+            let after = self.commit.min(self.disk.durable());
+            needs.push(Need { member: self.config.id, after, is_stalled: false });
+        }
+        self.apply.retention = Retention(needs);
+        for to in followers {
+            self.send(to, Body::Retain { retention: self.apply.retention.clone() }, out);
+        }
+    }
+
+    /// See [`super::Input::LogRead`].
+    pub(super) fn on_log_read(
+        &mut self,
+        to: NodeId,
+        first: LogIndex,
+        entries: Vec<Entry>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(progress) = self.leadership.as_mut().and_then(|leadership| leadership.progress_mut(to))
+        else {
+            return;
+        };
+        if !progress.end_read(first) {
+            return;
+        }
+        let (term, commit) = (self.hard_state.term, self.commit);
+        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        let is_valid = |(entry, index): (&Entry, u64)| {
+            entry.index == LogIndex(index) && self.log.compacted_term_at(entry.index) == Some(entry.term)
+        };
+        let are_valid = !entries.is_empty() && entries.iter().zip(first.0..).all(is_valid);
+        let Some(previous_term) = self.log.compacted_term_at(first.previous()).filter(|_| are_valid) else {
+            marks::LOG_NOT_RETAINED.reach();
+            return sender.start_snapshot(to, progress, out);
+        };
+        marks::LOG_READ_FROM_DISK.reach();
+        sender.append(to, progress, previous_term, entries, out);
+        self.replicate_to(to, out);
+    }
+}
