@@ -5,6 +5,7 @@
 
 use super::handshake::{Found, HandshakeError, find};
 use super::security::PeerSecurity;
+use super::socket::in_time;
 use quorate_membership::Member;
 use quorate_storage::REPLACE_MEMBER;
 use quorate_types::ClusterId;
@@ -14,7 +15,6 @@ use std::time::{Duration, Instant};
 /// Maximum time that a node waits until it is in the list, because it may be added slightly later.
 const WAIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a node could not join a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -107,8 +107,5 @@ async fn ask(address: &str, own: &str, security: &PeerSecurity) -> Result<Found,
         let (mut stream, proof) = security.connect(address).await?;
         find(&mut stream, own, proof).await
     };
-    match tokio::time::timeout(CONNECT_TIMEOUT, attempt).await {
-        Ok(answer) => answer,
-        Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
-    }
+    in_time(attempt).await
 }

@@ -3,6 +3,7 @@
 use super::frame;
 use super::handshake::{HandshakeError, Hello, Host, REDIS_SCHEME, REPLICAS_LANE, Refused, welcome};
 use super::security::{PeerSecurity, host_of};
+use super::socket::HANDSHAKE_TIMEOUT;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::meters::{PeerTraffic, Traffic};
 use crate::proof::Proof;
@@ -25,15 +26,13 @@ use tokio_util::bytes::BytesMut;
 
 /// How often a silent connection checks whether the other node still belongs to the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for the handshake of a peer.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for confirming the list of members for a joining node.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of handshakes at a time. A new connection then replaces the oldest one.
 const HANDSHAKES_MAX: usize = 64;
 /// Maximum number of open connections after the handshake: two per executor of each peer, and some for reconnects.
 const CONNECTIONS_MAX: usize = 1024;
-/// A connection that is silent for this long is probed, because the other node may have lost power,
+/// A connection that is silent for this long is probed, because the other node may have lost power or given it up,
 const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
 /// at this interval,
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);

@@ -12,8 +12,8 @@
 //! └────────────────────┴───────────────────────┴─────────────────────────────────┘
 //! ```
 //!
-//! If the dialler did not know the bootstrap id of its cluster during the handshake, it sends the id later, once, in
-//! place of a message.
+//! If the dialler did not know the bootstrap id of its cluster during the handshake, it sends the id later, in place
+//! of a message. It repeats this frame every few seconds, so that no connection is idle (`socket`).
 //!
 //! Members prove their membership with certificates, a shared secret, or both (`security`). With certificates, TLS
 //! covers the whole connection. The handshake still identifies the nodes.
@@ -29,6 +29,7 @@ mod link;
 mod outgoing;
 mod registration;
 mod security;
+mod socket;
 
 pub use discovery::{Discovery, DiscoveryError, discover};
 pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, REDIS_SCHEME, REPLICAS_LANE, dialer};

@@ -14,6 +14,7 @@ use super::frame::{self, LONG_LEN_BYTES};
 use super::handshake::{HandshakeError, Hello, Refused, dial};
 use super::link::Link;
 use super::security::{PeerSecurity, host_of};
+use super::socket::{self, in_time};
 use crate::clock::Clock;
 use crate::meters::PeerTraffic;
 use crate::roster::Roster;
@@ -25,18 +26,18 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// Maximum size of the messages that wait for a slow peer. More are dropped.
 const MAX_QUEUED_LEN_BYTES: usize = 96 << 20;
 /// Published messages are dropped earlier, so that replication does not wait behind them.
 const MAX_QUEUED_FOR_PUBSUB_LEN_BYTES: usize = 16 << 20;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// TLS needs more messages.
-const SECURE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection sends something at least this often. Only then does the system notice that the link is dead, and the
+/// first message after a repair is not lost on a connection that the peer has closed.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -255,6 +256,7 @@ async fn keep_connected(
         attempt += 1;
         hello.bootstrap_id = roster.bootstrap_id();
         hello.cluster_version = roster.known(|known| known.list().version);
+        let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
                 tracing::info!(peer = %hello.to, address, lane = hello.lane, "connected to a peer");
@@ -266,11 +268,11 @@ async fn keep_connected(
                     frame::append_bootstrap_id(roster.bootstrap_id(), &mut queue.frames);
                 }
                 *shared.queue.hold() = queue;
-                let error = write_queued(&shared, &link).await;
+                let error = write_queued(&shared, &link, &roster).await;
                 *shared.queue.hold() = Queue::default();
                 tracing::info!(peer = %hello.to, address, lane = hello.lane, %error, "lost the connection to a peer");
                 // The next attempt starts with the address that worked.
-                attempt = at;
+                (attempt, began_at) = (at, Instant::now());
             }
             // Another member now has this address. The next address may be right.
             Err(HandshakeError::Refused(Refused::Receiver)) if !attempt.is_multiple_of(addresses.len()) => {
@@ -288,15 +290,14 @@ async fn keep_connected(
             }
         }
         // If a peer connects to this node, it can probably be reached again.
-        let _ = tokio::time::timeout(pause, roster.visited()).await;
+        let _ = tokio::time::timeout_at(began_at + pause, roster.visited()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
     }
 }
 
 async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Result<Link, HandshakeError> {
-    let attempt = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+    let mut stream = socket::open(address).await?;
+    let handshake = async {
         let Some(tls) = security.tls() else {
             dial(&mut stream, hello, security.proof()).await?;
             return Ok(Link::Plain(stream));
@@ -306,21 +307,22 @@ async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Resul
         dial(&mut stream, hello, proof).await?;
         Ok(Link::from(stream))
     };
-    let limit = if security.tls().is_some() { SECURE_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-    match tokio::time::timeout(limit, attempt).await {
-        Ok(result) => result,
-        Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
-    }
+    in_time(handshake).await
 }
 
 /// Writes the data that flushes left in the queue, until the connection fails.
-async fn write_queued(shared: &Shared, connection: &Arc<Link>) -> io::Error {
+async fn write_queued(shared: &Shared, connection: &Arc<Link>, roster: &Roster) -> io::Error {
     let mut chunk = Vec::new();
+    let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
         tokio::select! {
             biased;
             () = shared.wake.notified() => {}
             error = connection.closed() => return error,
+            _ = ping.tick() => {
+                let bootstrap_id = roster.bootstrap_id();
+                frame::append_bootstrap_id(bootstrap_id, &mut shared.queue.hold().frames);
+            }
         }
         loop {
             let earlier = shared.queue.hold().take(&mut chunk);
@@ -371,5 +373,76 @@ async fn write_all(connection: &Link, mut bytes: &[u8]) -> io::Result<()> {
             }
             Err(error) => return Err(error),
         }
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::{Clock, Hello, Outgoing, PeerSecurity, Roster};
+    use crate::transport::PROTOCOL_VERSION;
+    use quorate_membership::ClusterVersion;
+    use quorate_types::{ClusterId, NodeId};
+    use socket2::{SockFilter, SockRef};
+    use std::sync::Arc;
+    use std::time::Duration;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::task::LocalSet;
+
+    /// Only ends a test that fails. Without a limit, TCP gives up after a quarter of an hour.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    /// Accepts a connection, and takes this long for the handshake.
+    async fn accept(listener: &TcpListener, delay: Duration) -> TcpStream {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+        tokio::time::sleep(delay).await;
+        stream.write_all(&[0]).await.unwrap();
+        stream
+    }
+
+    /// Runs `peer` at the other end of a lane without messages.
+    async fn check(peer: impl AsyncFnOnce(TcpListener)) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addresses = vec![listener.local_addr().unwrap().to_string()];
+        let hello = Hello {
+            version: PROTOCOL_VERSION,
+            cluster: ClusterId(1),
+            from: NodeId(1),
+            to: NodeId(2),
+            bootstrap_id: 0,
+            cluster_version: ClusterVersion(0),
+            lane: 0,
+            peer_address: String::new(),
+            client_urls: String::new(),
+        };
+        let roster = Arc::new(Roster::new(NodeId(1), &[], true));
+        let run = async {
+            let meters = (Arc::default(), Clock::start());
+            let lane = Outgoing::start(addresses, hello, PeerSecurity::default(), roster, meters);
+            tokio::time::timeout(PATIENCE, peer(listener)).await.expect("the lane connects");
+            drop(lane);
+        };
+        LocalSet::new().run_until(run).await;
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_loses_all_packets_is_replaced() {
+        check(async |listener| {
+            let dead = accept(&listener, Duration::ZERO).await;
+            // The instruction "return 0" drops each packet.
+            SockRef::from(&dead).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+            accept(&listener, Duration::ZERO).await;
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_handshake_may_be_slow() {
+        check(async |listener| {
+            let mut stream = accept(&listener, Duration::from_millis(2_100)).await;
+            assert!(stream.read(&mut [0]).await.unwrap() > 0, "the connection is used");
+        })
+        .await;
     }
 }

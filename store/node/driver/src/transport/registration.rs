@@ -2,14 +2,13 @@
 
 use super::handshake::{HandshakeError, Hello, Refused, register};
 use super::security::PeerSecurity;
+use super::socket::in_time;
 use crate::roster::Roster;
 use quorate_membership::Member;
 use quorate_types::DirectoryId;
-use std::io;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A missing member is reported after this time,
@@ -94,8 +93,5 @@ async fn attempt(
         let (mut stream, proof) = security.connect(address).await?;
         register(&mut stream, hello, directory, proof).await
     };
-    match tokio::time::timeout(CONNECT_TIMEOUT, attempt).await {
-        Ok(outcome) => outcome,
-        Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
-    }
+    in_time(attempt).await
 }

@@ -1,12 +1,12 @@
 //! Protects the port for peers with certificates, a shared secret, or both.
 
 use super::handshake::HandshakeError;
+use super::socket;
 use crate::proof::{PeerSecret, Proof};
 use quorate_tls::{
     AcceptedStream, Acceptor, Connector, DiallerCertificate, Session, TlsError, TlsOptions, channel_binding,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 /// A connection to a peer, with or without TLS.
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -66,7 +66,7 @@ impl PeerSecurity {
     /// # Errors
     /// [`HandshakeError`].
     pub async fn connect(&self, address: &str) -> Result<(Box<dyn Duplex>, Option<Proof>), HandshakeError> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = socket::open(address).await?;
         let Some(tls) = &self.tls else { return Ok((Box::new(stream), self.proof())) };
         let stream = tls.connector.connect(host_of(address), stream).await?;
         let proof = self.proof_inside(stream.get_ref().1)?;
