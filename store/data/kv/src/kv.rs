@@ -7,6 +7,7 @@
 use crate::alarm_rows::Alarms;
 use crate::auth::Auth;
 use crate::auth_apply::{AuthChange, authorize};
+use crate::bookmarks::Bookmarks;
 use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
@@ -110,8 +111,8 @@ impl Kv {
         let rows = store.rows.committed();
         let (leases, sessions) = (LeaseIndex::open(rows)?, SessionIndex::open(rows)?);
         let (alarms, members, auth) = (Alarms::open(rows)?, members::open(rows)?, Auth::open(rows)?);
-        let (indexes, configuration) =
-            (Indexes { leases, alarms, members, auth }, meta::configuration(rows)?);
+        let indexes = Indexes { leases, alarms, members, auth, bookmarks: Bookmarks::default() };
+        let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
         Ok(Kv { store, options, indexes, sessions, configuration, view })
     }

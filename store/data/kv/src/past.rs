@@ -27,6 +27,8 @@ const RECENT_CHANGES_MAX: u64 = 4096;
 const RECENT_CHANGES_MIN: u64 = 64;
 /// Number of versions of a key that are skipped one by one, before the index is searched for the next relevant one.
 const VERSION_STEPS_MAX: u32 = 16;
+/// The search in the index reports its position after this many keys.
+const REACHED_KEYS_MAX: u32 = 64;
 
 /// The changes of a key since the old revision.
 struct Changed {
@@ -37,13 +39,25 @@ struct Changed {
 }
 
 type Recent = BTreeMap<Bytes, Changed>;
-/// A changed key and its pair at the old revision.
-type Then = Result<(Bytes, Option<KeyValue>), TableError>;
-type Changes<'a> = Box<dyn Iterator<Item = Then> + 'a>;
+/// Sorted by key.
+type Changes<'a> = Box<dyn Iterator<Item = Result<(Bytes, Then), TableError>> + 'a>;
+
+/// What is known about a key at the old revision.
+enum Then {
+    /// The key has changed since. This was its pair.
+    Was(Option<KeyValue>),
+    /// Only that no earlier key has a further change. So a page need not search the whole range for the next change.
+    Reached,
+}
 
 impl<'a> StoreState<'a> {
     /// The pairs in `range`, sorted by key.
     pub(crate) fn pairs(&self, range: &KeyRange, at: At) -> Result<Pairs<'a>, TableError> {
+        self.first_pairs(range, at, u64::MAX)
+    }
+
+    /// Like [`StoreState::pairs`], for a caller that reads only about `wanted` pairs.
+    pub(crate) fn first_pairs(&self, range: &KeyRange, at: At, wanted: u64) -> Result<Pairs<'a>, TableError> {
         let At::Past(revision) = at else { return self.current_pairs(range) };
         if range.is_empty() {
             return Ok(Box::new(std::iter::empty()));
@@ -51,8 +65,10 @@ impl<'a> StoreState<'a> {
         if range.is_one_key() {
             return Ok(Box::new(pair_at(self.rows, &range.key, revision)?.map(Ok).into_iter()));
         }
-        let changes: Changes<'a> = match recent(self, range, revision)? {
-            Some(recent) => Box::new(recent.into_iter().map(|(key, changed)| Ok((key, changed.then)))),
+        let changes: Changes<'a> = match recent(self, range, revision, wanted)? {
+            Some(recent) => {
+                Box::new(recent.into_iter().map(|(key, changed)| Ok((key, Then::Was(changed.then)))))
+            }
             None => Box::new(Indexed::new(self.rows, range, revision)),
         };
         put_back(self, range, revision, changes)
@@ -60,14 +76,29 @@ impl<'a> StoreState<'a> {
 
     pub(crate) fn count(&self, range: &KeyRange, at: At) -> Result<u64, TableError> {
         let At::Past(revision) = at else { return self.current_count(range) };
+        if let Some(bookmark) = self.bookmarks.and_then(|bookmarks| bookmarks.before(revision, range))
+            && !range.is_empty()
+        {
+            if bookmark.rest.key == range.key {
+                return Ok(bookmark.keys);
+            }
+            let skipped = KeyRange { key: bookmark.rest.key, end: range.key.clone() };
+            if self.current_count(&skipped)? <= self.current_count(range)? {
+                return Ok(bookmark.keys - self.count_past(&skipped, revision)?);
+            }
+        }
+        self.count_past(range, revision)
+    }
+
+    fn count_past(&self, range: &KeyRange, revision: Revision) -> Result<u64, TableError> {
         if !range.is_one_key()
-            && let Some(recent) = recent(self, range, revision)?
+            && let Some(recent) = recent(self, range, revision, u64::MAX)?
         {
             let appeared = recent.values().filter(|changed| changed.lives && changed.then.is_none()).count();
             let vanished = recent.values().filter(|changed| !changed.lives && changed.then.is_some()).count();
             return Ok(self.current_count(range)? + vanished as u64 - appeared as u64);
         }
-        self.pairs(range, at)?.try_fold(0, |keys, pair| pair.map(|_| keys + 1))
+        self.first_pairs(range, At::Past(revision), 0)?.try_fold(0, |keys, pair| pair.map(|_| keys + 1))
     }
 }
 
@@ -124,14 +155,15 @@ fn change_at(rows: &dyn Read, position: Position) -> Result<Change, TableError> 
     row::change(&rows.get(row::HISTORY, &key)?.ok_or_else(|| row::corrupt("missing history row", &key))?)
 }
 
-/// The changes in `range` since `revision`, from the history. `None` if the index is faster.
+/// The changes in `range` since `revision`, from the history. `None` if the index is faster for `wanted` keys.
 fn recent(
     state: &StoreState<'_>,
     range: &KeyRange,
     revision: Revision,
+    wanted: u64,
 ) -> Result<Option<Recent>, TableError> {
     let keys_now = state.current_count(range)?;
-    let limit = keys_now.clamp(RECENT_CHANGES_MIN, RECENT_CHANGES_MAX);
+    let limit = keys_now.min(wanted).clamp(RECENT_CHANGES_MIN, RECENT_CHANGES_MAX);
     if (state.revision.0 - revision.0) as u64 > limit {
         return Ok(None);
     }
@@ -166,31 +198,30 @@ struct Indexed<'a> {
     /// Whether the change of this key was already returned.
     given: bool,
     steps: u32,
+    /// The number of keys since the last [`Then::Reached`].
+    keys: u32,
 }
 
 impl<'a> Indexed<'a> {
     fn new(rows: &'a dyn Read, range: &KeyRange, revision: Revision) -> Self {
         let (from, to) = range.version_bounds();
         let versions = rows.range(row::VERSIONS, (borrowed(&from), borrowed(&to)), Direction::Forward);
-        Indexed { rows, versions, to, revision, key: Vec::new(), given: false, steps: 0 }
+        Indexed { rows, versions, to, revision, key: Vec::new(), given: false, steps: 0, keys: 0 }
     }
 
     /// Processes one row of the index.
-    fn step(
-        &mut self,
-        version_key: &[u8],
-        version: &[u8],
-    ) -> Result<Option<(Bytes, Option<KeyValue>)>, TableError> {
+    fn step(&mut self, version_key: &[u8], version: &[u8]) -> Result<Option<(Bytes, Then)>, TableError> {
         let (escaped, position) = row::version(version_key, version)?;
         if *escaped != *self.key {
             self.key.clear();
             self.key.extend_from_slice(escaped);
             (self.given, self.steps) = (false, 0);
+            self.keys += 1;
         }
         if !self.given && position.revision > self.revision {
             self.given = true;
             let change = change_at(self.rows, position)?;
-            return Ok(Some((change.key.clone(), replaced(change, self.revision))));
+            return Ok(Some((change.key.clone(), Then::Was(replaced(change, self.revision)))));
         }
         self.steps += 1;
         if self.steps == VERSION_STEPS_MAX {
@@ -203,12 +234,17 @@ impl<'a> Indexed<'a> {
                 Direction::Forward,
             );
         }
-        Ok(None)
+        if self.keys < REACHED_KEYS_MAX || self.given {
+            return Ok(None);
+        }
+        self.keys = 0;
+        let key = row::unescaped(escaped).ok_or_else(|| row::corrupt("versions row", version_key))?;
+        Ok(Some((Bytes::copy_from_slice(&key), Then::Reached)))
     }
 }
 
 impl Iterator for Indexed<'_> {
-    type Item = Then;
+    type Item = Result<(Bytes, Then), TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -248,12 +284,16 @@ impl Iterator for PutBack<'_> {
                     pair => return Some(pair),
                 }
             }
-            if order == Ordering::Equal {
-                self.now.next();
-            }
             match self.changes.next()? {
-                Ok((_, Some(then))) => return Some(Ok(then)),
-                Ok((_, None)) => {}
+                Ok((_, Then::Was(then))) => {
+                    if order == Ordering::Equal {
+                        self.now.next();
+                    }
+                    if let Some(then) = then {
+                        return Some(Ok(then));
+                    }
+                }
+                Ok((_, Then::Reached)) => {}
                 Err(error) => return Some(Err(error)),
             }
         }

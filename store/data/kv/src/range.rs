@@ -39,7 +39,10 @@ pub(crate) fn range(
     let by_key = request.sort_target == SortTarget::Key && !request.has_filter();
     let mut response = match (by_key, request.sort_order, at) {
         (true, SortOrder::None | SortOrder::Ascend, _) => {
-            in_key_order(state, request, at, state.pairs(&request.range, at)?, limit)?
+            let pairs = state.first_pairs(&request.range, at, limit as u64)?;
+            let page = in_key_order(state, request, at, pairs, limit)?;
+            add_bookmark(state, request, at, &page);
+            page
         }
         (true, SortOrder::Descend, At::Now) => {
             let pairs =
@@ -52,6 +55,14 @@ pub(crate) fn range(
         response.kvs.iter_mut().for_each(|pair| pair.value = Bytes::new());
     }
     Ok(response)
+}
+
+/// Remembers how many keys follow `page`.
+fn add_bookmark(state: &StoreState<'_>, request: &RangeRequest, at: At, page: &RangeResponse) {
+    if let Some((bookmarks, last)) = state.bookmarks.zip(page.kvs.last()).filter(|_| page.more) {
+        let revision = if let At::Past(revision) = at { revision } else { state.revision };
+        bookmarks.add(revision, &request.range, &last.key, page.count as u64 - page.kvs.len() as u64);
+    }
 }
 
 /// Reads the first pairs and counts the others without reading them.

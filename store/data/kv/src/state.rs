@@ -1,5 +1,6 @@
 //! A consistent state of the store for reads: a published view, or the state of a machine while it executes an entry.
 
+use crate::bookmarks::Bookmarks;
 use crate::count;
 use crate::count_tree::CountTree;
 use crate::marks;
@@ -44,6 +45,8 @@ pub(crate) struct StoreState<'a> {
     /// The newest revision. In a transaction that has already changed something, this is the new one.
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    /// Only for a committed state.
+    pub(crate) bookmarks: Option<&'a Bookmarks>,
 }
 
 impl<'a> StoreState<'a> {

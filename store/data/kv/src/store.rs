@@ -60,7 +60,7 @@ impl Store {
     /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
     pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
         let (rows, compacted) = (self.rows.read(), self.meta.compacted);
-        read(&StoreState { rows: &rows, counts: self.counts(), revision, compacted })
+        read(&StoreState { rows: &rows, counts: self.counts(), revision, compacted, bookmarks: None })
     }
 
     /// Writes all changes and returns their events. `None` if nothing has changed since `committed`.

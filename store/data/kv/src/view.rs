@@ -3,6 +3,7 @@
 use crate::alarm::{Alarm, AlarmKind};
 use crate::alarm_rows::Alarms;
 use crate::auth::{Auth, By};
+use crate::bookmarks::Bookmarks;
 use crate::count_tree::CountTree;
 use crate::lease::{self, LeaseIndex};
 use crate::meta::Meta;
@@ -36,6 +37,8 @@ pub(crate) struct Indexes {
     pub(crate) alarms: Alarms,
     pub(crate) members: Arc<Members>,
     pub(crate) auth: Auth,
+    /// Not replicated, and not in rows.
+    pub(crate) bookmarks: Bookmarks,
 }
 
 impl fmt::Debug for View {
@@ -67,6 +70,7 @@ impl View {
             counts: &self.counts,
             revision: self.meta.revision,
             compacted: self.meta.compacted,
+            bookmarks: Some(&self.indexes.bookmarks),
         }
     }
 
