@@ -1,4 +1,5 @@
-//! Automatic maintenance by the leader, as flags and in a file. Names and meanings are etcd's.
+//! Automatic maintenance by the leader, as flags and in a file. Names and meanings are etcd's, but
+//! history is compacted by default.
 
 use crate::failure::Failure;
 use quorate_driver::{AutoCompaction, Quota, UpkeepOptions};
@@ -15,7 +16,8 @@ pub(crate) struct UpkeepArgs {
     /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default: periodic]
     #[arg(long, value_name = "MODE")]
     pub(crate) auto_compaction_mode: Option<String>,
-    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 means everything [default: 0]
+    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns compaction off and keeps
+    /// everything [default: 1h, or 10000 revisions]
     #[arg(long, value_name = "TIME|NUMBER")]
     pub(crate) auto_compaction_retention: Option<String>,
 }
@@ -28,7 +30,8 @@ impl UpkeepArgs {
     pub(crate) fn options(&self) -> Result<UpkeepOptions, Failure> {
         let len_bytes = u64::try_from(self.quota_backend_bytes.unwrap_or(0)).unwrap_or(0);
         let mode = self.auto_compaction_mode.as_deref().unwrap_or("periodic");
-        let retention = self.auto_compaction_retention.as_deref().unwrap_or("0");
+        let default = if mode == "revision" { "10000" } else { "1h" };
+        let retention = self.auto_compaction_retention.as_deref().unwrap_or(default);
         Ok(UpkeepOptions { quota: Quota { len_bytes }, auto_compaction: auto_compaction(mode, retention)? })
     }
 }
@@ -102,6 +105,17 @@ mod tests {
     use super::{UpkeepArgs, auto_compaction, duration};
     use quorate_driver::AutoCompaction;
     use std::time::Duration;
+
+    #[test]
+    fn history_is_compacted_by_default() {
+        let check = |settings: &str, expect| {
+            let args: UpkeepArgs = toml::from_str(settings).expect("valid");
+            assert_eq!(args.options().ok().map(|options| options.auto_compaction), Some(expect));
+        };
+        check("", AutoCompaction::Periodic { retention: Duration::from_secs(3600) });
+        check("auto-compaction-mode = 'revision'", AutoCompaction::Revision { retention: 10_000 });
+        check("auto-compaction-retention = '0'", AutoCompaction::Off);
+    }
 
     #[test]
     fn times_are_read_as_go_writes_them() {

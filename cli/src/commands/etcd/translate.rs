@@ -116,6 +116,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     let advertised = get("initial-advertise-peer-urls").unwrap_or("http://localhost:2380");
     let mut serve: Vec<String> = Vec::new();
     let mut put = |name: &str, value: &str| serve.extend([format!("--{name}"), value.to_owned()]);
+    put("auto-compaction-retention", get("auto-compaction-retention").unwrap_or("0"));
     put("name", name);
     put("data", &data);
     put("listen-client", &listen_client.join(","));
@@ -146,7 +147,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
         if let (Effect::Serve(own), Some(value)) = (flag.effect, get(flag.name)) {
             let own = own.unwrap_or(flag.name);
             if serve.contains(&format!("--{own}")) {
-                // The flag also has an older name.
+                // The flag has a default above, or also an older name.
                 continue;
             }
             match (flag.is_switch, value) {
@@ -259,7 +260,8 @@ mod tests {
     #[test]
     fn a_command_line_is_translated() {
         let check = |line: &str, environment: &[(&str, &str)], expect: &str| {
-            assert_eq!(translated(line, environment).expect("valid").serve.join(" "), expect, "{line}");
+            let serve = translated(line, environment).expect("valid").serve.join(" ");
+            assert_eq!(serve, format!("--auto-compaction-retention 0 {expect}"), "{line}");
         };
         check(
             "",
@@ -287,8 +289,15 @@ mod tests {
     fn a_configuration_file_stands_for_all_flags() {
         let serve =
             translated("--name b --config-file etcd.yml", &[("ETCD_NAME", "c")]).expect("valid").serve;
-        assert!(serve.join(" ").starts_with("--name a --data /f "), "{serve:?}");
+        assert!(serve.join(" ").contains(" --name a --data /f "), "{serve:?}");
         assert!(serve.join(" ").ends_with(" --max-txn-ops 1000"), "{serve:?}");
+    }
+
+    #[test]
+    fn a_retention_replaces_the_default_of_etcd() {
+        let serve = translated("--auto-compaction-retention 5m", &[]).expect("valid").serve.join(" ");
+        assert!(serve.starts_with("--auto-compaction-retention 5m "), "{serve}");
+        assert_eq!(serve.matches("retention").count(), 1, "{serve}");
     }
 
     #[test]

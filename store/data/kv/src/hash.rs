@@ -17,6 +17,7 @@ use crate::event::{Event, EventKind};
 use crate::request::{KeyRange, KeyValue};
 use crate::row::{self, Position};
 use crate::state::{At, Pairs, ReadError};
+use crate::timeline::TIMELINE_KEY;
 use crate::view::View;
 use crate::{meta, past};
 use quorate_table::{Direction, TableError, TableId};
@@ -109,8 +110,9 @@ impl View {
             checksum.number(u64::from(table.0));
             for item in self.rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
                 let (key, value) = item?;
-                // The rows of the machine also describe how many compacted rows this member has deleted.
-                if table != row::META || !meta::is_machine_row(&key) {
+                // The rows of the machine also describe how many compacted rows this member has deleted. The
+                // timeline is not data.
+                if table != row::META || !(meta::is_machine_row(&key) || key == TIMELINE_KEY) {
                     checksum.bytes(&key);
                     checksum.bytes(&value);
                 }

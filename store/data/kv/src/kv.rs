@@ -17,6 +17,7 @@ use crate::session::{self, Admission};
 use crate::session_rows::{SESSIONS_MAX, SessionIndex};
 use crate::state::ReadError;
 use crate::store::Store;
+use crate::timeline::{TIMELINE_KEY, Timeline};
 use crate::validate::validate;
 use crate::view::{Indexes, View};
 use crate::{members, row};
@@ -111,7 +112,8 @@ impl Kv {
         let rows = store.rows.committed();
         let (leases, sessions) = (LeaseIndex::open(rows)?, SessionIndex::open(rows)?);
         let (alarms, members, auth) = (Alarms::open(rows)?, members::open(rows)?, Auth::open(rows)?);
-        let indexes = Indexes { leases, alarms, members, auth, bookmarks: Bookmarks::default() };
+        let (timeline, bookmarks) = (Timeline::open(rows)?, Bookmarks::default());
+        let indexes = Indexes { leases, alarms, members, auth, timeline, bookmarks };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
         Ok(Kv { store, options, indexes, sessions, configuration, view })
@@ -140,7 +142,11 @@ impl Kv {
         let Some(envelope) = envelope else {
             return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
+        let before = (meta.cluster_time_ns, meta.revision);
         meta.cluster_time_ns = meta.cluster_time_ns.max(envelope.cluster_time_ns);
+        if let Some(timeline) = self.indexes.timeline.advance(before, meta.cluster_time_ns) {
+            self.store.rows.put_unhashed(row::META, Bytes::from_static(TIMELINE_KEY), timeline);
+        }
         match self.apply_envelope(envelope) {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
             Err(ReadError::Refused(refusal)) => {

@@ -52,6 +52,7 @@ mod session_rows;
 mod staged_rows;
 mod state;
 mod store;
+mod timeline;
 mod txn;
 mod txn_apply;
 mod validate;

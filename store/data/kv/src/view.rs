@@ -11,6 +11,7 @@ use crate::request::{KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeRespons
 use crate::rights::Need;
 use crate::state::{ReadError, StoreState};
 use crate::store::Store;
+use crate::timeline::Timeline;
 use crate::validate::{is_read_only, validate_range, validate_txn};
 use crate::{range, txn};
 use quorate_membership::Members;
@@ -37,6 +38,7 @@ pub(crate) struct Indexes {
     pub(crate) alarms: Alarms,
     pub(crate) members: Arc<Members>,
     pub(crate) auth: Auth,
+    pub(crate) timeline: Timeline,
     /// Not replicated, and not in rows.
     pub(crate) bookmarks: Bookmarks,
 }
@@ -155,6 +157,13 @@ impl View {
     #[must_use]
     pub fn cluster_time_ns(&self) -> u64 {
         self.meta.cluster_time_ns
+    }
+
+    /// A revision that the store had reached at this cluster time, if one is known. It can be older than the time by
+    /// a second, or by a quarter of its age.
+    #[must_use]
+    pub fn revision_at(&self, cluster_time_ns: u64) -> Option<Revision> {
+        self.indexes.timeline.revision_at(cluster_time_ns)
     }
 
     /// The stored configuration of the group; empty if there is none.

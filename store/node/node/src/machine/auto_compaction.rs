@@ -1,22 +1,19 @@
 //! Compacts old history automatically.
 //!
-//! Each member records the revision of its store at regular intervals. The leader proposes to compact up to the
-//! revision that was recorded long enough ago, or a fixed number of revisions back. The other members also record
-//! revisions, so that the next leader can continue immediately.
+//! The leader proposes to compact up to the revision that the store had long enough ago, or a fixed number of
+//! revisions back. The store itself records its revisions by cluster time, so restarts and new leaders lose nothing.
 //!
-//! **Source.** The two modes of etcd, with its intervals.
+//! **Source.** The two modes of etcd. There, the age of revisions is lost with each restart.
 
+use quorate_kv::{Command, View};
 use quorate_types::{Revision, Time};
-use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum interval between compactions in periodic mode.
-const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
-/// The number of recorded revisions per interval.
-const NOTES_PER_PERIOD: u32 = 10;
-/// Maximum number of recorded revisions. If the retention is very long, they are recorded less often.
-const NOTES_MAX: u32 = 10_000;
-const NOTE_INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// In periodic mode, the leader checks this often during the retention,
+const CHECKS_PER_RETENTION: u32 = 10;
+/// within these limits.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The interval between compactions in revision mode.
 const REVISION_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
@@ -37,8 +34,7 @@ impl AutoCompaction {
     fn interval(self) -> Option<Duration> {
         match self {
             AutoCompaction::Periodic { retention } if !retention.is_zero() => {
-                let interval = retention.min(PERIOD_MAX) / NOTES_PER_PERIOD;
-                Some(interval.max(retention / NOTES_MAX).max(NOTE_INTERVAL_MIN))
+                Some((retention / CHECKS_PER_RETENTION).clamp(INTERVAL_MIN, INTERVAL_MAX))
             }
             AutoCompaction::Revision { retention } if retention > 0 => Some(REVISION_INTERVAL),
             _ => None,
@@ -48,100 +44,111 @@ impl AutoCompaction {
 
 pub(crate) struct Compactor {
     mode: AutoCompaction,
-    /// The recorded times and revisions, oldest first. The length is limited to a little more than [`NOTES_MAX`].
-    notes: VecDeque<(Time, Revision)>,
-    next_at: Time,
-    /// When it last compacted, or would have done so as the leader.
-    compacted_at: Option<Time>,
+    /// The next check, while this node leads. A new leader checks at once.
+    next_at: Option<Time>,
 }
 
 impl Compactor {
     pub(crate) fn new(mode: AutoCompaction) -> Self {
-        Compactor { mode, notes: VecDeque::new(), next_at: Time(0), compacted_at: None }
+        Compactor { mode, next_at: None }
     }
 
-    /// When the next [`Compactor::step`] is due; `None` without compaction.
+    /// When the next [`Compactor::step`] is due.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.mode.interval().map(|_| self.next_at)
+        self.next_at
     }
 
-    /// Records the store's `revision`. Returns the revision to compact to, if it is time.
-    pub(crate) fn step(&mut self, now: Time, revision: Revision) -> Option<Revision> {
-        let interval = self.mode.interval()?;
-        if now < self.next_at {
+    /// The command to propose now. `cluster_time_ns` is `None` unless this node leads.
+    pub(crate) fn step(&mut self, now: Time, view: &View, cluster_time_ns: Option<u64>) -> Option<Command> {
+        let Some((interval, now_ns)) = self.mode.interval().zip(cluster_time_ns) else {
+            self.next_at = None;
+            return None;
+        };
+        if self.next_at.is_some_and(|at| now < at) {
             return None;
         }
-        self.next_at = now + interval;
+        self.next_at = Some(now + interval);
+        let compact = |revision| (revision > view.compacted()).then_some(Command::Compact { revision });
         match self.mode {
             AutoCompaction::Off => None,
-            AutoCompaction::Periodic { retention } => self.periodic(now, revision, retention),
             AutoCompaction::Revision { retention } => {
-                let kept = i64::try_from(retention).unwrap_or(i64::MAX);
-                Some(Revision(revision.0.saturating_sub(kept))).filter(|to| to.0 > 0)
+                compact(Revision(view.revision().0.saturating_sub_unsigned(retention)))
+            }
+            AutoCompaction::Periodic { retention } => {
+                let then_ns = u64::try_from(retention.as_nanos()).ok().and_then(|ns| now_ns.checked_sub(ns));
+                // The cluster time survives a restart only as far as the log contains it.
+                let is_idle = Duration::from_nanos(now_ns.saturating_sub(view.cluster_time_ns())) >= interval;
+                let has_history = view.revision() > view.compacted().max(Revision(1));
+                let old = then_ns.and_then(|then_ns| view.revision_at(then_ns));
+                old.and_then(compact).or((is_idle && has_history).then_some(Command::Tick))
             }
         }
-    }
-
-    fn periodic(&mut self, now: Time, revision: Revision, retention: Duration) -> Option<Revision> {
-        self.notes.push_back((now, revision));
-        let is_old = |note: &(Time, Revision)| now.since(note.0) >= retention;
-        while self.notes.get(1).is_some_and(is_old) {
-            self.notes.pop_front();
-        }
-        let to = self.notes.front().filter(|note| is_old(note))?.1;
-        if self.compacted_at.is_some_and(|at| now.since(at) < retention.min(PERIOD_MAX)) {
-            return None;
-        }
-        self.compacted_at = Some(now);
-        Some(to)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{AutoCompaction, Compactor, NOTES_MAX};
-    use quorate_types::{Revision, Time};
+    use super::{AutoCompaction, Compactor};
+    use quorate_kv::{Command, Envelope, Kv, PutRequest};
+    use quorate_table::{Engine, MemoryEngine};
+    use quorate_types::{Term, Time};
     use std::time::Duration;
 
-    const SECOND: Duration = Duration::from_secs(1);
+    const HOUR: AutoCompaction = AutoCompaction::Periodic { retention: Duration::from_secs(3_600) };
 
-    /// Simulates `seconds` with one revision per second. Returns when the store is compacted, and to which revision.
-    fn run(mode: AutoCompaction, seconds: u32) -> Vec<(u32, i64)> {
-        let mut compactor = Compactor::new(mode);
-        let mut compacted = Vec::new();
-        for second in 0..=seconds {
-            let now = Time(7) + SECOND * second;
-            if compactor.next_deadline().is_some_and(|at| at <= now) {
-                let to = compactor.step(now, Revision(i64::from(second) + 1));
-                compacted.extend(to.map(|to| (second, to.0)));
+    /// Simulates a leader that starts `lives` times and runs for `seconds` each. It gets one write in each of the first
+    /// `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last life.
+    fn run(mode: AutoCompaction, (lives, seconds): (u64, u64), writes: u64) -> (i64, usize) {
+        let (engine, mut result) = (MemoryEngine::new(), (0, 0));
+        for life in 0..lives {
+            let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
+            let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.cluster_time_ns(), 0);
+            for second in 0..seconds {
+                let now = Time::from_millis(1_000 * (second + 1));
+                let cluster_time_ns = start_ns + now.0;
+                let own = compactor.step(now, &kv.view(), Some(cluster_time_ns));
+                proposed += own.iter().len();
+                let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
+                for command in own.into_iter().chain((life * seconds + second < writes).then_some(put)) {
+                    let envelope = Envelope { cluster_time_ns, ..command.into() };
+                    kv.apply(kv.applied().0.next(), Term(1), Some(&envelope)).unwrap().outcome.unwrap();
+                }
+                kv.commit().unwrap();
             }
-            assert!(compactor.notes.len() <= NOTES_MAX as usize + 2);
+            result = (kv.revision().0 - kv.view().compacted().0.max(1), proposed);
         }
-        compacted
+        result
     }
 
     #[test]
-    fn periodic() {
-        let check = |seconds: u64, run_for: u32, expect: &[(u32, i64)]| {
-            let retention = Duration::from_secs(seconds);
-            assert_eq!(run(AutoCompaction::Periodic { retention }, run_for), expect);
-        };
-        check(10, 9, &[]);
-        check(10, 31, &[(10, 1), (20, 11), (30, 21)]);
-        check(7200, 7199, &[]);
-        check(7200, 14_400, &[(7200, 1), (10_800, 3601), (14_400, 7201)]);
-        check(0, 100, &[]);
-        check(1_000_000_000, 200_000, &[]);
+    fn the_history_of_the_retention_is_kept_however_often_the_node_restarts() {
+        for lives in [(1, 9_000), (15, 600), (300, 30)] {
+            let (kept, _) = run(HOUR, lives, u64::MAX);
+            assert!((3_600..4_600).contains(&kept), "{lives:?}: {kept}");
+        }
+    }
+
+    #[test]
+    fn an_idle_store_is_compacted_and_then_stays_idle() {
+        assert_eq!(run(HOUR, (5, 600), 100).0, 100);
+        assert_eq!(run(HOUR, (10, 600), 100), (0, 0));
+        assert_eq!(run(HOUR, (1, 600), 0), (0, 0));
     }
 
     #[test]
     fn by_revision() {
-        let check = |retention: u64, expect: &[(u32, i64)]| {
-            assert_eq!(run(AutoCompaction::Revision { retention }, 900), expect);
+        let check = |retention, lives, expect| {
+            assert_eq!(run(AutoCompaction::Revision { retention }, lives, u64::MAX).0, expect);
         };
-        check(500, &[(600, 101), (900, 401)]);
-        check(0, &[]);
-        check(u64::MAX, &[]);
-        assert_eq!(run(AutoCompaction::Off, 900), []);
+        check(500, (1, 901), 501);
+        check(500, (90, 10), 510);
+        check(0, (1, 900), 900);
+        check(u64::MAX, (1, 900), 900);
+    }
+
+    #[test]
+    fn all_history_can_be_kept() {
+        assert_eq!(run(AutoCompaction::Off, (1, 900), u64::MAX), (900, 0));
+        assert_eq!(run(AutoCompaction::Periodic { retention: Duration::MAX }, (1, 900), u64::MAX), (900, 0));
     }
 }

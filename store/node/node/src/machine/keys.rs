@@ -173,7 +173,7 @@ impl KeysMachine {
         };
         let due = [
             self.bootstrapper.step(now, term.is_some(), view.members(), voters).map(Command::Members),
-            self.upkeep.step(now, view, term.is_some()),
+            self.upkeep.step(now, view, term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns))),
         ];
         let Some(term) = term else { return };
         due.into_iter().flatten().for_each(|command| self.propose(command, term, out));

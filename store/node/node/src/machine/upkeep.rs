@@ -41,15 +41,16 @@ impl Upkeep {
         [self.quota_again_at, self.compactor.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The command to propose now, if this node is the leader. Must be called whenever the view may have changed.
-    pub(crate) fn step(&mut self, now: Time, view: &View, leads: bool) -> Option<Command> {
-        let compaction = self.compactor.step(now, view.revision()).filter(|to| *to > view.compacted());
-        if !leads {
+    /// The command to propose now. `cluster_time_ns` is `None` unless this node leads. Must be called whenever the view
+    /// may have changed.
+    pub(crate) fn step(&mut self, now: Time, view: &View, cluster_time_ns: Option<u64>) -> Option<Command> {
+        let compaction = self.compactor.step(now, view, cluster_time_ns);
+        if cluster_time_ns.is_none() {
             self.quota_again_at = None;
             return None;
         }
         // A command for the quota that is due at the same time is proposed with the next view.
-        compaction.map(|revision| Command::Compact { revision }).or_else(|| self.for_quota(now, view))
+        compaction.or_else(|| self.for_quota(now, view))
     }
 
     fn for_quota(&mut self, now: Time, view: &View) -> Option<Command> {
