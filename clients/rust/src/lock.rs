@@ -60,18 +60,18 @@ impl Guard {
         let key = Bytes::from(format!("{name}/{id:x}"));
         let token = FenceToken::of_holder(enqueue(client, &key, id).await?);
         let guard = Guard { client: client.clone(), name: name.to_owned(), key, token, lease };
-        while let Some(predecessor) = guard.predecessor().await? {
+        while let Some((predecessor, seen)) = guard.predecessor().await? {
             let mut lease = guard.lease.alive.clone();
             tokio::select! {
-                ended = wait_for_end(client, predecessor) => ended?,
+                ended = wait_for_end(client, predecessor, seen) => ended?,
                 _ = lease.changed() => return Err(guard.lost_error()),
             }
         }
         Ok(guard)
     }
 
-    /// The key just before this one in the queue, or `None` if this is the first one.
-    async fn predecessor(&self) -> Result<Option<KeyValue>, Error> {
+    /// The key just before this one in the queue and the revision of this read, or `None` if this is the first one.
+    async fn predecessor(&self) -> Result<Option<(KeyValue, i64)>, Error> {
         let Keys { key, range_end } = Keys::prefix(format!("{}/", self.name));
         let before = pb::RangeRequest {
             key,
@@ -86,8 +86,9 @@ impl Guard {
         if !found.succeeded {
             return Err(self.lost_error());
         }
+        let seen = found.header.map_or(0, |header| header.revision);
         match found.responses.into_iter().next().and_then(|op| op.response) {
-            Some(Response::ResponseRange(mut range)) => Ok(range.kvs.pop()),
+            Some(Response::ResponseRange(mut range)) => Ok(range.kvs.pop().map(|key| (key, seen))),
             _ => Ok(None),
         }
     }
@@ -174,10 +175,9 @@ async fn enqueue(client: &Client, key: &Bytes, lease: i64) -> Result<i64, Error>
     })
 }
 
-/// Waits until a key is deleted.
-async fn wait_for_end(client: &Client, key: KeyValue) -> Result<(), Error> {
-    let options =
-        WatchOptions { start_revision: key.mod_revision + 1, without_puts: true, ..Default::default() };
+/// Waits until a key is deleted, which existed at the revision `seen`. Its own revision may be compacted by now.
+async fn wait_for_end(client: &Client, key: KeyValue, seen: i64) -> Result<(), Error> {
+    let options = WatchOptions { start_revision: seen + 1, without_puts: true, ..Default::default() };
     let mut watcher = client.watch(key.key, options);
     loop {
         match watcher.next().await {

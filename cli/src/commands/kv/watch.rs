@@ -46,6 +46,8 @@ impl Args {
             prev_kv: self.prev,
             without_puts: self.no_put,
             without_deletes: self.no_delete,
+            // Otherwise, a watch on quiet keys would reconnect at a compacted revision.
+            progress_notify: true,
             ..Default::default()
         };
         let mut watcher = client.watch(self.keys.keys(), options);

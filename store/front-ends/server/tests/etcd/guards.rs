@@ -1,6 +1,7 @@
 //! Locks of `quorate-client`, and the writes that need them.
 
 use super::Fixture;
+use super::outside::http_get;
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Config, Error, Guard, Op, Txn};
 use std::time::Duration;
@@ -41,5 +42,29 @@ async fn a_holder_that_has_lost_its_lock_cannot_write() {
     assert!(new.token().unwrap().number() > 0);
     new.release().await.unwrap();
     first.lock("stock", TTL).await.unwrap().release().await.unwrap();
+    fixture.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_waits_quietly_for_a_holder_that_is_older_than_the_history() {
+    let fixture = Fixture::start().await;
+    let (first, second, ttl) = (client(&fixture), client(&fixture), Duration::from_secs(600));
+    let held = first.lock("stock", ttl).await.unwrap();
+    held.put("books", "7").await.unwrap();
+    let revision = first.put("books", "6").await.unwrap().header.unwrap().revision;
+    first.compact(revision, false).await.unwrap();
+    let waiting = tokio::spawn(async move { second.lock("stock", ttl).await });
+    let watches = async || {
+        let (_, page) = http_get(fixture.front.address, "/metrics").await;
+        let is_it = |line: &&str| line.starts_with("grpc_server_started_total") && line.contains("\"Watch\"");
+        page.lines().find(is_it).map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+    };
+    while watches().await == 0 {}
+    for _ in 0..20 {
+        held.put("books", "5").await.unwrap();
+    }
+    held.release().await.unwrap();
+    waiting.await.unwrap().unwrap();
+    assert_eq!(watches().await, 1);
     fixture.close().await;
 }
