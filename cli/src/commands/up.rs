@@ -162,7 +162,12 @@ impl Args {
             Ok((
                 handle,
                 listener,
-                ServerOptions { connections, sagas: Some(sagas), ..ServerOptions::default() },
+                ServerOptions {
+                    connections,
+                    sagas: Some(sagas),
+                    memory: memory.clone(),
+                    ..ServerOptions::default()
+                },
             ))
         };
         let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;

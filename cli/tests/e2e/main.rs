@@ -9,6 +9,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
+mod caches;
 mod check;
 mod cluster;
 mod crashes;

@@ -178,6 +178,12 @@ impl Dataset {
         self.room.eviction()
     }
 
+    /// Whether the policy allows to evict any of the current keys.
+    #[must_use]
+    pub fn can_evict(&self) -> bool {
+        self.eviction().is_some_and(|limit| limit.can_evict(&self.state))
+    }
+
     /// Whether the data exceeds the limit and keys can be evicted.
     #[must_use]
     pub fn must_evict(&self) -> bool {

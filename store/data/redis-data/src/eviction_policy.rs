@@ -26,6 +26,12 @@ quorate_types::named! {
 }
 
 impl EvictionPolicy {
+    /// Whether it ever evicts a key.
+    #[must_use]
+    pub fn evicts(self) -> bool {
+        self != EvictionPolicy::NoEviction
+    }
+
     /// Whether it depends on how keys are used, so that reads count.
     #[must_use]
     pub fn depends_on_use(self) -> bool {

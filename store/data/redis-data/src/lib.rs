@@ -22,6 +22,7 @@
 mod ahead;
 mod apply;
 mod argument;
+mod cache_budget;
 mod change;
 mod codec;
 mod command;
@@ -76,6 +77,7 @@ mod wall_clock;
 
 pub use crate::lua::{STEPS_MAX, Supervisor};
 pub use ahead::TOGETHER;
+pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, PartUsage};
 pub use codec::{decode_effects, encode_effects};
 pub use command::{Command, Shortage};
 pub use commands::leaderboard::{OTHER_SCORES, Spread, declares_leaderboard};

@@ -3,6 +3,7 @@
 //! A front end handles connections, and the data's owner handles the data, on one node or replicated. These types
 //! connect them. Commands that arrived together are one request, so that they share a log entry.
 
+use crate::cache_budget::CacheShare;
 use crate::command::Command;
 use crate::entry::Version;
 use crate::locks::TransactionId;
@@ -49,6 +50,8 @@ pub enum Request {
     Part(PartRequest),
     /// A step of a backup of all parts. Nodes send this, never clients.
     Cut(CutRequest),
+    /// A replica of a cache has memory only for this share of the declared size. Nodes send this, never clients.
+    Shrink(CacheShare),
 }
 
 /// A step of commands that need the values of several parts at once.
@@ -142,6 +145,7 @@ impl Request {
             Request::ReadRows { .. }
             | Request::Part(_)
             | Request::Cut(_)
+            | Request::Shrink(_)
             | Request::Optimistic(OptimisticRequest::Read { .. }) => 0,
         }
     }
@@ -159,7 +163,7 @@ impl Request {
             Request::Optimistic(request) => request.key(),
             Request::PutBack { command, .. } => command.keys().next(),
             Request::Session { request, .. } | Request::Across(request) => request.key(),
-            Request::ReadRows { .. } | Request::Part(_) | Request::Cut(_) => None,
+            Request::ReadRows { .. } | Request::Part(_) | Request::Cut(_) | Request::Shrink(_) => None,
         }
     }
 
@@ -196,7 +200,7 @@ impl Request {
                 commands.iter().all(|command| command.spec().only_reads())
             }
             Request::Optimistic(request) => !matches!(request, OptimisticRequest::Write { .. }),
-            Request::Watch(_) | Request::ReadRows { .. } | Request::Cut(_) => true,
+            Request::Watch(_) | Request::ReadRows { .. } | Request::Cut(_) | Request::Shrink(_) => true,
             Request::PutBack { .. } | Request::Part(PartRequest::Prepare { .. }) => false,
             // The first one ends the promise.
             Request::Part(PartRequest::Finish { .. } | PartRequest::Ask { .. }) => true,
@@ -217,7 +221,8 @@ impl Request {
             | Request::Optimistic(_)
             | Request::Across(_)
             | Request::Part(_)
-            | Request::Cut(_) => false,
+            | Request::Cut(_)
+            | Request::Shrink(_) => false,
             Request::Session { request, .. } => request.is_read(),
         }
     }

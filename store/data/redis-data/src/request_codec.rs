@@ -1,5 +1,6 @@
 //! The encoding of requests and responses between members: followers forward them to the leader.
 
+use crate::cache_budget::CacheShare;
 use crate::command::{Command, Shortage};
 use crate::entry::Version;
 use crate::pubsub::{Message, PeerMessage};
@@ -20,6 +21,7 @@ layout! {
         5 = Session { seen, request if is_in_session },
         6 = ReadRows { backup, piece },
         7 = Across(request if is_across_parts),
+        18 = Shrink(share),
         in 8..=10 = Part,
         in 11..=13 = Optimistic,
         in 14..=17 = Cut,
@@ -40,6 +42,7 @@ layout! {
         12 = DryRun { state, commands },
         13 = Write { watched, commands },
     }
+    struct CacheShare(millionths)
     struct Watched { epoch, database, key, version }
     struct Version { number, is_there }
 
@@ -264,6 +267,7 @@ mod tests {
             Request::Cut(CutRequest::Resume { upto: LogIndex(300) }),
             Request::Cut(CutRequest::Read { cut: LogIndex(300), reader: u64::MAX, piece: 2 }),
             Request::Cut(CutRequest::End { backup: u64::MAX }),
+            Request::Shrink(crate::CacheShare(300)),
             Request::Optimistic(OptimisticRequest::DryRun { state: commands(), commands: commands() }),
             Request::Optimistic(OptimisticRequest::Read {
                 watched: watched(),

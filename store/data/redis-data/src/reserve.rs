@@ -143,6 +143,33 @@ mod tests {
     }
 
     #[test]
+    fn a_cache_in_a_full_process_accepts_what_it_can_evict_later() {
+        let mut dataset = Dataset::new(1);
+        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 80 << 20, used: 81 << 20 }))));
+        let eviction = Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 70 << 20 };
+        dataset.set_eviction(Some(eviction));
+        assert_eq!(error(&mut dataset, "set old 1"), None);
+        assert_eq!(error(&mut dataset, "setrange a 3000000 x"), None);
+        assert!(
+            error(&mut dataset, "setrange b 3000000 x").is_some(),
+            "one entry cannot add without a limit"
+        );
+        dataset.begin_entry();
+        assert_eq!(error(&mut dataset, "setrange b 3000000 x"), None);
+    }
+
+    #[test]
+    fn earlier_commands_do_not_count_against_a_small_cache() {
+        let mut dataset = Dataset::new(1);
+        dataset
+            .set_eviction(Some(Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 500_000 }));
+        for _ in 0..20 {
+            assert_eq!(error(&mut dataset, "setrange a 100000 x"), None);
+            assert_eq!(error(&mut dataset, "del a"), None);
+        }
+    }
+
+    #[test]
     fn a_value_larger_than_its_cache_is_refused() {
         for policy in [EvictionPolicy::NoEviction, EvictionPolicy::AllkeysLru] {
             let mut dataset = Dataset::new(1);

@@ -1,5 +1,6 @@
 //! Limits for what commands may add, and what is left of them on this replica.
 
+use crate::cache_budget::CacheShare;
 use crate::effect::Effect;
 use crate::eviction_policy::Eviction;
 use crate::state::ReplicatedState;
@@ -23,12 +24,19 @@ pub struct ProcessMemory {
 pub trait MemoryMeter: fmt::Debug + Send + Sync {
     /// `None` if there is no limit.
     fn measure(&self) -> Option<ProcessMemory>;
+
+    /// How much of their declared size the caches may use. This is cheap.
+    fn cache_share(&self) -> CacheShare {
+        CacheShare::FULL
+    }
 }
 
 /// The memory of the process is measured each time commands have reserved this much.
 const MEASURED_BYTES: u64 = 1 << 20;
 /// A row is copied into a page, and from there into a file.
 const ROW_COPIES: usize = 2;
+/// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
+const OVERDRAFT_SHARE: u64 = 8;
 
 /// What is left for commands on this replica. Not part of the state.
 #[derive(Clone, Debug)]
@@ -40,13 +48,22 @@ pub(crate) struct Room {
     unmeasured_bytes: u64,
     /// The largest size of the data so far. The process keeps the memory of deleted data, and uses it again.
     most_bytes: u64,
+    /// The size of the data before the current log entry.
+    before_bytes: u64,
     /// What the current log entry can still carry.
     entry_len_bytes: usize,
 }
 
 impl Default for Room {
     fn default() -> Room {
-        Room { eviction: None, meter: None, unmeasured_bytes: 0, most_bytes: 0, entry_len_bytes: usize::MAX }
+        Room {
+            eviction: None,
+            meter: None,
+            unmeasured_bytes: 0,
+            most_bytes: 0,
+            before_bytes: 0,
+            entry_len_bytes: usize::MAX,
+        }
     }
 }
 
@@ -71,30 +88,31 @@ impl Room {
     /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them. Usually this
     /// only counts. Returns whether there is enough.
     pub(crate) fn reserve(&mut self, state: &ReplicatedState, more: usize, copied: usize) -> bool {
-        let more = self.unmeasured_bytes + more as u64;
-        let is_measured = more + copied as u64 >= MEASURED_BYTES;
-        self.unmeasured_bytes = if is_measured { 0 } else { more };
+        let (more, unmeasured) = (more as u64, self.unmeasured_bytes + more as u64);
+        let is_measured = unmeasured + copied as u64 >= MEASURED_BYTES;
+        self.unmeasured_bytes = if is_measured { 0 } else { unmeasured };
         if !is_measured {
             return true;
         }
-        let copies = ROW_COPIES * (copied + state.unwritten_len_bytes());
-        self.eviction.is_none_or(|eviction| eviction.fits(state, more))
-            && self.fits(more + copies as u64, state.memory_bytes())
-    }
-
-    /// Whether the process has memory for `needed` more bytes. The data needs `memory_bytes` now.
-    fn fits(&self, needed: u64, memory_bytes: u64) -> bool {
-        let measured = self.meter.as_ref().and_then(|meter| meter.measure());
-        measured.is_none_or(|ProcessMemory { max, used }| {
-            let reusable = self.most_bytes.saturating_sub(memory_bytes);
-            let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
-            needed <= free
-        })
+        if self.eviction.is_some_and(|eviction| !eviction.fits(state, more)) {
+            return false;
+        }
+        let Some(ProcessMemory { max, used }) = self.meter.as_ref().and_then(|meter| meter.measure()) else {
+            return true;
+        };
+        let (copies, memory_bytes) = ((ROW_COPIES * copied) as u64, state.memory_bytes());
+        let reusable = self.most_bytes.saturating_sub(memory_bytes);
+        let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
+        let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
+        let added = memory_bytes.saturating_sub(self.before_bytes);
+        unmeasured + copies + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
+            || evicts && added + more + copies <= max / OVERDRAFT_SHARE
     }
 
     /// The next effects go into a new log entry.
     pub(crate) fn begin_entry(&mut self, memory_bytes: u64) {
         self.entry_len_bytes = ENTRY_LEN_MAX_BYTES;
+        self.before_bytes = memory_bytes;
         self.most_bytes = self.most_bytes.max(memory_bytes);
     }
 

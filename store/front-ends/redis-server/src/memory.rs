@@ -6,17 +6,16 @@
 //!
 //! The process keeps the memory of deleted data, and uses it for new data. So once data was deleted, there is room
 //! until it is as large again as when the limit was reached.
+//!
+//! Caches evict keys instead of rejecting writes, also to make room for other keyspaces (see [`CacheBudget`]).
 
 use crate::process;
-use quorate_redis_data::{MemoryMeter, ProcessMemory, Shortage, Spec};
-use quorate_resp::Reply;
+use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, PartUsage, ProcessMemory};
 use quorate_types::Lock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// The interval of the measurements.
-const INTERVAL: Duration = Duration::from_millis(100);
 /// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, there is
 /// no room.
 const GROWTH_SHARE: u64 = 8;
@@ -28,6 +27,8 @@ struct Usage {
     resident: u64,
     /// By the data.
     data: u64,
+    /// By the data that caches can evict.
+    evictable: u64,
 }
 
 impl Usage {
@@ -40,7 +41,9 @@ impl Usage {
         }
         let known = at_limit.get_or_insert(self);
         let has_grown = self.resident > known.resident + known.resident / GROWTH_SHARE;
-        let is_full = self.data >= known.data || has_grown;
+        // Far beyond the limit, caches must make room first.
+        let evictable = if self.resident > max + max / GROWTH_SHARE { 0 } else { self.evictable };
+        let is_full = self.data - evictable >= known.data || has_grown;
         if is_full {
             *known = self;
         }
@@ -58,7 +61,11 @@ struct Inner {
     /// In bytes; 0 means no limit.
     max: AtomicU64,
     is_full: AtomicBool,
-    at_limit: Mutex<Option<Usage>>,
+    /// Whether it was logged that caches shrink.
+    has_shrunk: AtomicBool,
+    /// A [`CacheShare`].
+    cache_share: AtomicU32,
+    at_limit: Mutex<(Option<Usage>, CacheBudget)>,
     /// The time of the next measurement, in milliseconds.
     due_ms: AtomicU64,
 }
@@ -72,20 +79,26 @@ impl Default for Memory {
 }
 
 impl Memory {
+    /// The interval of the measurements.
+    pub const INTERVAL: Duration = Duration::from_millis(100);
+
     /// A limit in bytes; 0 means no limit.
     #[must_use]
     pub fn new(max: u64) -> Memory {
         let (max, is_full, due_ms) = (AtomicU64::new(max), AtomicBool::new(false), AtomicU64::new(0));
-        Memory(Arc::new(Inner { since: Instant::now(), max, is_full, at_limit: Mutex::default(), due_ms }))
+        let (cache_share, at_limit) = (AtomicU32::new(CacheShare::FULL.0), Mutex::default());
+        Memory(Arc::new(Inner {
+            since: Instant::now(),
+            max,
+            is_full,
+            has_shrunk: AtomicBool::new(false),
+            cache_share,
+            at_limit,
+            due_ms,
+        }))
     }
 
-    /// The error, if the command may need more memory than is left.
-    #[must_use]
-    pub fn refusal(&self, command: &Spec) -> Option<Reply> {
-        (command.may_take_memory() && self.is_full()).then(|| Shortage::Memory.refusal())
-    }
-
-    /// Whether the process uses more than it may.
+    /// Whether the process uses more than it may, and caches cannot make room. Only they accept more data then.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.0.is_full.load(Ordering::Relaxed)
@@ -101,28 +114,42 @@ impl Memory {
         self.0.due_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Measures again if it is time. Then `data_len_bytes` returns the size of the data.
-    pub fn look(&self, data_len_bytes: impl FnOnce() -> u64) {
-        let Inner { since, due_ms: due, is_full: was_full, at_limit, .. } = &*self.0;
+    /// Measures again if it is time. Then `parts` returns the size of the data.
+    pub fn look(&self, parts: impl FnOnce() -> Vec<PartUsage>) {
+        let Inner { since, due_ms: due, .. } = &*self.0;
         let now_ms = since.elapsed().as_millis() as u64;
         let due_ms = due.load(Ordering::Relaxed);
-        let next_ms = now_ms + INTERVAL.as_millis() as u64;
+        let next_ms = now_ms + Memory::INTERVAL.as_millis() as u64;
         let is_mine = now_ms >= due_ms
             && due.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok();
         if is_mine {
-            let max = self.max();
-            let mut at_limit = at_limit.hold();
-            let is_full = process::memory().is_some_and(|memory| {
-                let usage = Usage { resident: memory.resident, data: data_len_bytes() };
-                usage.is_full(max, &mut at_limit)
-            });
-            if is_full && !was_full.load(Ordering::Relaxed) {
-                tracing::warn!(
-                    max,
-                    "the process has reached its memory limit (maxmemory): writes of Redis clients are rejected"
-                );
-            }
-            was_full.store(is_full, Ordering::Relaxed);
+            self.decide(self.measure().unwrap_or(ProcessMemory { max: 0, used: 0 }), &parts());
+        }
+    }
+
+    fn decide(&self, process: ProcessMemory, parts: &[PartUsage]) {
+        let ProcessMemory { max, used } = process;
+        let (at_limit, budget) = &mut *self.0.at_limit.hold();
+        let evictable = parts.iter().filter(|part| part.cache.is_some_and(|cache| cache.can_evict));
+        let usage = Usage {
+            resident: used,
+            data: parts.iter().map(|part| part.len_bytes).sum(),
+            evictable: evictable.map(|part| part.len_bytes).sum(),
+        };
+        let is_full = usage.is_full(max, at_limit);
+        if !self.0.is_full.swap(is_full, Ordering::Relaxed) && is_full {
+            tracing::warn!(
+                max,
+                "the process has reached its memory limit (maxmemory): writes of Redis clients are rejected, except in caches"
+            );
+        }
+        let share = budget.step(process, parts);
+        self.0.cache_share.store(share.0, Ordering::Relaxed);
+        if share < CacheShare::FULL && !self.0.has_shrunk.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                max,
+                "the process has reached its memory limit (maxmemory): caches evict keys below their declared size"
+            );
         }
     }
 }
@@ -133,6 +160,10 @@ impl MemoryMeter for Memory {
         let max = Some(self.max()).filter(|max| *max > 0)?;
         process::memory().map(|memory| ProcessMemory { max, used: memory.resident })
     }
+
+    fn cache_share(&self) -> CacheShare {
+        CacheShare(self.0.cache_share.load(Ordering::Relaxed))
+    }
 }
 
 #[cfg(test)]
@@ -142,7 +173,8 @@ mod tests {
     #[test]
     fn deleted_data_makes_room_although_the_process_keeps_its_memory() {
         let mut at_limit = None;
-        let mut is_full = |resident, data| Usage { resident, data }.is_full(1_000, &mut at_limit);
+        let mut is_full =
+            |resident, data| Usage { resident, data, evictable: 0 }.is_full(1_000, &mut at_limit);
         assert!(!is_full(1_000, 700));
         assert!(is_full(1_010, 710));
         assert!(is_full(1_030, 720), "some commands were executed before this was known");
@@ -154,5 +186,17 @@ mod tests {
         assert!(!is_full(1_200, 299));
         assert!(!is_full(900, 600));
         assert!(is_full(1_001, 500), "the limit is reached again");
+    }
+
+    #[test]
+    fn caches_make_room_for_other_data() {
+        let mut at_limit = None;
+        let mut is_full =
+            |resident, data, evictable| Usage { resident, data, evictable }.is_full(1_000, &mut at_limit);
+        assert!(!is_full(1_010, 700, 600));
+        assert!(!is_full(1_020, 700, 100));
+        assert!(is_full(1_030, 760, 60), "the caches have given up what they can");
+        assert!(is_full(1_130, 760, 600));
+        assert!(!is_full(1_130, 660, 500));
     }
 }

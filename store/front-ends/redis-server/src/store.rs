@@ -7,7 +7,7 @@ use crate::facts::{Address, Facts};
 use crate::failure::CommandFailure;
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_data::{Command, PartUsage, Request, Response};
 use quorate_resp::Reply;
 use std::fs::File;
 use std::net::SocketAddr;
@@ -81,8 +81,11 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The error reply.
     fn dump(&self, database: u16) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
-    /// About how much memory the data needs, in bytes.
-    fn data_len_bytes(&self) -> u64;
+    /// About how much memory the data needs, for each part of each keyspace.
+    fn usage(&self) -> Vec<PartUsage>;
+
+    /// Whether this database evicts keys. Then only its leader decides whether there is memory for a write.
+    fn evicts(&self, database: u16) -> bool;
 
     /// The current state of the node, and of the keyspace that contains this database.
     fn facts(&self, database: u16) -> impl Future<Output = Facts> + Send;

@@ -126,6 +126,9 @@ impl Server {
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
         let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeLedger::new(&handle))));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
+        if let Some(redis) = redis.clone() {
+            tasks.spawn(redis.measure_for_caches(options.memory.clone()));
+        }
         Arc::new(Server {
             handle,
             options: Arc::new(options),

@@ -16,7 +16,7 @@ use std::fmt;
 pub struct ClusterVersion(pub u32);
 
 /// See [`ClusterVersion::SUPPORTED`]. `docs/upgrades.md` says when it must grow.
-const RELEASE: u32 = 6;
+const RELEASE: u32 = 7;
 
 impl ClusterVersion {
     /// From this version on, members send each other the time of their wall clocks.
@@ -37,6 +37,8 @@ impl ClusterVersion {
     pub const ENTRY_KINDS: ClusterVersion = ClusterVersion(5);
     /// From this version on, a promise to another part can lock all keys, so `FLUSHALL` is a transaction.
     pub const ATOMIC_FLUSH: ClusterVersion = ClusterVersion(6);
+    /// From this version on, a follower that is short of memory asks the leader of a cache to evict keys.
+    pub const SHRINKING_CACHES: ClusterVersion = ClusterVersion(7);
     /// The newest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
 }

@@ -94,8 +94,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return None;
         }
         // The memory may have become full since they were queued.
-        let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
-        if takes_memory && self.state.port.config.memory.is_full() {
+        if commands.iter().any(|command| command.spec().may_take_memory() && self.is_full(command.database()))
+        {
             return Some(Shortage::Memory.transaction_refusal());
         }
         self.note("exec", commands.len());

@@ -136,7 +136,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Measures the memory of the process, if that is due.
     fn measure_memory(&self) {
-        self.state.port.config.memory.look(|| self.store.data_len_bytes());
+        self.state.port.config.memory.look(|| self.store.usage());
+    }
+
+    /// Whether this node has no memory for more data in this database.
+    fn is_full(&self, database: u16) -> bool {
+        self.state.port.config.memory.is_full() && !self.store.evicts(database)
     }
 
     async fn take(&mut self, request: Vec<Bytes>) -> io::Result<()> {
@@ -157,11 +162,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(moved) = self.moved(database, spec.is_read(), command.keys().next()) {
             return self.refuse(&moved).await;
         }
-        let memory = &self.state.port.config.memory;
-        if let Some(refusal) = memory.refusal(spec) {
-            return self.refuse(&refusal).await;
-        }
-        if memory.is_full() {
+        if self.is_full(database) {
+            if spec.may_take_memory() {
+                return self.refuse(&Shortage::Memory.refusal()).await;
+            }
             command.note_shortage(Shortage::Memory);
         }
         if self.transaction.is_some() {

@@ -5,8 +5,8 @@ use quorate_redis_data::pubsub::{
     Audience, Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, Topic, TrackedKeys,
 };
 use quorate_redis_data::{
-    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, Request, Response, SLOTS, Transaction,
-    UnixMs, Waiting, Watched,
+    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, PartUsage, Request, Response, SLOTS,
+    Transaction, UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
     Address, AuthFailure, Client, CommandFailure, DatabaseFacts, DumpFile, Facts, Login, Node, PartFacts,
@@ -321,7 +321,8 @@ impl Session for InMemorySession {
             | Request::Optimistic(_)
             | Request::Across(_)
             | Request::Part(_)
-            | Request::Cut(_) => {
+            | Request::Cut(_)
+            | Request::Shrink(_) => {
                 unreachable!("only nodes send these")
             }
         }
@@ -399,8 +400,12 @@ impl Store for InMemory {
         Ok(DumpFile { file, len_bytes: 5, permit })
     }
 
-    fn data_len_bytes(&self) -> u64 {
-        self.inner.hold().dataset.memory_bytes()
+    fn usage(&self) -> Vec<PartUsage> {
+        vec![PartUsage { len_bytes: self.inner.hold().dataset.memory_bytes(), cache: None }]
+    }
+
+    fn evicts(&self, _database: u16) -> bool {
+        false
     }
 
     async fn facts(&self, _database: u16) -> Facts {

@@ -21,7 +21,7 @@ use quorate_driver::{Handle, Keyspace, MemberState};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Durability, SELECT_END, slots};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, Lookups, Request, Response};
+use quorate_redis_data::{Command, Lookups, PartUsage, Request, Response, Shortage};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseFacts, DumpFile, Facts, Login, Memory, Node, PartFacts,
     ServeError, Session, Store, Synced,
@@ -101,9 +101,13 @@ impl Inner {
         if status.role.is_none() { Some(self.handle.node_id()) } else { status.leader }
     }
 
-    /// About how much memory the data of all keyspaces needs, in bytes.
-    fn data_len_bytes(&self) -> u64 {
-        self.keyspaces.iter().map(|keyspace| keyspace.redis_status().memory_bytes).sum()
+    fn usage(&self) -> Vec<PartUsage> {
+        self.keyspaces.iter().flat_map(Keyspace::redis_usage).collect()
+    }
+
+    fn evicts(&self, database: u16) -> bool {
+        let eviction = self.handle.declarations().selected(database).and_then(|keyspace| keyspace.eviction());
+        eviction.is_some_and(|eviction| eviction.policy.evicts())
     }
 }
 
@@ -171,6 +175,16 @@ impl RedisStore {
 }
 
 impl RedisStore {
+    /// Measures the memory regularly if there are caches. They also grow on a node without clients.
+    pub(crate) async fn measure_for_caches(self, memory: Memory) {
+        if (0..SELECT_END).any(|database| self.inner.evicts(database)) {
+            loop {
+                memory.look(|| self.usage());
+                tokio::time::sleep(Memory::INTERVAL).await;
+            }
+        }
+    }
+
     /// A session for an authenticated user who has no Redis connection.
     pub(crate) fn session_of(&self, user: Option<&str>) -> RedisSession {
         RedisSession::of(self.inner.clone(), user)
@@ -206,9 +220,10 @@ impl RedisSession {
             Ok(commands) => commands,
             Err(refusal) => return refusal,
         };
-        memory.look(|| self.store.data_len_bytes());
-        if let Some(refusal) = commands.iter().find_map(|command| memory.refusal(command.spec())) {
-            return refusal;
+        memory.look(|| self.store.usage());
+        let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
+        if takes_memory && memory.is_full() && !self.store.evicts(database) {
+            return Shortage::Memory.refusal();
         }
         match self.execute(request(commands)).await {
             Ok(Response::Replies(mut replies)) => replies.pop().unwrap_or(Reply::Null),
@@ -294,8 +309,12 @@ impl Store for RedisStore {
         }
     }
 
-    fn data_len_bytes(&self) -> u64 {
-        self.inner.data_len_bytes()
+    fn usage(&self) -> Vec<PartUsage> {
+        self.inner.usage()
+    }
+
+    fn evicts(&self, database: u16) -> bool {
+        self.inner.evicts(database)
     }
 
     async fn facts(&self, database: u16) -> Facts {
@@ -339,7 +358,7 @@ impl Store for RedisStore {
             databases,
             lookups,
             evicted: total(|status| status.evicted),
-            data_memory_bytes: self.inner.data_len_bytes(),
+            data_memory_bytes: total(|status| status.memory_bytes),
             evictions: evictions.collect(),
             channels: topics(Kind::Channel),
             patterns: topics(Kind::Pattern),

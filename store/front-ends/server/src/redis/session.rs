@@ -435,7 +435,8 @@ impl Session for RedisSession {
             | Request::Optimistic(_)
             | Request::Across(_)
             | Request::Part(_)
-            | Request::Cut(_) => unreachable!("only nodes send these"),
+            | Request::Cut(_)
+            | Request::Shrink(_) => unreachable!("only nodes send these"),
         }
     }
 }

@@ -18,7 +18,7 @@ use quorate_node::{
     Input, MachineInput, Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ReplicaStatus, ToGroup,
     ToMachine,
 };
-use quorate_redis_data::{Command, DatabaseSize, Request, Response};
+use quorate_redis_data::{Command, DatabaseSize, PartUsage, Request, Response};
 use quorate_resp::Reply;
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time, VersionVector};
@@ -221,6 +221,12 @@ impl Keyspace {
     pub fn redis_status(&self) -> RedisStatus {
         let parts = self.shards.iter().map(|shard| shard.group.redis().status);
         parts.reduce(RedisStatus::add).expect("every keyspace has a shard")
+    }
+
+    /// The size of the Redis data of each part on this node.
+    pub fn redis_usage(&self) -> impl Iterator<Item = PartUsage> {
+        let parts = self.shards.iter().map(|shard| shard.group.redis().status);
+        parts.map(|status| PartUsage { len_bytes: status.memory_bytes, cache: status.cache })
     }
 
     /// The size of the tables on this node. The parts of a divided keyspace share them.

@@ -104,6 +104,8 @@ pub(crate) struct Forwarding {
     waiting_members: BTreeMap<NodeId, Time>,
     /// Whether all members understand [`RedisMessage::ScriptRuns`].
     pub confirms_scripts: bool,
+    /// Whether all members understand [`quorate_redis_data::Request::Shrink`].
+    pub shrinks_caches: bool,
     /// When requests are checked next.
     pub check_at: Option<Time>,
     /// The leader that the machine knows.
@@ -131,6 +133,7 @@ impl Forwarding {
             canceled: VecDeque::new(),
             waiting_members: BTreeMap::new(),
             confirms_scripts: false,
+            shrinks_caches: false,
             check_at: None,
             known_leader: None,
             proposing: None,

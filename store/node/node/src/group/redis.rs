@@ -10,6 +10,7 @@ use crate::marks;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
 use quorate_membership::ClusterVersion;
+use quorate_redis_data::Request;
 use quorate_types::{NodeId, Term, Time, UNANSWERED};
 
 /// This bit distinguishes the ids of the machine's reads from those of clients' reads.
@@ -33,6 +34,7 @@ impl Group {
     pub(crate) fn set_redis_version(&mut self, version: ClusterVersion) {
         if let Some(forwarding) = &mut self.forwarding {
             forwarding.confirms_scripts = version >= ClusterVersion::LONG_SCRIPTS;
+            forwarding.shrinks_caches = version >= ClusterVersion::SHRINKING_CACHES;
         }
     }
 
@@ -49,11 +51,12 @@ impl Group {
     pub(super) fn on_redis_requests(
         &mut self,
         now: Time,
-        requests: Vec<RedisRequest>,
+        mut requests: Vec<RedisRequest>,
         out: &mut Vec<Effect>,
     ) {
         let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
+        requests.retain(|request| forwarding.shrinks_caches || !matches!(request.body, Request::Shrink(_)));
         forwarding.forward(context, requests, out);
         self.schedule_forwarding_check(now);
     }

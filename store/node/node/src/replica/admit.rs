@@ -43,7 +43,8 @@ pub fn has_read(request: &Request) -> bool {
         | Request::PutBack { .. }
         | Request::Across(_)
         | Request::Part(_)
-        | Request::Cut(_) => false,
+        | Request::Cut(_)
+        | Request::Shrink(_) => false,
     }
 }
 

@@ -73,7 +73,8 @@ impl WhileBusy {
             | Request::ReadRows { .. }
             | Request::Across(_)
             | Request::Part(_)
-            | Request::Cut(_) => WhileBusy::Wait,
+            | Request::Cut(_)
+            | Request::Shrink(_) => WhileBusy::Wait,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Redis data on one node, for operators.
 
-use quorate_redis_data::Lookups;
+use quorate_redis_data::{CacheUsage, Lookups};
 use quorate_types::Time;
 use std::ops::Add;
 
@@ -31,6 +31,8 @@ pub struct RedisStatus {
     pub evicted: u64,
     /// About how much memory the data needs.
     pub memory_bytes: u64,
+    /// Only for a single part of a keyspace that evicts keys.
+    pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
     /// reads itself. Updated while there are reads.
     pub up_to_date_at: Option<Time>,
@@ -57,6 +59,7 @@ impl Add for RedisStatus {
             },
             evicted: self.evicted + other.evicted,
             memory_bytes: self.memory_bytes + other.memory_bytes,
+            cache: None,
             up_to_date_at: self.up_to_date_at.min(other.up_to_date_at),
         }
     }

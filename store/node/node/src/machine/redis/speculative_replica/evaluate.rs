@@ -19,8 +19,6 @@ const EFFECTS_PER_ENTRY: usize = 8_192;
 const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
 /// How many expired keys one entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 1_000;
-/// How many keys one entry evicts.
-const EVICTED_PER_ENTRY_MAX: usize = 1_000;
 /// While there are keys with a time to live, an entry is proposed at least this often, so that the next leader knows
 /// the time.
 const TIME_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,6 +55,7 @@ impl SpeculativeReplica {
         }
         // Blocking commands that time out are executed a last time, without blocking.
         self.queue.extend(self.waiters.take_late(now));
+        self.limit_cache(now, out);
         if !self.leads() {
             self.follow(now, out);
         } else if let Some(term) = self.leadership.evaluating() {
@@ -84,7 +83,7 @@ impl SpeculativeReplica {
         let [expiry, rows] = [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
         let waiting = [self.waiters.next_deadline(), self.fresh_reads.next_deadline()];
         let used = self.fresh_reads.next_report().filter(|_| !self.leads());
-        [expiry, rows, used, self.queue.paused_until(), self.timers.sweep_at]
+        [expiry, rows, used, self.cache_deadline(), self.queue.paused_until(), self.timers.sweep_at]
             .into_iter()
             .chain(waiting)
             .flatten()
@@ -122,10 +121,11 @@ impl SpeculativeReplica {
         for effect in &batch.effects {
             let _ = self.dataset.apply(effect);
         }
-        self.evict(&mut batch);
+        let admits = self.evict(&mut batch);
         self.dataset.notify(None, &batch.effects);
         let (mut len_bytes, mut read_ahead) = (0, 0);
-        while batch.effects.len() < EFFECTS_PER_ENTRY
+        while admits
+            && batch.effects.len() < EFFECTS_PER_ENTRY
             && len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES
             && !(len_bytes > 0 && (self.queue.is_split() || self.has_long_rows()))
             && let Some(request) = self.queue.pop()
@@ -170,16 +170,6 @@ impl SpeculativeReplica {
         };
         let until = Condition { after: self.in_flight.newest(), round };
         self.held.hold(batch.responses, self.dataset.take_published(), until, Some(term));
-    }
-
-    /// Evicts keys if the data is too large. The requests of one entry can exceed the limit, until the next entry.
-    fn evict(&mut self, batch: &mut Batch) {
-        if self.dataset.must_evict() {
-            let evicted = self.dataset.evict(batch.at, self.rng.next_u64(), EVICTED_PER_ENTRY_MAX);
-            marks::KEYS_EVICTED.reach();
-            self.counted.evicted += evicted.len() as u64;
-            batch.effects.extend(evicted);
-        }
     }
 
     /// Prefetches the data that `first` and the requests behind it need, as many as belong together. Returns how many
@@ -365,12 +355,13 @@ impl SpeculativeReplica {
 mod tests {
     use super::{MachineEffect, RedisRequest, RedisResponse, SpeculativeReplica, TIME_INTERVAL, ToGroup};
     use crate::input::Input;
+    use crate::machine::redis::speculative_replica::CacheLimit;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Audience, Message, Notifications};
     use quorate_redis_data::{
-        Command, Eviction, EvictionPolicy, PartRequest, Request, Response, STEPS_MAX, Supervisor,
-        TransactionId,
+        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, PartRequest, ProcessMemory, Request,
+        Response, STEPS_MAX, Supervisor, TransactionId,
     };
     use quorate_resp::Reply;
     use quorate_table::MemoryTables;
@@ -397,6 +388,18 @@ mod tests {
             replica.on_role(Term(1), true, &mut Vec::new());
             replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
             Leader { replica, index: 1, longest_entry_len_bytes: 0, published: Vec::new() }
+        }
+
+        fn of_cache(policy: EvictionPolicy, max_memory_bytes: u64) -> Leader {
+            let mut leader = Leader::new();
+            leader.replica.cache = CacheLimit::new(Some(Eviction { policy, max_memory_bytes }));
+            leader
+        }
+
+        /// Sends one request that creates these keys, with an expiry.
+        fn send_keys(&mut self, now: Time, numbers: std::ops::Range<u32>) {
+            let set = |number: u32| command(&[b"SET", &number.to_be_bytes(), b"x", b"EX", b"900"]);
+            self.send(now, Origin::Here(1), Request::Commands(numbers.map(set).collect()));
         }
 
         fn request(&mut self, now: Time, client: u64, words: &[&[u8]]) -> Vec<(u64, Reply)> {
@@ -736,8 +739,7 @@ mod tests {
     fn a_cache_evicts_keys_and_without_a_policy_refuses_more() {
         let now = Time::from_millis(1);
         let fill = |policy| {
-            let mut leader = Leader::new();
-            leader.replica.dataset.set_eviction(Some(Eviction { policy, max_memory_bytes: 100_000 }));
+            let mut leader = Leader::of_cache(policy, 100_000);
             let refused = (0..300).filter(|number: &u32| {
                 let reply = leader.request(now, 1, &[b"SET", number.to_string().as_bytes(), &[b'x'; 1_000]]);
                 !matches!(&reply[..], [(1, Reply::Status(_))])
@@ -755,6 +757,65 @@ mod tests {
         assert!(refused == 0 && !is_refused && evicted > 200, "{evicted}");
         let (refused, is_refused, evicted) = fill(EvictionPolicy::VolatileLru);
         assert!(refused > 200 && is_refused && evicted == 0, "{refused}");
+    }
+
+    /// A node that has memory for half of each cache.
+    #[derive(Debug)]
+    struct Half;
+
+    impl MemoryMeter for Half {
+        fn measure(&self) -> Option<ProcessMemory> {
+            None
+        }
+
+        fn cache_share(&self) -> CacheShare {
+            CacheShare(500_000)
+        }
+    }
+
+    #[test]
+    fn a_cache_shrinks_when_its_leader_is_short_of_memory() {
+        for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.evicts()) {
+            let (mut leader, now) = (Leader::of_cache(policy, 100_000), Time::from_millis(1));
+            leader.send_keys(now, 0..1_000);
+            leader.work(now);
+            leader.replica.dataset.set_memory_meter(Some(Arc::new(Half)));
+            let due_at = leader.replica.cache_deadline().expect("no request is needed");
+            leader.work(due_at);
+            assert!((49_000..=50_000).contains(&leader.replica.status().memory_bytes), "{policy:?}");
+            assert_eq!(leader.request(due_at, 1, &[b"SET", b"a", b"b"]), [(1, Reply::OK)]);
+        }
+    }
+
+    #[test]
+    fn a_cache_shrinks_while_a_follower_is_short_of_memory() {
+        let cache = || Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000);
+        let (mut leader, mut follower, now) = (cache(), cache().replica, Time::from_millis(500));
+        let mut effects = Vec::new();
+        follower.on_role(Term(2), false, &mut effects);
+        follower.dataset.set_memory_meter(Some(Arc::new(Half)));
+        follower.work(now, &mut effects);
+        let [MachineEffect::ToNode(Input::Redis { requests, .. })] = &effects[..] else {
+            panic!("{effects:?}")
+        };
+        leader.send(now, Origin::Member(NodeId(2), 7), requests[0].body.clone());
+        leader.send(now, Origin::Member(NodeId(3), 7), Request::Shrink(CacheShare(900_000)));
+        for (now, limit) in [(now, 50_000), (Time::from_millis(9_000), 100_000)] {
+            leader.send_keys(now, 0..1_000);
+            leader.work(now);
+            assert!((limit - 1_000..=limit).contains(&leader.replica.status().memory_bytes));
+        }
+    }
+
+    #[test]
+    fn pipelines_do_not_outrun_the_evictions() {
+        let (mut leader, now) = (Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000), Time::from_millis(1));
+        (0..4).for_each(|round| leader.send_keys(now, round * 9_000..(round + 1) * 9_000));
+        let mut effects = Vec::new();
+        leader.replica.work(now, &mut effects);
+        let keys: usize = leader.replica.sizes().map(|size| size.keys).sum();
+        assert!(keys < 11_000, "{keys}");
+        assert_eq!(leader.run(now, effects).len(), 36_000);
     }
 
     #[test]

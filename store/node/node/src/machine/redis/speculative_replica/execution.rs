@@ -91,7 +91,7 @@ impl Execution<'_> {
                 Response::Replies(vec![reply])
             }
             Request::Optimistic(request) => self.run_optimistic(request, &room),
-            Request::Across(_) | Request::Part(_) | Request::Cut(_) => {
+            Request::Across(_) | Request::Part(_) | Request::Cut(_) | Request::Shrink(_) => {
                 unreachable!("other modules execute them")
             }
             Request::Session { .. } | Request::ReadRows { .. } => {

@@ -27,6 +27,7 @@
 //! case, no replica will ever apply it. So this replica undoes its effects and executes its requests again.
 
 mod across;
+mod cache_limit;
 mod cut;
 mod evaluate;
 mod execution;
@@ -53,15 +54,18 @@ use super::waiters::Waiters;
 use crate::declaration::slots;
 use crate::machine::input::MachineEffect;
 use crate::marks;
-use crate::redis_messages::{Origin, RedisRequest, ToGroup, ToMachine};
+use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use across::{Across, PartPosition};
+use cache_limit::CacheLimit;
 use evaluate::Timers;
 use fresh_reads::FreshReads;
 use held_responses::HeldResponses;
 use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
 use quorate_redis_data::pubsub::Audience;
-use quorate_redis_data::{CutRequest, DatabaseSize, Dataset, Mark, MemoryMeter, Request, Supervisor, UnixMs};
+use quorate_redis_data::{
+    CutRequest, DatabaseSize, Dataset, Mark, MemoryMeter, Request, Response, Supervisor, UnixMs,
+};
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
@@ -74,6 +78,7 @@ pub(crate) struct SpeculativeReplica {
     fresh_reads: FreshReads,
     sole_leader: SoleLeader,
     dataset: Dataset,
+    cache: Option<CacheLimit>,
     leadership: Leadership,
     clock: ReplicatedClock,
     timers: Timers,
@@ -112,6 +117,7 @@ impl SpeculativeReplica {
             sole_leader,
             in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
+            cache: CacheLimit::new(eviction),
             leadership: Leadership::new((at.index, at.term)),
             clock: ReplicatedClock::new(moment),
             timers: Timers::default(),
@@ -173,6 +179,10 @@ impl SpeculativeReplica {
                 for request in requests {
                     if matches!(request.body, Request::Cut(CutRequest::Resume { .. })) {
                         self.queue.resume_with(request);
+                    } else if let Request::Shrink(share) = request.body {
+                        self.on_shrink(now, share);
+                        let body = Response::Replies(Vec::new());
+                        self.respond(request.origin, Ok(RedisResponse { body, seen: LogIndex(0) }), out);
                     } else if let Err(origin) = self.queue.push(request) {
                         marks::REFUSED_OVERLOADED.reach();
                         self.respond(origin, Err(RequestFailure::Overloaded), out);
@@ -406,6 +416,7 @@ impl SpeculativeReplica {
             up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
+            cache: self.cache_usage(),
             ..self.counted
         }
     }

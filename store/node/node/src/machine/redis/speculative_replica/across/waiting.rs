@@ -37,6 +37,7 @@ fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
         Request::Across(_) => own_step.map_or(of(&[], &[]), |step| of(&step.watched, &step.commands)),
         Request::Part(_)
         | Request::Cut(_)
+        | Request::Shrink(_)
         | Request::Optimistic(_)
         | Request::Session { .. }
         | Request::ReadRows { .. } => of(&[], &[]),
