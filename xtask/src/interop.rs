@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 17] = [
+pub const INTEROP_TESTS: [Trial; 18] = [
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -67,6 +67,10 @@ pub const INTEROP_TESTS: [Trial; 17] = [
     Trial {
         name: "scaling",
         about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with parts",
+    },
+    Trial {
+        name: "soak",
+        about: "load three nodes for `--minutes N`, and check that nothing keeps growing; `--smoke` runs short checks with small files",
     },
     Trial {
         name: "upgrade",

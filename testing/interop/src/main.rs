@@ -27,6 +27,7 @@ mod redis_endpoint;
 mod redis_packages;
 mod redis_speed;
 mod redis_suite;
+mod soak;
 mod upgrade;
 
 use std::path::Path;
@@ -35,7 +36,7 @@ use std::process::ExitCode;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 17] = [
+const COMMANDS: [(&str, Run); 18] = [
     ("chaos-clients", chaos_clients::run),
     ("compare", compare::run),
     ("console", console::run),
@@ -51,6 +52,7 @@ const COMMANDS: [(&str, Run); 17] = [
     ("faults", faults::run),
     ("redis-partition", faults::redis_clients::run),
     ("scaling", faults::scaling::run),
+    ("soak", soak::run),
     ("upgrade", upgrade::run),
     ("doc-commands", doc_commands::run),
 ];

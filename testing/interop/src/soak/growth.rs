@@ -1,0 +1,116 @@
+//! Decides whether a series of measurements keeps growing.
+//!
+//! **Problem.** A healthy series is not flat. It rises during warm-up, falls with each compaction or restart, and steps
+//! up when its node becomes a leader. **Idea.** Skip the warm-up, divide the rest into four windows, and compare their
+//! medians. A median ignores spikes and a sawtooth that is shorter than a window. One or two steps cannot lift each
+//! window above the one before it.
+//!
+//! A restart hides a leak. So the caller must also judge a node that never restarts.
+
+/// The warm-up is a quarter of the series, but at least this long: until then, the live data grows, too.
+const WARM_UP_MIN_S: f64 = 300.0;
+/// Each window must be longer than several rounds of compaction.
+const WINDOW_MIN_S: f64 = 150.0;
+const WINDOWS: usize = 4;
+/// Each window must add this share of the tolerance. Less is noise.
+const STEP_SHARE: f64 = 1.0 / 6.0;
+
+/// How much a series may rise from the first window to the last.
+#[derive(Clone, Copy)]
+pub struct Tolerance {
+    /// A share of the first window's median,
+    pub share: f64,
+    /// plus this amount.
+    pub amount: f64,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Trend {
+    TooShort,
+    /// With the medians of the windows.
+    Steady([f64; WINDOWS]),
+    Growing([f64; WINDOWS]),
+}
+
+/// Judges values with their times in seconds, which must ascend.
+pub fn trend(series: &[(f64, f64)], tolerance: Tolerance) -> Trend {
+    let (Some((first_s, _)), Some((last_s, _))) = (series.first(), series.last()) else {
+        return Trend::TooShort;
+    };
+    let start_s = first_s + WARM_UP_MIN_S.max((last_s - first_s) / 4.0);
+    let judged = &series[series.partition_point(|(at_s, _)| *at_s < start_s)..];
+    if last_s - start_s < WINDOW_MIN_S * WINDOWS as f64 || judged.len() < WINDOWS {
+        return Trend::TooShort;
+    }
+    let window = |at: usize| &judged[at * judged.len() / WINDOWS..(at + 1) * judged.len() / WINDOWS];
+    let medians: [f64; WINDOWS] = std::array::from_fn(|at| quartile(window(at), 2));
+    // The median of a sawtooth depends a little on where the window cuts it.
+    let spread = quartile(window(0), 3) - quartile(window(0), 1);
+    let allowed = (medians[0] * tolerance.share + tolerance.amount).max(spread / 2.0);
+    let always_rises = medians.windows(2).all(|pair| pair[1] - pair[0] > allowed * STEP_SHARE);
+    if always_rises && medians[WINDOWS - 1] - medians[0] > allowed {
+        Trend::Growing(medians)
+    } else {
+        Trend::Steady(medians)
+    }
+}
+
+fn quartile(window: &[(f64, f64)], number: usize) -> f64 {
+    let mut values: Vec<f64> = window.iter().map(|(_, value)| *value).collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() * number / 4]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Tolerance, Trend, trend};
+    use quorate_types::Rng;
+
+    /// Judges a function of the minute, with a sample every five seconds and noise of up to 10.
+    fn judge(minutes: u32, value: impl Fn(f64) -> f64) -> Trend {
+        let mut rng = Rng::new(1);
+        let sample = |at| (f64::from(at * 5), value(f64::from(at) / 12.0) + rng.below(10) as f64);
+        trend(&(0..=minutes * 12).map(sample).collect::<Vec<_>>(), Tolerance { share: 0.05, amount: 5.0 })
+    }
+
+    fn check(name: &str, value: impl Fn(f64) -> f64, is_growing: bool) {
+        let found = judge(45, value);
+        assert_ne!(found, Trend::TooShort, "{name}");
+        assert_eq!(matches!(found, Trend::Growing(_)), is_growing, "{name}: {found:?}");
+    }
+
+    fn step(minute: f64, at: f64) -> f64 {
+        if minute < at { 0.0 } else { 100.0 }
+    }
+
+    #[test]
+    fn healthy_series_are_steady() {
+        check("flat", |_| 200.0, false);
+        check("warm-up", |minute| 400.0 * (1.0 - (-minute / 4.0).exp()), false);
+        check("sawtooth", |minute| 200.0 + 100.0 * (minute % 2.0), false);
+        check("restarts", |minute| 50.0 + 100.0 * (minute % 4.5).min(3.0), false);
+        check("a spike at the end", |minute| 200.0 + 9.0 * step(minute, 43.0), false);
+        check("a rise within the tolerance", |minute| 200.0 + 0.4 * minute, false);
+        for at in 0..45 {
+            check("a long sawtooth", |minute| 100.0 * ((minute + f64::from(at) / 10.0) % 4.5), false);
+            check("a new leader", |minute| 200.0 + step(minute, at.into()), false);
+        }
+    }
+
+    #[test]
+    fn leaks_are_found() {
+        check("linear", |minute| 200.0 + minute, true);
+        check("after a warm-up", |minute| 100.0 * minute.min(4.0) + 2.0 * minute, true);
+        check("below a sawtooth", |minute| 200.0 + 100.0 * (minute % 1.0) + 2.0 * minute, true);
+        check("in steps", |minute| 200.0 + 32.0 * (minute / 7.0).floor(), true);
+        check("a dip at the end", |minute| 200.0 + 2.0 * minute - 2.0 * step(minute, 43.0), true);
+        check("across restarts", |minute| 50.0 * (minute % 2.0) + 5.0 * minute, true);
+    }
+
+    #[test]
+    fn a_short_series_is_not_judged() {
+        assert_eq!(trend(&[], Tolerance { share: 0.0, amount: 0.0 }), Trend::TooShort);
+        assert_eq!(judge(14, |minute| 100.0 * minute), Trend::TooShort);
+        assert!(matches!(judge(15, |minute| 100.0 * minute), Trend::Growing(_)));
+    }
+}

@@ -1,0 +1,199 @@
+//! The long form: three nodes under load, of which one is restarted again and again, and one is replaced.
+//!
+//! **Invariant.** The first node is never restarted, so a leak cannot hide behind restarts.
+
+use super::load::{self, Clients};
+use super::nodes::{Addresses, MIB, Node, Setup, disk_bound};
+use super::report::{NODES, Report};
+use super::sample::{DISK, Meter, Sample};
+use super::wait::until;
+use crate::cluster::empty_dir;
+use quorate_processes::free_address;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, sleep_until};
+
+/// The default of `--storage-unit-bytes`.
+const UNIT_LEN_BYTES: u64 = 16 * MIB;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Progress is printed and the files are written after this many samples.
+const SAMPLES_PER_REPORT: u32 = 6;
+/// A run has this many phases, with a restart or the replacement between them. A short run has fewer.
+const PHASES: u32 = 10;
+const PHASE_MIN: Duration = Duration::from_secs(45);
+const REPLACED_AFTER_PHASE: u32 = 3;
+const DOWNTIME: Duration = Duration::from_secs(10);
+/// The log for an absent member is on top of the bound, until this long after the member has caught up.
+const CLEAN_UP_TIME: Duration = Duration::from_secs(30);
+
+struct Run<'a> {
+    dir: &'a Path,
+    begun: Instant,
+    clients: Rc<Clients>,
+    report: RefCell<Report>,
+    /// The process and the data directory of each running node, by its name.
+    meters: RefCell<BTreeMap<String, (Meter, PathBuf)>>,
+    /// From when on the bound for the disk applies; `None` while a member is absent.
+    bound_from: Cell<Option<Instant>>,
+}
+
+/// Runs the test, and writes its results to `dir`.
+///
+/// # Errors
+/// The checks that failed.
+pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), String> {
+    let setup = Setup::new(binary, dir, load::KEYSPACES, &[])?;
+    let mut nodes = setup.start::<3>().await?;
+    let clients = Clients::new(nodes.iter().map(|node| node.addresses.clone()).collect());
+    let loads = load::start(&clients).await?;
+    let (begun, report, meters) = (Instant::now(), RefCell::default(), RefCell::default());
+    let run = Run { dir, begun, clients, report, meters, bound_from: Cell::new(Some(begun)) };
+    nodes.iter().for_each(|node| run.measure_from_now(node));
+
+    let outcome = tokio::select! {
+        outcome = run.disturb(&setup, &mut nodes, length) => outcome,
+        outcome = run.sample() => outcome,
+    };
+    run.clients.stop();
+    let mut failures = Vec::from_iter(outcome.err());
+    if failures.is_empty() {
+        println!("checking the data");
+        for load in loads {
+            failures.extend(load.await.unwrap_or_else(|panic| vec![panic.to_string()]));
+        }
+        for node in &nodes {
+            failures.extend(node.disk_within(run.disk_bound()).await.err());
+        }
+    }
+    failures.extend(nodes.iter_mut().filter_map(|node| node.check_alive().err()));
+    failures.dedup();
+    drop(nodes);
+
+    let mut report = run.report.borrow_mut();
+    report.failures.extend(failures);
+    let (verdict, loads) = (report.verdict(), run.clients.table());
+    report.write(dir, if verdict.is_empty() { "Soak test: passed" } else { "Soak test: failed" }, &loads)?;
+    println!("\n{loads}\n{}\nThe chart is in {}", report.trend_table(), dir.join("soak.html").display());
+    if verdict.is_empty() { empty_dir(&setup.data_dir()) } else { Err(verdict.join("\n")) }
+}
+
+impl Run<'_> {
+    /// Restarts and replaces members until the time is over.
+    async fn disturb(&self, setup: &Setup, nodes: &mut [Node; 3], length: Duration) -> Result<(), String> {
+        let phases = PHASES.min((length.as_secs() / PHASE_MIN.as_secs()) as u32);
+        for phase in 1..=phases {
+            let end = self.begun + length * phase / phases;
+            while Instant::now() < end {
+                sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL).into()).await;
+                nodes.iter_mut().try_for_each(Node::check_alive)?;
+            }
+            match phase {
+                _ if phase == phases => break,
+                REPLACED_AFTER_PHASE => self.replace(setup, nodes).await?,
+                _ if phase % 2 == 0 => self.restart(&mut nodes[1], "KILL", "kill").await?,
+                _ => self.restart(&mut nodes[1], "TERM", "restart").await?,
+            }
+            self.bound_from.set(Some(Instant::now() + CLEAN_UP_TIME));
+        }
+        Ok(())
+    }
+
+    async fn restart(&self, node: &mut Node, signal: &str, label: &'static str) -> Result<(), String> {
+        self.begin_absence(node, label);
+        node.stop(Some(signal)).await?;
+        sleep(DOWNTIME).await;
+        node.start();
+        node.caught_up().await?;
+        self.measure_from_now(node);
+        Ok(())
+    }
+
+    /// The new member takes over the client ports of the old one.
+    async fn replace(&self, setup: &Setup, [first, _, old]: &mut [Node; 3]) -> Result<(), String> {
+        self.begin_absence(old, "replace");
+        let client = first.client();
+        until("the old member is removed", async || {
+            let members = client.member_list().await?.members;
+            let Some(member) = members.iter().find(|member| member.name == old.name) else { return Ok(()) };
+            client.member_remove(member.id, false).await.map(drop)
+        })
+        .await?;
+        old.stop(None).await?;
+        empty_dir(&old.data)?;
+
+        let peer = free_address();
+        let addresses = Addresses { peer: peer.clone(), ..old.addresses.clone() };
+        let (new, id) = setup.add(first, NODES[3].0, addresses, &peer).await?;
+        until("the new member gets its vote", async || {
+            let members = client.member_list().await?.members;
+            if members.iter().any(|member| member.id == id && !member.is_learner) {
+                return Ok(());
+            }
+            client.member_promote(id).await.map(drop)
+        })
+        .await?;
+        new.caught_up().await?;
+        self.measure_from_now(&new);
+        *old = new;
+        Ok(())
+    }
+
+    fn begin_absence(&self, node: &Node, label: &'static str) {
+        println!("{} {label} {}", self.clock(), node.name);
+        self.report.borrow_mut().events.push((self.begun.elapsed().as_secs_f64(), label));
+        self.meters.borrow_mut().remove(&node.name);
+        self.bound_from.set(None);
+    }
+
+    fn measure_from_now(&self, node: &Node) {
+        println!("{} {} is up to date", self.clock(), node.name);
+        let meter = Meter::new(node.pid().expect("the node was started"), self.clients.requests());
+        self.meters.borrow_mut().insert(node.name.clone(), (meter, node.data.clone()));
+    }
+
+    /// Takes samples until it is dropped. It writes the files meanwhile, so an interrupted run leaves them, too.
+    async fn sample(&self) -> Result<(), String> {
+        loop {
+            let mut progress = String::new();
+            for _ in 0..SAMPLES_PER_REPORT {
+                sleep(SAMPLE_INTERVAL).await;
+                progress = self.sample_all();
+            }
+            println!("{} {:>9} requests{progress}", self.clock(), self.clients.requests());
+            self.report.borrow().write(self.dir, "Soak test: not finished", &self.clients.table())?;
+        }
+    }
+
+    /// Samples the running nodes, and checks their disks. Returns a summary.
+    fn sample_all(&self) -> String {
+        let (at_s, disk_bound_mib) = (self.begun.elapsed().as_secs_f64(), (self.disk_bound() / MIB) as f64);
+        let is_bound = self.bound_from.get().is_some_and(|from| from <= Instant::now());
+        let (mut report, mut summary) = (self.report.borrow_mut(), String::new());
+        for (node, (meter, data_dir)) in self.meters.borrow_mut().iter_mut() {
+            let Some(values) = meter.measure(data_dir, self.clients.requests()) else { continue };
+            let [disk, memory, _, _, cpu] = values;
+            summary += &format!(" | {node}: disk {disk:.0} MiB, memory {memory:.0} MiB, {cpu:.0} µs");
+            let failure = format!("the data directory of {node} exceeded its bound");
+            let is_known = report.failures.iter().any(|known| known.starts_with(&failure));
+            if is_bound && values[DISK] > disk_bound_mib && !is_known {
+                let failure = format!("{failure} after {at_s:.0} s: {disk:.0} of {disk_bound_mib} MiB");
+                println!("{} {failure}", self.clock());
+                report.failures.push(failure);
+            }
+            report.samples.push(Sample { at_s, node: node.clone(), values, disk_bound_mib });
+        }
+        summary
+    }
+
+    fn disk_bound(&self) -> u64 {
+        disk_bound(self.clients.data_len_bytes(), UNIT_LEN_BYTES)
+    }
+
+    fn clock(&self) -> String {
+        let seconds = self.begun.elapsed().as_secs();
+        format!("{:>3}:{:02}", seconds / 60, seconds % 60)
+    }
+}

@@ -1,0 +1,215 @@
+//! Real nodes on loopback that can be stopped, restarted and added.
+
+use super::wait::until;
+use quorate_client::pb::RangeRequest;
+use quorate_client::{Client, Config, Routing};
+use quorate_processes::{Process, free_address};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub const MIB: u64 = 1 << 20;
+/// The nodes share the cores with each other and with the clients. With the default timeouts, a busy machine would
+/// cause elections.
+const TIMING: &str = "heartbeat-ms = 100\nelection-ms = 1000\n";
+/// A data directory may exceed twice its data by this many storage units.
+const ALLOWANCE_UNITS: u64 = 16;
+
+/// How large a data directory may be, if live data and kept history have `data_len_bytes`.
+pub fn disk_bound(data_len_bytes: u64, unit_len_bytes: u64) -> u64 {
+    2 * data_len_bytes + ALLOWANCE_UNITS * unit_len_bytes
+}
+
+/// The disk space that a file or a directory takes. Files that are deleted meanwhile do not count.
+pub fn disk_len_bytes(path: &Path) -> u64 {
+    let own = fs::symlink_metadata(path).map_or(0, |metadata| metadata.blocks() * 512);
+    own + fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| disk_len_bytes(&entry.path()))
+        .sum::<u64>()
+}
+
+/// A client that uses these endpoints in turn.
+pub fn connect<'a>(endpoints: impl IntoIterator<Item = &'a String>) -> Client {
+    let mut config = Config::new(endpoints);
+    config.routing = Routing::RoundRobin;
+    Client::connect(config).expect("the endpoints are free addresses")
+}
+
+/// What all nodes of a cluster share.
+pub struct Setup {
+    binary: PathBuf,
+    /// Has the configuration and the logs, and `data/` with the data directories.
+    dir: PathBuf,
+    flags: Vec<String>,
+}
+
+impl Setup {
+    /// Writes the configuration with these declarations of keyspaces to `dir`.
+    pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Result<Setup, String> {
+        let written = fs::create_dir_all(dir.join("data"))
+            .and_then(|()| fs::write(dir.join("quorate.toml"), [TIMING, keyspaces].concat()));
+        written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
+        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        Ok(Setup { binary: binary.to_owned(), dir: dir.to_owned(), flags })
+    }
+
+    /// The directory that contains all data directories.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
+    /// Starts a new cluster, and waits until all nodes serve clients.
+    pub async fn start<const N: usize>(&self) -> Result<[Node; N], String> {
+        let addresses: [Addresses; N] = std::array::from_fn(|_| Addresses::free());
+        let members = addresses.iter().enumerate().map(|(at, own)| format!("n{}={}", at + 1, own.peer));
+        let members = members.collect::<Vec<_>>().join(",");
+        let nodes = std::array::from_fn(|at| {
+            self.spawn(&format!("n{}", at + 1), addresses[at].clone(), &["--cluster", &members])
+        });
+        for node in &nodes {
+            node.caught_up().await?;
+        }
+        Ok(nodes)
+    }
+
+    /// Adds a learner to the cluster of `member`, and starts it. Returns the node and its ID.
+    /// The other members reach it at `advertised`.
+    pub async fn add(
+        &self,
+        member: &Node,
+        name: &str,
+        addresses: Addresses,
+        advertised: &str,
+    ) -> Result<(Node, u64), String> {
+        let (client, url) = (member.client(), format!("http://{advertised}"));
+        let id = until("the new member is added", async || {
+            // An attempt without a response can have added it.
+            let added = client.member_add(vec![url.clone()], true).await;
+            let members = client.member_list().await.map_err(|error| error.to_string())?.members;
+            let found = members.iter().find(|member| member.peer_ur_ls.contains(&url));
+            found.map(|member| member.id).ok_or_else(|| format!("{added:?}"))
+        });
+        let id = id.await?;
+        let flags = ["--cluster", &format!("{name}={advertised}"), "--join", &member.addresses.peer];
+        Ok((self.spawn(name, addresses, &flags), id))
+    }
+
+    fn spawn(&self, name: &str, addresses: Addresses, flags: &[&str]) -> Node {
+        let (data, log) = (self.data_dir().join(name), self.dir.join(format!("{name}.log")));
+        let mut command = Command::new(&self.binary);
+        command.args(["serve", "--name", name, "--cluster-token", "soak", "--data"]).arg(&data);
+        command.args(["--listen-client", &addresses.client, "--listen-redis", &addresses.redis]);
+        command.args(["--listen-peer", &addresses.peer, "--config"]).arg(self.dir.join("quorate.toml"));
+        command.args(&self.flags).args(flags);
+        let process = Some(Process::start(&mut command, &log));
+        Node { name: name.to_owned(), addresses, data, log, command, process }
+    }
+}
+
+/// Where a node listens.
+#[derive(Clone)]
+pub struct Addresses {
+    pub client: String,
+    pub redis: String,
+    pub peer: String,
+}
+
+impl Addresses {
+    pub fn free() -> Addresses {
+        Addresses { client: free_address(), redis: free_address(), peer: free_address() }
+    }
+}
+
+/// A node. Its process is killed when this is dropped.
+pub struct Node {
+    pub name: String,
+    pub addresses: Addresses,
+    pub data: PathBuf,
+    log: PathBuf,
+    command: Command,
+    process: Option<Process>,
+}
+
+impl Node {
+    /// A client of this node alone.
+    pub fn client(&self) -> Client {
+        connect([&self.addresses.client])
+    }
+
+    /// The process ID, unless the node was stopped.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(Process::id)
+    }
+
+    /// Starts a stopped node again.
+    pub fn start(&mut self) {
+        self.process = Some(Process::start(&mut self.command, &self.log));
+    }
+
+    /// Sends `signal`, if there is one, and waits until the process has exited.
+    pub async fn stop(&mut self, signal: Option<&str>) -> Result<(), String> {
+        let Some(mut process) = self.process.take() else { return Ok(()) };
+        if let Some(signal) = signal {
+            if process.has_exited() {
+                return Err(self.exit_message());
+            }
+            process.signal(signal);
+        }
+        let goal = format!("{} exits", self.name);
+        until(&goal, async || process.has_exited().then_some(()).ok_or("it still runs")).await
+    }
+
+    /// Fails if the process has exited although it was not stopped.
+    pub fn check_alive(&mut self) -> Result<(), String> {
+        if self.process.as_mut().is_some_and(Process::has_exited) { Err(self.exit_message()) } else { Ok(()) }
+    }
+
+    /// Waits until the node answers a linearizable read. Then it has all earlier writes of the default keyspace.
+    pub async fn caught_up(&self) -> Result<(), String> {
+        let client = self.client();
+        let caught_up = until(&format!("{} has caught up", self.name), async || client.get("-").await).await;
+        caught_up.map(drop).map_err(|reason| format!("{reason}; its log ends with: {}", self.last_log_line()))
+    }
+
+    /// The revision that this node has applied.
+    pub async fn revision(&self) -> Result<i64, String> {
+        let request = RangeRequest { key: "-".into(), serializable: true, ..Default::default() };
+        let response = self.client().range(request).await.map_err(|error| error.to_string())?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
+    /// How many lines of its log contain all these parts.
+    pub fn count_in_log(&self, parts: &[&str]) -> usize {
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count()
+    }
+
+    /// Waits until the data directory has at most `bound_bytes`. The error lists its large parts.
+    pub async fn disk_within(&self, bound_bytes: u64) -> Result<(), String> {
+        let goal = format!("the data directory of {} has at most {} MiB", self.name, bound_bytes / MIB);
+        until(&goal, async || {
+            let len_bytes = disk_len_bytes(&self.data);
+            if len_bytes <= bound_bytes {
+                return Ok(());
+            }
+            let spaces = fs::read_dir(self.data.join("tables")).into_iter().flatten().flatten();
+            let spaces = spaces.map(|space| format!("tables/{}", space.file_name().display()));
+            let describe = |part: String| format!("{part}: {}", disk_len_bytes(&self.data.join(&part)) / MIB);
+            let parts: Vec<String> = spaces.chain(["log".to_owned()]).map(describe).collect();
+            Err(format!("it has {} MiB ({})", len_bytes / MIB, parts.join(", ")))
+        })
+        .await
+    }
+
+    fn exit_message(&self) -> String {
+        format!("{} has exited by itself: {}", self.name, self.last_log_line())
+    }
+
+    fn last_log_line(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default().lines().last().unwrap_or_default().to_owned()
+    }
+}

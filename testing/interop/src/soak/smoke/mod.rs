@@ -1,0 +1,118 @@
+//! The short form: one check for each fault that needs hours to show with the default sizes.
+//!
+//! Each check has its own cluster. They run at the same time, because they mostly wait.
+
+mod cache;
+mod catch_up;
+mod disk;
+
+use super::nodes::{MIB, Node, Setup};
+use super::values::value;
+use super::wait::until;
+use crate::cluster::empty_dir;
+use quorate_client::{Client, Error, Op, Txn};
+use std::ops::Range;
+use std::path::Path;
+use std::time::Instant;
+
+/// The size of write buffers, of table files, and of the log in memory.
+const UNIT_LEN_BYTES: u64 = MIB;
+const VALUE_LEN_BYTES: usize = 8 << 10;
+/// The values of one write. Together, they have [`BATCH_LEN_BYTES`].
+const BATCH_VALUES: u64 = 64;
+const BATCH_LEN_BYTES: u64 = BATCH_VALUES * VALUE_LEN_BYTES as u64;
+
+/// Runs all checks. `obstacle` says why this process cannot mount a file system.
+///
+/// # Errors
+/// The names of the checks that failed.
+pub async fn run(binary: &Path, dir: &Path, obstacle: Option<String>) -> Result<(), String> {
+    empty_dir(dir)?;
+    let check = |name| Check { name, binary, dir };
+    let full_disk = async {
+        let Some(reason) = obstacle else { return check("full-disk").run(disk::full_disk_recovers).await };
+        println!("skipped  full-disk: {reason}");
+        None
+    };
+    let failed = tokio::join!(
+        check("disk-space").run(disk::space_is_freed),
+        full_disk,
+        check("stopped-member").run(catch_up::stopped_member_needs_no_snapshot),
+        check("new-member").run(catch_up::new_member_needs_one_snapshot),
+        check("cache").run(cache::cache_evicts),
+    );
+    let failed: Vec<&str> = <[_; 5]>::from(failed).into_iter().flatten().collect();
+    if failed.is_empty() { Ok(()) } else { Err(format!("these checks failed: {}", failed.join(", "))) }
+}
+
+struct Check<'a> {
+    name: &'static str,
+    binary: &'a Path,
+    dir: &'a Path,
+}
+
+impl Check<'_> {
+    /// Prints the outcome. Returns the name if the check failed; then its data is kept.
+    async fn run(self, test: impl AsyncFnOnce(&Self) -> Result<(), String>) -> Option<&'static str> {
+        let begun = Instant::now();
+        match test(&self).await.and_then(|()| empty_dir(&self.dir.join(self.name).join("data"))) {
+            Ok(()) => {
+                println!("ok       {} ({:.0?})", self.name, begun.elapsed());
+                None
+            }
+            Err(reason) => {
+                println!("FAILED   {}: {reason}", self.name);
+                Some(self.name)
+            }
+        }
+    }
+
+    /// A cluster with small files and buffers.
+    fn setup(&self, keyspaces: &str, flags: &[&str]) -> Result<Setup, String> {
+        let unit = ["--storage-unit-bytes", &UNIT_LEN_BYTES.to_string()];
+        Setup::new(self.binary, &self.dir.join(self.name), keyspaces, &[&unit, flags].concat())
+    }
+}
+
+/// The numbers of the batches that fill this many storage units.
+fn batches(units: u64) -> Range<u64> {
+    0..units * UNIT_LEN_BYTES / BATCH_LEN_BYTES
+}
+
+/// The common prefix of the keys of a batch.
+fn batch_prefix(prefix: &str, batch: u64) -> String {
+    format!("{prefix}/{batch:04}/")
+}
+
+/// Writes one batch of keys. Returns the revision.
+async fn put_batch(client: &Client, prefix: &str, batch: u64) -> Result<i64, Error> {
+    let put = |at| {
+        let key = format!("{}{at:02}", batch_prefix(prefix, batch));
+        Op::put(key, value(batch * BATCH_VALUES + at, VALUE_LEN_BYTES))
+    };
+    let response = client.txn((0..BATCH_VALUES).map(put).fold(Txn::new(), Txn::then)).await?;
+    Ok(response.header.unwrap_or_default().revision)
+}
+
+/// Writes keys that fill this many storage units. Returns the last revision.
+async fn put_units(client: &Client, prefix: &str, units: u64) -> Result<i64, String> {
+    let mut revision = 0;
+    for batch in batches(units) {
+        revision = until("a write succeeds", async || put_batch(client, prefix, batch).await).await?;
+    }
+    Ok(revision)
+}
+
+async fn compact(client: &Client, revision: i64) -> Result<(), String> {
+    until("a compaction succeeds", async || match client.compact(revision, false).await {
+        // An attempt without a response can have done it.
+        Err(error) if !error.to_string().contains("has been compacted") => Err(error),
+        _ => Ok(()),
+    })
+    .await
+}
+
+/// The outcome of a check, unless a node has exited: that is the more likely cause.
+fn unless_exited(nodes: &mut [Node], outcome: Result<(), String>) -> Result<(), String> {
+    nodes.iter_mut().try_for_each(Node::check_alive).and(outcome)
+}
