@@ -43,7 +43,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         Ok(())
     };
     let finish = |name: &str| running.borrow_mut().remove(name).map_or(Ok(()), Background::finish);
-    let always: [Step<'_>; 12] = [
+    let always: [Step<'_>; 13] = [
         ("tidy", &|| {
             tidy::run(root)?;
             steps::cargo(&root.join(steps::CHECKERS), &["fetch", "--quiet", "--locked"], &[])
@@ -77,6 +77,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         ("console", &|| finish("console")),
         // It begins when the tests have ended, because both use cargo.
         ("docs", &|| finish("docs")),
+        ("soak", &|| interop::run_built(interop::built(&programs, "soak", &["--smoke"]))),
         // The last steps measure times, so nothing runs beside them.
         ("commands", &|| interop::run_built(interop::built(&programs, "doc-commands", &[]))),
         ("faults", &|| interop::run_built(interop::built(&programs, "faults", &["--smoke"]))),
