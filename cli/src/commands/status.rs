@@ -21,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const STATUS_LEN_MAX_BYTES: usize = 4 << 20;
 /// How the error of a node begins that cannot be reached.
 const SILENT: &str = "does not respond";
+const OUTRUN_ADVICE: &str = "write less, or make its link or its disk faster";
 
 /// Show which nodes respond, who leads each keyspace, and whether a node lags behind
 #[derive(clap::Args, Debug)]
@@ -344,10 +345,10 @@ pub(super) fn without_leader(nodes: &[Node]) -> Vec<String> {
     has_leader.iter().filter(|(_, has_leader)| !**has_leader).map(|(name, _)| line(name)).collect()
 }
 
-/// The members that catch up, according to the leaders.
+/// The members that catch up with leaders, and the replicas without a leader that cannot catch up.
 fn catching_up(nodes: &[Node]) -> Vec<String> {
-    let statuses = nodes.iter().filter_map(|(_, status)| status.as_ref().ok());
-    let keyspaces = statuses.flat_map(|status| status["keyspaces"].as_array().into_iter().flatten());
+    let statuses = || nodes.iter().filter_map(|(_, status)| status.as_ref().ok());
+    let keyspaces = statuses().flat_map(|status| status["keyspaces"].as_array().into_iter().flatten());
     let line = |keyspace: &Value, one: &Value| {
         let size = |field: &str| bytes(one[field].as_u64().unwrap_or_default());
         let [member, source] = ["member", "source"].map(|field| text(&one[field]));
@@ -360,9 +361,7 @@ fn catching_up(nodes: &[Node]) -> Vec<String> {
         line += &format!(", {lag} {}entries to go", if source == "snapshot" { "later " } else { "" });
         if one["is_outrun"] == true {
             let written = size("written_bytes_per_s");
-            line += &format!(
-                "; writes of {written}/s outrun it: write less, or make its link or its disk faster"
-            );
+            line += &format!("; writes of {written}/s outrun it: {OUTRUN_ADVICE}");
         }
         line
     };
@@ -374,7 +373,18 @@ fn catching_up(nodes: &[Node]) -> Vec<String> {
             .map(|one| line(keyspace, one))
             .collect::<Vec<_>>()
     };
-    keyspaces.flat_map(lines).collect()
+    let outrun = |status: &Value| {
+        let keyspaces = status["keyspaces"].as_array().into_iter().flatten();
+        let line = |keyspace: &Value| {
+            format!(
+                "{} catches up with {}, but writes outrun it: {OUTRUN_ADVICE}",
+                text(&status["name"]),
+                text(&keyspace["name"])
+            )
+        };
+        keyspaces.filter(|keyspace| keyspace["is_outrun"] == true).map(line).collect::<Vec<_>>()
+    };
+    keyspaces.flat_map(lines).chain(statuses().flat_map(outrun)).collect()
 }
 
 /// Which member keeps or leads how much of each divided keyspace, according to the first node that responds.

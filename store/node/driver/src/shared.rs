@@ -132,8 +132,21 @@ impl GroupShared {
         redis.sizes.clear();
         redis.sizes.extend(replica.database_sizes());
         redis.status = replica.redis_status();
-        let before = redis.replica.replace(replica.status());
+        let status = replica.status();
+        let (round, is_outrun) = (status.row_rounds, status.is_outrun());
+        let before = redis.replica.replace(status);
         drop(redis);
+        match before.as_ref().is_some_and(|before| round > before.row_rounds) {
+            true if is_outrun => tracing::warn!(
+                keyspace = self.name,
+                round,
+                "writes outrun this replica while it catches up: write less, or make its link or its disk faster"
+            ),
+            true => {
+                tracing::info!(keyspace = self.name, round, "the replica has copied the rows that it lacked")
+            }
+            false => {}
+        }
         if replica.core().has_data() && before.is_some_and(|before| !before.has_data) {
             tracing::info!(keyspace = self.name, "the replica has its data and serves clients");
         }

@@ -301,3 +301,27 @@ fn a_leader_notices_that_writes_outrun_a_member() {
         assert_eq!(leader.raft.catching_up()[0].is_outrun(), is_outrun);
     }
 }
+
+#[test]
+fn a_large_piece_gets_more_time_before_it_is_repeated() {
+    let mut leader = leader_that_reads_its_disk();
+    leader.step(Input::LogRead { to: id(3), first: LogIndex(3), entries: Vec::new() });
+    let configuration = leader.raft.configuration().clone();
+    let meta = SnapshotMeta { index: LogIndex(5), term: leader.raft.term(), configuration };
+    leader.step(Input::SnapshotRead {
+        to: id(3),
+        meta,
+        sequence: 0,
+        data: vec![0; 1 << 20].into(),
+        last: true,
+    });
+    for (at_ms, pieces) in [(6_000, 1), (7_000, 2)] {
+        leader.now = quorate_types::Time::from_millis(at_ms);
+        leader.hear(2, Body::HeartbeatReply { round: 0 });
+        leader.step(Input::Tick);
+        assert_eq!(
+            leader.sent_to(3).iter().filter(|body| matches!(body, Body::SnapshotChunk { .. })).count(),
+            pieces
+        );
+    }
+}

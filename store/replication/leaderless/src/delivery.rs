@@ -233,6 +233,9 @@ impl Leaderless {
     }
 
     pub(crate) fn on_updates(&mut self, from: NodeId, request: Option<RequestId>, updates: Vec<Update>) {
+        if request.is_some() {
+            self.fetcher.on_response(updates.iter().map(Update::len_bytes).sum());
+        }
         if !self.has_room() {
             marks::LOG_FULL.reach();
             // Requested again soon, not only when the response counts as lost: a slow disk must not stop a replica that

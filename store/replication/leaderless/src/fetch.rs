@@ -15,9 +15,13 @@ use crate::input::Effect;
 use crate::marks;
 use crate::message::{Body, Fetch, RequestId, Rows};
 use quorate_types::{NodeId, Time, VersionVector, bug};
+use std::time::Duration;
 
 /// After so many requests without a response, another replica is asked.
 const MAX_ATTEMPTS: u32 = 5;
+/// The next response may take a second longer for each this many bytes of the last one. Otherwise, repeated responses
+/// would fill a slow link.
+const SLOWEST_BYTES_PER_S: usize = 128 << 10;
 
 /// The state of catching up.
 #[derive(Default)]
@@ -28,6 +32,10 @@ pub(crate) struct Fetcher {
     /// The search for a source starts here, so that the next request goes to another one if this one does not
     /// respond.
     first_choice: NodeId,
+    /// The size of the last response, even if it came too late. 0 once nothing is missing.
+    response_len_bytes: usize,
+    /// See [`Leaderless::row_rounds`].
+    rounds: u32,
 }
 
 /// The request that waits for a response.
@@ -52,6 +60,11 @@ impl Fetcher {
     /// Whether some of another replica's rows have arrived, and not all of them are merged.
     pub(crate) fn has_rows(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.fetch.sequence > 0 || open.piece != Piece::Wanted)
+    }
+
+    /// A response of this size has arrived.
+    pub(crate) fn on_response(&mut self, len_bytes: usize) {
+        self.response_len_bytes = len_bytes;
     }
 
     pub(crate) fn is_open(&self, request: Option<RequestId>) -> bool {
@@ -81,13 +94,20 @@ impl Fetcher {
 
 /// The side that lacks something.
 impl Leaderless {
+    /// How often this replica has merged rows since it last had all updates. Each round brings what was written during
+    /// the previous one. So the number keeps growing if writes outrun the link.
+    #[must_use]
+    pub fn row_rounds(&self) -> u32 {
+        self.fetcher.rounds
+    }
+
     /// Requests what is missing, if it is time.
     pub(crate) fn fetch_missing(&mut self, out: &mut Vec<Effect>) {
         if self.fetcher.is_storing() {
             return;
         }
         let Some(source) = self.source() else {
-            self.fetcher.due = None;
+            (self.fetcher.due, self.fetcher.response_len_bytes, self.fetcher.rounds) = (None, 0, 0);
             bug!(LateRowsMerged, return);
             self.fetcher.open = None;
             return;
@@ -133,7 +153,8 @@ impl Leaderless {
 
     fn send_fetch(&mut self, open: Open, out: &mut Vec<Effect>) {
         self.send(open.source, Body::Fetch(open.fetch.clone()), out);
-        self.fetcher.due = Some(self.now + self.config.response_timeout);
+        let transfer = Duration::from_secs((self.fetcher.response_len_bytes / SLOWEST_BYTES_PER_S) as u64);
+        self.fetcher.due = Some(self.now + self.config.response_timeout + transfer);
         self.fetcher.open = Some(open);
     }
 
@@ -158,6 +179,7 @@ impl Leaderless {
     }
 
     pub(crate) fn on_rows(&mut self, rows: Rows, out: &mut Vec<Effect>) {
+        self.fetcher.on_response(rows.data.len());
         if self.has_lost_data(&rows.version, out) {
             return;
         }
@@ -203,6 +225,7 @@ impl Leaderless {
             }
             Piece::LastBeingStored => {
                 marks::ROWS_MERGED.reach();
+                self.fetcher.rounds = self.fetcher.rounds.saturating_add(1);
                 (self.fetcher.due, self.fetcher.first_choice) = (Some(self.now), open.source);
                 if self.log.version().includes(&open.state.1) {
                     self.has_everything_of(open.source);

@@ -330,3 +330,24 @@ fn a_node_that_has_left_follows_no_older_list() {
         assert_eq!(core.has_data(), is_taken);
     }
 }
+
+#[test]
+fn a_request_after_a_large_response_gets_more_time() {
+    let mut core = core(|_| ());
+    deliver(&mut core, B, 1..=1);
+    let mut requests = Vec::new();
+    for at_ms in (0..6_000).step_by(100) {
+        acknowledge(&mut core, at_ms, B, &[(replica(B, 1), 9)]);
+        let effects = step(&mut core, at_ms, Input::Tick { unix_ms: 1000 });
+        for (_, body) in sent(&effects) {
+            let Body::Fetch(fetch) = body else { continue };
+            if requests.is_empty() {
+                let (dot, body) = (Dot { replica: replica(B, 1), sequence: 2 }, vec![0; 512 << 10].into());
+                let updates = vec![Update { dot, time: 2, dependencies: Default::default(), body }];
+                receive(&mut core, at_ms, B, Body::Updates { request: Some(fetch.request), updates });
+            }
+            requests.push(at_ms);
+        }
+    }
+    assert_eq!(requests.len(), 2, "the second request is repeated after five seconds: {requests:?}");
+}

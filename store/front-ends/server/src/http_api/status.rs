@@ -101,6 +101,7 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
         "declaration": handle.declarations().get(keyspace.name()),
         "role": role,
         "replicas": replica.as_ref().map(|replica| replica.replicas),
+        "is_outrun": replica.as_ref().map(|replica| replica.is_outrun()),
         "reachable_replicas": replica.as_ref().map(|replica| replica.reachable),
         "placement": match has_parts_with_leaders {
             true => Some(leaders(handle, &statuses)),

@@ -182,6 +182,7 @@ impl Replica {
             reachable: self.core.reachable_replicas(),
             copies: self.protocol.write_copies.min(self.core.reachable_replicas()),
             has_data: self.core.has_data(),
+            row_rounds: self.core.row_rounds(),
             is_merging_rows: self.rows.is_merging(),
             pending_requests: self.responses.len() + self.requests.len() + self.forwarding.len(),
         }

@@ -20,11 +20,22 @@ pub struct ReplicaStatus {
     pub has_data: bool,
     /// Whether it merges another replica's rows; requests wait until they are durable.
     pub is_merging_rows: bool,
+    /// See [`quorate_leaderless::Leaderless::row_rounds`].
+    pub row_rounds: u32,
     /// Requests that wait for other replicas or for the disk.
     pub pending_requests: usize,
 }
 
+/// Catching up normally ends before this many rounds of rows.
+const OUTRUN_ROUNDS: u32 = 4;
+
 impl ReplicaStatus {
+    /// Whether other nodes write faster than this replica can catch up.
+    #[must_use]
+    pub fn is_outrun(&self) -> bool {
+        self.row_rounds >= OUTRUN_ROUNDS
+    }
+
     /// Combines the states of two parts of a keyspace. Parts that this node does not store have little influence.
     #[must_use]
     pub fn and(self, other: ReplicaStatus) -> ReplicaStatus {
@@ -39,6 +50,7 @@ impl ReplicaStatus {
             copies: one.copies.min(other.copies),
             has_data: one.has_data && other.has_data,
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
+            row_rounds: one.row_rounds.max(other.row_rounds),
             parts,
             pending_requests,
             ..one

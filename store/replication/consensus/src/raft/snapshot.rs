@@ -23,9 +23,12 @@ use super::replication::Sender;
 pub(super) use incoming::IncomingSnapshot;
 use incoming::{Received, Stored};
 use quorate_types::{Bytes, LogIndex, NodeId, bug};
+use std::time::Duration;
 
 /// The value of `next` in [`Body::SnapshotProgress`] after the installation.
 const INSTALLED: u64 = u64::MAX;
+/// A piece is repeated a second later for each this many bytes. Otherwise, repeated pieces would fill a slow link.
+const SLOWEST_BYTES_PER_S: usize = 256 << 10;
 
 impl Sender<'_> {
     pub(super) fn start_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
@@ -35,12 +38,15 @@ impl Sender<'_> {
     }
 
     pub(super) fn repeat_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
-        if !progress.is_overdue(self.now, self.config.snapshot_retry) {
+        let piece = progress.snapshot().and_then(|snapshot| snapshot.unacknowledged());
+        let transfer_s = piece.as_ref().map_or(0, |(_, (_, data, _))| data.len() / SLOWEST_BYTES_PER_S);
+        if !progress.is_overdue(self.now, self.config.snapshot_retry + Duration::from_secs(transfer_s as u64))
+        {
             return;
         }
         progress.wait_again(self.now);
         let snapshot = progress.snapshot().expect("a snapshot is being sent in this state");
-        if let Some((meta, (sequence, data, last))) = snapshot.unacknowledged() {
+        if let Some((meta, (sequence, data, last))) = piece {
             marks::SNAPSHOT_PIECE_REPEATED.reach();
             let body = Body::SnapshotChunk { meta, sequence, data, last };
             out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
