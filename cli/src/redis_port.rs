@@ -47,8 +47,8 @@ pub(crate) struct RedisArgs {
     /// What a follower does with Redis commands that only the leader can execute [default: forward]
     #[arg(long, value_enum, hide_default_value = true)]
     redis_followers: Option<Followers>,
-    /// Memory of the process above which caches shrink and other Redis writes fail; 0 means no limit [default: 75 % of the
-    /// available memory]
+    /// Memory of the process above which caches shrink and other Redis writes fail; 0 means no limit [default: 75 % of
+    /// the available memory]
     #[arg(long, value_name = "SIZE")]
     redis_maxmemory: Option<String>,
     /// How many Lua instructions a script may execute; 0 means no limit [default: 1000000000, about ten seconds]

@@ -16,8 +16,8 @@ pub(crate) struct UpkeepArgs {
     /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default: periodic]
     #[arg(long, value_name = "MODE")]
     pub(crate) auto_compaction_mode: Option<String>,
-    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns compaction off and keeps
-    /// everything [default: 1h, or 10000 revisions]
+    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns compaction off and
+    /// keeps everything [default: 1h, or 10000 revisions]
     #[arg(long, value_name = "TIME|NUMBER")]
     pub(crate) auto_compaction_retention: Option<String>,
 }

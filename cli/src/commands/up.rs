@@ -159,16 +159,8 @@ impl Args {
         let front = |(handle, listener)| {
             let sagas = start_sagas(&handle, vec!["*".to_owned()]).map_err(serving::no_threads)?;
             let connections = connections.clone();
-            Ok((
-                handle,
-                listener,
-                ServerOptions {
-                    connections,
-                    sagas: Some(sagas),
-                    memory: memory.clone(),
-                    ..ServerOptions::default()
-                },
-            ))
+            let (sagas, memory) = (Some(sagas), memory.clone());
+            Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
         };
         let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
         for (handle, listener) in handles.iter().zip(redis) {

@@ -48,7 +48,6 @@ impl Args {
             without_deletes: self.no_delete,
             // Otherwise, a watch on quiet keys would reconnect at a compacted revision.
             progress_notify: true,
-            ..Default::default()
         };
         let mut watcher = client.watch(self.keys.keys(), options);
         let mut left = self.count.unwrap_or(u64::MAX);

@@ -5,8 +5,8 @@
 //! keeps the durable state and the state after every commit that no [`Persist::persist`] has covered. The maps are
 //! persistent data structures, so each state costs only what its commit changed. After a power failure, the caller
 //! chooses one of these states. Durable commits go through the flushes and merges of [`FileSet`](crate::FileSet), and
-//! a power failure leaves what these files contain. **Invariant:** a power failure leaves the state after some commit, but never an older
-//! one than the last persisted one.
+//! a power failure leaves what these files contain. **Invariant:** a power failure leaves the state after some
+//! commit, but never an older one than the last persisted one.
 
 use crate::files::MemoryFiles;
 use crate::memory::Maps;

@@ -1,7 +1,7 @@
 //! Records which revision the store had at which time, for compaction by age.
 //!
 //! **Problem.** A record in memory starts anew with the process, so nodes that restart often would never compact.
-//! **Idea.** The record is a row that follows from the log. It uses the cluster time, so it also holds on other members.
+//! **Idea.** The record is a row that follows from the log. It uses the cluster time, so it holds on other members.
 //! Old points are thinned out, so some hundred points cover any retention. **Invariant.** At the time of a point, the
 //! store had reached its revision.
 //!

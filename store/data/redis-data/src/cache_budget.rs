@@ -7,12 +7,17 @@
 //! and shrinks only if the process continues to grow. Other keyspaces take what they need of this budget. The caches
 //! get the rest: all of them are limited to the same share of their declared size.
 
-use crate::room::ProcessMemory;
-
 /// If the process grows by some part beyond its limit, the budget shrinks by this many times that part.
 const SHRINK_FACTOR: u64 = 3;
 /// The caches may always use the limit of the process, divided by this.
 const FLOOR_SHARE: u64 = 16;
+
+/// The memory of a process, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProcessMemory {
+    pub max: u64,
+    pub used: u64,
+}
 
 /// How much of its declared size a cache may use, in millionths.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,7 +51,7 @@ pub struct CacheUsage {
 
 #[derive(Default, Debug)]
 pub struct CacheBudget {
-    /// The size of the data and of the process, when their ratio was best. `None` while the process is within its limit.
+    /// The size of the data and of the process, when their ratio was best. `None` within the limit.
     densest: Option<(u64, u64)>,
 }
 

@@ -100,8 +100,8 @@ impl Dataset {
     /// state. Commit them together with the index of the last applied log entry, once that entry is committed, and
     /// before the next call.
     ///
-    /// Also rewrites some old rows to free their pages, if that needs at most `spare_bytes` on the disk. Returns whether
-    /// another call would continue with that, even if nothing changes.
+    /// Also rewrites some old rows to free their pages, if that needs at most `spare_bytes` on the disk. Returns
+    /// whether another call would continue with that, even if nothing changes.
     pub fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         self.state.stage(batch, spare_bytes)
     }

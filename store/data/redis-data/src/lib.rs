@@ -77,7 +77,7 @@ mod wall_clock;
 
 pub use crate::lua::{STEPS_MAX, Supervisor};
 pub use ahead::TOGETHER;
-pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, PartUsage};
+pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, PartUsage, ProcessMemory};
 pub use codec::{decode_effects, encode_effects};
 pub use command::{Command, Shortage};
 pub use commands::leaderboard::{OTHER_SCORES, Spread, declares_leaderboard};
@@ -91,7 +91,7 @@ pub use locks::TransactionId;
 pub use number::{add_decimals, parse_score};
 pub use part::MissingKeys;
 pub use request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
-pub use room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, ProcessMemory, VALUE_LEN_MAX_BYTES};
+pub use room::{ENTRY_LEN_MAX_BYTES, MemoryMeter, VALUE_LEN_MAX_BYTES};
 pub use rows::{MARKS, TABLES};
 pub use slot::{SLOTS, has_tag, slot};
 pub use spec::{Group, Spec};

@@ -84,7 +84,8 @@ impl Edit<'_> {
 #[cfg(test)]
 mod tests {
     use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
-    use crate::room::{MemoryMeter, ProcessMemory};
+    use crate::cache_budget::ProcessMemory;
+    use crate::room::MemoryMeter;
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};
     use bytes::Bytes;
     use quorate_resp::Reply;

@@ -1,6 +1,6 @@
 //! Limits for what commands may add, and what is left of them on this replica.
 
-use crate::cache_budget::CacheShare;
+use crate::cache_budget::{CacheShare, ProcessMemory};
 use crate::effect::Effect;
 use crate::eviction_policy::Eviction;
 use crate::state::ReplicatedState;
@@ -12,13 +12,6 @@ use std::sync::Arc;
 pub const VALUE_LEN_MAX_BYTES: usize = 32 << 20;
 /// The maximum size of all changes that are logged together.
 pub const ENTRY_LEN_MAX_BYTES: usize = 48 << 20;
-
-/// The memory of a process, in bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProcessMemory {
-    pub max: u64,
-    pub used: u64,
-}
 
 /// Measures the memory of this process.
 pub trait MemoryMeter: fmt::Debug + Send + Sync {

@@ -9,7 +9,7 @@ use crate::handle::{self, HandleInner};
 use crate::inbox::{Event, InboxReceiver};
 use crate::keyspace::Keyspace;
 use crate::log_thread::{LogJob, LogSender};
-use crate::maintenance::{MaintenanceJob, MaintenanceSender};
+use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::member_health::HealthMonitor;
 use crate::peers::Peers;
 use crate::pressure::run_queue_delay;

@@ -170,8 +170,8 @@ impl Handle {
         self.inner.shared.disk_space.max_delete_len_bytes()
     }
 
-    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the delete must wait a moment
-    /// for earlier ones.
+    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the delete must wait a
+    /// moment for earlier ones.
     #[must_use]
     pub fn admit_delete(&self, len_bytes: u64) -> bool {
         self.inner.shared.disk_space.admit_delete(len_bytes)

@@ -46,6 +46,7 @@ mod keyspace;
 mod log_thread;
 mod machine_setup;
 mod maintenance;
+mod maintenance_job;
 mod member_health;
 mod membership;
 mod meters;

@@ -7,7 +7,7 @@ use crate::actors::{self, Actor, Guests, Help};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
-use crate::maintenance::{MaintenanceJob, MaintenanceSender};
+use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::peers::PeerSenders;
 use crate::shared::{NodeFailure, NodeShared};
 use crate::traced::TracedAppend;

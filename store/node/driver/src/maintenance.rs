@@ -7,6 +7,7 @@ use crate::disk_space::CHECK_INTERVAL;
 use crate::handle::HandleInner;
 use crate::inbox::Event;
 use crate::log_thread::{LogJob, LogSender};
+use crate::maintenance_job::MaintenanceJob;
 use crate::shard_parts::ShardParts;
 use crate::shared::{NodeFailure, NodeShared};
 use quorate_node::{Input, LogRequest, PieceRequest, SnapshotReader};
@@ -24,36 +25,6 @@ const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
 const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 /// A snapshot is released if nobody has read from it for this time, or up to twice as long.
 const FORGET_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Work for the maintenance thread.
-pub enum MaintenanceJob {
-    /// See [`quorate_node::Effect::ReadSnapshot`].
-    ReadSnapshot { group: GroupId, request: PieceRequest },
-    /// See [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
-    ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
-    /// See [`quorate_node::Effect::Persist`].
-    Persist { group: GroupId, index: LogIndex },
-    /// Stops the thread.
-    Stop,
-}
-
-/// Sends work to the maintenance thread.
-#[derive(Clone)]
-pub struct MaintenanceSender(mpsc::Sender<MaintenanceJob>);
-
-impl MaintenanceSender {
-    /// Sends a job. At most one piece per follower waits at a time.
-    pub fn send(&self, job: MaintenanceJob) {
-        // The channel is closed when the node is stopping.
-        let _ = self.0.send(job);
-    }
-}
-
-/// Creates the channel to a maintenance thread.
-pub fn channel() -> (MaintenanceSender, mpsc::Receiver<MaintenanceJob>) {
-    let (sender, receiver) = mpsc::channel();
-    (MaintenanceSender(sender), receiver)
-}
 
 /// The state of one shard in this thread.
 struct Maintained {

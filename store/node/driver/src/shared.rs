@@ -143,7 +143,7 @@ impl GroupShared {
                 "writes outrun this replica while it catches up: write less, or make its link or its disk faster"
             ),
             true => {
-                tracing::info!(keyspace = self.name, round, "the replica has copied the rows that it lacked")
+                tracing::info!(keyspace = self.name, round, "the replica has copied the rows that it lacked");
             }
             false => {}
         }

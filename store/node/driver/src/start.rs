@@ -9,7 +9,8 @@ use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Event, Inbox};
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
 use crate::machine_setup::MachineSetup;
-use crate::maintenance::{self, Maintenance, MaintenanceJob};
+use crate::maintenance::Maintenance;
+use crate::maintenance_job::{self, MaintenanceJob};
 use crate::membership::MembersChanged;
 use crate::node_identity::NodeIdentity;
 use crate::open::open;
@@ -153,7 +154,7 @@ impl Running {
         let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
         let threads = || Threads::new(&node.config.name, &shared);
         let shared_log = Arc::<SharedLog>::default();
-        let (maintenance, maintenance_jobs) = maintenance::channel();
+        let (maintenance, maintenance_jobs) = maintenance_job::channel();
         let (stop, stopped) = std::sync::mpsc::channel();
         let mut running = Running {
             stop,

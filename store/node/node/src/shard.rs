@@ -33,8 +33,8 @@
 //! grow with each write, and an entry is an index, a number (Raft's term) and bytes. Only Raft uses `hard_state` and
 //! `reset`.
 //!
-//! [`Shard::Leaderless`] also takes [`Input::Durable`], [`Input::LogGrown`] and [`Input::Suspected`], and gives [`Effect::Persist`],
-//! [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and [`Effect::TablesFailed`].
+//! [`Shard::Leaderless`] also takes [`Input::Durable`], [`Input::LogGrown`] and [`Input::Suspected`], and gives
+//! [`Effect::Persist`], [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and [`Effect::TablesFailed`].
 //!
 //! All other inputs and effects are only for [`Shard::Raft`]. They connect it to its data, which is in a
 //! [`crate::Machine`] on another thread. Protocols that store their data themselves, on the thread of the node, do not

@@ -177,11 +177,8 @@ impl World {
             Effect::Fail { sequence, failure } => self.kv(id).on_failed(sequence, failure),
             Effect::ReadSnapshot { group, request } => {
                 let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
-                env.timeline.schedule_local(
-                    host.incarnation(),
-                    delay,
-                    Local::ReadSnapshot { group, request },
-                );
+                let read = Local::ReadSnapshot { group, request };
+                env.timeline.schedule_local(host.incarnation(), delay, read);
             }
             Effect::Became { group, role, term, leader } => {
                 self.counts.elections += u64::from(role == Role::Leader);
@@ -198,10 +195,8 @@ impl World {
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
             Effect::Ignored { from, what, .. } => {
-                env.break_promise(
-                    Invariant::Assertion,
-                    format!("node {id} ignores a message of {from}: {what}"),
-                );
+                let detail = format!("node {id} ignores a message of {from}: {what}");
+                env.break_promise(Invariant::Assertion, detail);
             }
             Effect::Diverged { index, .. } => {
                 env.break_promise(

@@ -376,7 +376,8 @@ async fn write_all(connection: &Link, mut bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::{Clock, Hello, Outgoing, PeerSecurity, Roster};
     use crate::transport::PROTOCOL_VERSION;

@@ -27,7 +27,7 @@ use crate::forwarded;
 use crate::input::{Effect, Impossible, Input};
 use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
-use crate::redis_messages::{Origin, RedisMessage, RedisResponse};
+use crate::redis_messages::{Origin, RedisMessage};
 use forwarding::Forwarding;
 use quorate_consensus::raft::{Entry, LogWrite, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
@@ -35,7 +35,7 @@ use quorate_leaderless::{
     self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Record, Rows,
 };
 use quorate_membership::MemberCommand;
-use quorate_redis_data::{DatabaseSize, Response};
+use quorate_redis_data::DatabaseSize;
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{
     Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time, VersionVector,
@@ -493,10 +493,4 @@ impl Replica {
 
 fn fail(group: GroupId, origin: Origin, failure: RequestFailure, out: &mut Vec<Effect>) {
     forwarded::respond(group, origin, Err(failure), out);
-}
-
-/// `written` is the number of this node's update for the request.
-fn respond(group: GroupId, origin: Origin, body: Response, written: Option<u64>, out: &mut Vec<Effect>) {
-    let response = RedisResponse { body, seen: LogIndex(written.unwrap_or(0)) };
-    forwarded::respond(group, origin, Ok(response), out);
 }

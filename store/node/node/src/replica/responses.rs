@@ -4,9 +4,10 @@
 //! response to a write also waits until the write has the declared number of copies, or the number that the client
 //! requires.
 
-use super::{SWEEP_INTERVAL, fail, respond};
+use super::{SWEEP_INTERVAL, fail};
+use crate::forwarded;
 use crate::input::Effect;
-use crate::redis_messages::Origin;
+use crate::redis_messages::{Origin, RedisResponse};
 use quorate_redis_data::Response;
 use quorate_resp::Reply;
 use quorate_types::{GroupId, LogIndex, RequestFailure, Time, bug};
@@ -181,7 +182,9 @@ fn take_first(
 fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<Effect>) {
     let others = i64::try_from(copied.saturating_sub(1)).unwrap_or(i64::MAX);
     let body = response.body.unwrap_or_else(|| Response::Replies(vec![Reply::Integer(others)]));
-    respond(group, response.origin, body, response.shown.written, out);
+    // The client has seen this node's update for the request.
+    let seen = LogIndex(response.shown.written.unwrap_or(0));
+    forwarded::respond(group, response.origin, Ok(RedisResponse { body, seen }), out);
 }
 
 fn give_up(group: GroupId, response: &PendingResponse, out: &mut Vec<Effect>) {

@@ -11,11 +11,11 @@
 //! again.
 
 use super::Raft;
+use super::catch_up::Retention;
 use super::input::Effect;
 use super::log::Budget;
 use super::marks;
 use super::progress::Progress;
-use super::retention::Retention;
 use quorate_types::LogIndex;
 use std::collections::VecDeque;
 

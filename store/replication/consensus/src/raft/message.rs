@@ -1,7 +1,7 @@
 //! The messages between members, and the entries of their logs.
 
+use super::catch_up::Retention;
 use super::configuration::Configuration;
-use super::retention::Retention;
 pub use quorate_types::ProposalId;
 use quorate_types::{Bytes, LogIndex, NodeId, Term};
 

@@ -17,6 +17,7 @@
 //! the deviations.
 
 mod apply;
+mod catch_up;
 mod compacted_terms;
 mod config;
 mod configuration;
@@ -39,6 +40,7 @@ mod snapshot;
 mod transfer;
 mod wire;
 
+pub use catch_up::{CatchUp, Need, Retention};
 pub use compacted_terms::CompactedTerms;
 pub use config::{Config, InvalidConfig, MAX_DRIFT_PPM};
 pub use configuration::Configuration;
@@ -51,7 +53,6 @@ pub use message::{
 };
 pub use progress::{Progress, ProgressState};
 pub use proposal::SeenForwards;
-pub use retention::{CatchUp, Need, Retention};
 
 use apply::ApplyQueue;
 use disk::Disk;

@@ -13,8 +13,8 @@
 mod meter;
 mod outgoing;
 
+use super::catch_up::CatchUp;
 use super::config::Config;
-use super::retention::CatchUp;
 use meter::Meter;
 pub(super) use outgoing::OutgoingSnapshot;
 use quorate_types::{LogIndex, NodeId, Time};

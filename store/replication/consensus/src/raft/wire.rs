@@ -18,11 +18,11 @@
 //!
 //! Numbers are varints, and byte strings start with their length ([`quorate_types::codec`]).
 
+use super::catch_up::{Need, Retention};
 use super::configuration::Configuration;
 use super::message::{
     Body, Entry, ForwardId, HardState, Message, Payload, Proposal, ReadId, Rejection, SnapshotMeta,
 };
-use super::retention::{Need, Retention};
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write, encode_list};
 use quorate_types::layout::or_zero;
 use quorate_types::{LogIndex, NodeId, Term, layout};

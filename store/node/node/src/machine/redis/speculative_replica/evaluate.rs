@@ -163,7 +163,7 @@ impl SpeculativeReplica {
             self.across.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind);
             None
-        } else if batch.responses.is_empty() || self.sole_leader.is_in(term) {
+        } else if batch.responses.is_empty() || self.leadership.is_sole_in(term) {
             None
         } else {
             self.confirm_responses(now, term, &batch.responses, out)

@@ -1,5 +1,6 @@
 //! Whether this node can execute commands: it leads, and its data contains everything from before this leadership.
 
+use crate::machine::redis::sole_leader::SoleLeader;
 use quorate_types::{LogIndex, Term};
 
 /// The log position of the data, and the role of this node.
@@ -10,6 +11,7 @@ pub(super) struct Leadership {
     applied: (LogIndex, Term),
     /// The term in which it started to execute commands, if it still does.
     began: Option<Term>,
+    sole: SoleLeader,
 }
 
 /// What has changed since the last look.
@@ -24,8 +26,13 @@ pub(super) enum Evaluation {
 
 impl Leadership {
     /// A follower that has applied the log up to this entry.
-    pub fn new(applied: (LogIndex, Term)) -> Leadership {
-        Leadership { term: None, applied, began: None }
+    pub fn new(applied: (LogIndex, Term), sole: SoleLeader) -> Leadership {
+        Leadership { term: None, applied, began: None, sole }
+    }
+
+    /// Whether this node leads in `term` as the only voter.
+    pub fn is_sole_in(&self, term: Term) -> bool {
+        self.sole.is_in(term)
     }
 
     /// The term in which this node leads.
@@ -67,12 +74,12 @@ impl Leadership {
 
 #[cfg(test)]
 mod tests {
-    use super::{Evaluation, Leadership};
+    use super::{Evaluation, Leadership, SoleLeader};
     use quorate_types::{LogIndex, Term};
 
     #[test]
     fn a_new_leader_first_applies_the_entries_of_others() {
-        let mut leadership = Leadership::new((LogIndex(5), Term(1)));
+        let mut leadership = Leadership::new((LogIndex(5), Term(1)), SoleLeader::default());
         assert!(leadership.set_term(Some(Term(3))) && !leadership.set_term(Some(Term(3))));
         let mut check = |index, term, expect: Evaluation| {
             leadership.apply((LogIndex(index), Term(term)));

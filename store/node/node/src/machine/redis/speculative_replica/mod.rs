@@ -48,7 +48,6 @@ use super::outcomes::KeptResponses;
 use super::replicated_clock::ReplicatedClock;
 use super::rows::{Position, Rows};
 use super::script_supervisor::ScriptSupervisor;
-use super::sole_leader::SoleLeader;
 use super::status::RedisStatus;
 use super::waiters::Waiters;
 use crate::declaration::slots;
@@ -76,7 +75,6 @@ use std::sync::Arc;
 pub(crate) struct SpeculativeReplica {
     group: GroupId,
     fresh_reads: FreshReads,
-    sole_leader: SoleLeader,
     dataset: Dataset,
     cache: Option<CacheLimit>,
     leadership: Leadership,
@@ -114,11 +112,10 @@ impl SpeculativeReplica {
         Ok(SpeculativeReplica {
             group,
             fresh_reads: FreshReads::new(local_reads, eviction),
-            sole_leader,
             in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
             cache: CacheLimit::new(eviction),
-            leadership: Leadership::new((at.index, at.term)),
+            leadership: Leadership::new((at.index, at.term), sole_leader),
             clock: ReplicatedClock::new(moment),
             timers: Timers::default(),
             queue: RequestQueue::default(),
@@ -452,7 +449,7 @@ impl SpeculativeReplica {
             is_placed: false,
             durability: crate::declaration::Durability::Disk,
             local_reads: super::LocalReads::new(declared.selected(0).unwrap()),
-            sole_leader: SoleLeader::default(),
+            sole_leader: super::sole_leader::SoleLeader::default(),
             rng: Rng::new(1),
         };
         SpeculativeReplica::open(tables, Position::read(tables).unwrap(), options).unwrap()

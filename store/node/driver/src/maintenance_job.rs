@@ -1,0 +1,36 @@
+//! The work that other threads send to the maintenance thread.
+
+use quorate_node::{LogRequest, PieceRequest};
+use quorate_storage::Location;
+use quorate_types::{GroupId, LogIndex};
+use std::sync::mpsc;
+
+/// Work for the maintenance thread.
+pub enum MaintenanceJob {
+    /// See [`quorate_node::Effect::ReadSnapshot`].
+    ReadSnapshot { group: GroupId, request: PieceRequest },
+    /// See [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
+    ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
+    /// See [`quorate_node::Effect::Persist`].
+    Persist { group: GroupId, index: LogIndex },
+    /// Stops the thread.
+    Stop,
+}
+
+/// Sends work to the maintenance thread.
+#[derive(Clone)]
+pub struct MaintenanceSender(mpsc::Sender<MaintenanceJob>);
+
+impl MaintenanceSender {
+    /// Sends a job. At most one piece per follower waits at a time.
+    pub fn send(&self, job: MaintenanceJob) {
+        // The channel is closed when the node is stopping.
+        let _ = self.0.send(job);
+    }
+}
+
+/// Creates the channel to a maintenance thread.
+pub fn channel() -> (MaintenanceSender, mpsc::Receiver<MaintenanceJob>) {
+    let (sender, receiver) = mpsc::channel();
+    (MaintenanceSender(sender), receiver)
+}
