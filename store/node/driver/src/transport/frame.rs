@@ -119,7 +119,15 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         return Ok(None);
     }
     buffer.advance(HEADER_LEN_BYTES);
-    let body = buffer.split_to(len_bytes).freeze();
+    // Entries are slices of their message, and those of a quiet keyspace stay in memory for long. If short messages
+    // shared the buffer, each of these entries would keep a whole buffer alive.
+    let body = if len_bytes < LONG_LEN_BYTES {
+        let body = Bytes::copy_from_slice(&buffer[..len_bytes]);
+        buffer.advance(len_bytes);
+        body
+    } else {
+        buffer.split_to(len_bytes).freeze()
+    };
     if crc32c::crc32c(&body) != u32::from_le_bytes([c0, c1, c2, c3]) {
         return Err(FrameError::Damaged);
     }
@@ -155,6 +163,15 @@ mod tests {
             }
         }
         assert_eq!(groups, [(GroupId(1), message(), SENT), (GroupId(2), message(), SENT)]);
+    }
+
+    #[test]
+    fn a_short_message_does_not_keep_the_buffer_alive() {
+        let mut bytes = Vec::new();
+        assert!(append(GroupId(1), &message(), SENT, &mut bytes));
+        let mut buffer = BytesMut::from(&bytes[..]);
+        let body = take(&mut buffer).expect("whole").expect("a frame");
+        assert!(body.is_unique());
     }
 
     #[test]
