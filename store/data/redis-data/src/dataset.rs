@@ -106,6 +106,15 @@ impl Dataset {
         self.state.stage(batch, spare_bytes)
     }
 
+    /// Lets the next [`Dataset::stage`] free old pages, even if `spare_bytes` are too few to rewrite all rows. Call it
+    /// right before that, with the tables that have all earlier batches. It reads nothing if the disk has room.
+    ///
+    /// # Errors
+    /// [`TableError`] if a page cannot be read or is damaged. Then no page is freed.
+    pub fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
+        self.state.sweep(tables, spare_bytes)
+    }
+
     /// Applies an effect.
     ///
     /// # Panics

@@ -49,6 +49,11 @@ impl DirtySet {
         self.get(place) & 1 != 0
     }
 
+    /// Whether the item at `place` has its row in the generation before the newest.
+    pub(crate) fn has_left(&self, place: usize) -> bool {
+        self.is_left(self.get(place))
+    }
+
     fn set(&mut self, place: usize, marks: u64) {
         let (word, shift) = (&mut self.marks[place / PLACES], place % PLACES * 2);
         *word = *word & !(3 << shift) | marks << shift;

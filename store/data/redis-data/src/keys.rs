@@ -154,6 +154,25 @@ impl Keys {
         });
     }
 
+    /// Includes the key at `place` in the next [`Keys::save`], if its row is in the previous generation.
+    pub(crate) fn carry_key(&mut self, place: usize) {
+        if self.all.is_left(place) {
+            self.all.at_mut(place);
+        }
+    }
+
+    /// Includes parts of the value at `place` in the next [`Keys::save`], as long as there is `room`. Returns how many
+    /// are left in the previous generation.
+    pub(crate) fn carry_parts(&mut self, place: usize, generation: u64, room: &mut usize) -> usize {
+        if !self.all.is_left(place) && !self.all.is_changed(place) {
+            return 0;
+        }
+        self.all.at_mut(place).value.parts_mut().map_or(0, |parts| {
+            parts.carry(generation, room);
+            parts.left()
+        })
+    }
+
     /// As [`Named::save`].
     pub(crate) fn save(&mut self, generation: u64, each: impl FnMut(&Bytes, Option<&mut Entry>) -> bool) {
         self.unwritten_len_bytes = 0;

@@ -73,6 +73,11 @@ impl<V> Named<V> {
         self.dirty_set.is_changed(place)
     }
 
+    /// As [`DirtySet::has_left`].
+    pub(crate) fn is_left(&self, place: usize) -> bool {
+        self.dirty_set.has_left(place)
+    }
+
     /// The value at `place`, which must exist.
     pub(crate) fn at_mut(&mut self, place: usize) -> &mut V {
         self.dirty_set.touch(place);

@@ -16,6 +16,10 @@ pub(crate) const GENERATION_COMPLETE: Mark =
 const PAGE_LEN_BYTES: usize = 64 << 10;
 /// This number of bytes can always be obsolete.
 const OLD_MAX_BYTES: u64 = 4 << 10;
+/// A disk is tight with less spare room than this, or than a quarter of the pages. Then a generation begins as soon as
+/// the pages divided by [`TIGHT_SHARE`] are obsolete.
+const TIGHT_SPARE_BYTES: u64 = 256 << 20;
+const TIGHT_SHARE: u64 = 8;
 /// How many rows of the previous generation are written again with each call, plus one for each row that changed in the
 /// last call. Their number is limited to about a millisecond of work, unless as many have changed. Long rows count as
 /// several.
@@ -55,6 +59,10 @@ pub(crate) struct Pages {
     rows: usize,
     /// The first page of this call.
     staged_from: u64,
+    /// The size of an incomplete generation when it was loaded. All its rows must be written again.
+    loaded_len_bytes: u64,
+    /// How many of the oldest pages the next call removes, and whether the page after them must stay.
+    swept: (u64, bool),
 }
 
 /// What decides whether rows are written again.
@@ -121,21 +129,37 @@ impl Pages {
     /// Whether a generation should begin: half of the pages are obsolete, or they are much larger than the memory.
     fn is_due(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
         let live = self.live_len_bytes(memory_bytes);
-        let limit = (2 * live.min(self.complete_len_bytes)).min(memory_bytes + memory_bytes / 2);
+        let mut limit = (2 * live.min(self.complete_len_bytes)).min(memory_bytes + memory_bytes / 2);
+        if spare_bytes < TIGHT_SPARE_BYTES.max(self.len_bytes / 4) {
+            limit = live + self.len_bytes / TIGHT_SHARE;
+        }
         let is_complete = !self.needs_older && self.oldest == self.first;
         // Without a change, another generation would be no smaller.
         let has_changed = self.began_with_memory_bytes != Some(memory_bytes);
-        self.len_bytes > limit + OLD_MAX_BYTES && is_complete && has_changed && live <= spare_bytes
+        self.len_bytes > limit + OLD_MAX_BYTES && is_complete && has_changed
     }
 
     /// Whether old rows wait to be written again, and the disk has room for all of them.
     fn may_carry(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
-        self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(self.len_bytes) <= spare_bytes
+        let written = self.len_bytes.saturating_sub(self.loaded_len_bytes);
+        self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(written) <= spare_bytes
+    }
+
+    /// The tables and numbers of the older pages, the oldest first, if they must be freed one by one.
+    pub(crate) fn to_sweep(&self, sizes: Sizes) -> impl Iterator<Item = (TableId, u64)> + use<> {
+        let end = if self.needs_older && !self.may_carry(sizes) { self.first } else { self.oldest };
+        let older = table(self.generation + 1);
+        (self.oldest..end).map(move |number| (older, number))
+    }
+
+    /// After the next call, nothing needs the `free` oldest pages.
+    pub(crate) fn on_swept(&mut self, free: u64, is_blocked: bool) {
+        self.swept = (free, is_blocked);
     }
 
     /// Whether another call would free space, even if nothing changes.
     pub(crate) fn has_work(&self, sizes: Sizes) -> bool {
-        self.is_due(sizes) || self.may_carry(sizes) || (!self.needs_older && self.oldest < self.first)
+        self.is_due(sizes) || self.may_carry(sizes) || (self.oldest < self.first && !self.swept.1)
     }
 
     /// Starts a generation if it is time. Returns how many old rows to write again now.
@@ -144,6 +168,7 @@ impl Pages {
         if self.is_due(sizes) {
             self.generation += 1;
             (self.first, self.needs_older, self.len_bytes) = (self.next, true, 0);
+            self.loaded_len_bytes = 0;
             self.began_with_memory_bytes = Some(sizes.memory_bytes);
         }
         self.staged_from = self.next;
@@ -166,12 +191,14 @@ impl Pages {
             GENERATION_COMPLETE.reach();
             (self.needs_older, self.complete_len_bytes) = (false, self.len_bytes);
         }
+        let mut removed = std::mem::take(&mut self.swept.0);
         if !self.needs_older {
-            let written = self.next - self.staged_from;
-            let end = self.first.min(self.oldest + REMOVED_MIN + REMOVED_FOR_EACH * written);
-            (self.oldest..end).for_each(|number| batch.delete(table(self.generation + 1), key(number)));
-            self.oldest = end;
+            removed = REMOVED_MIN + REMOVED_FOR_EACH * (self.next - self.staged_from);
+            self.swept.1 = false;
         }
+        let end = self.first.min(self.oldest + removed);
+        (self.oldest..end).for_each(|number| batch.delete(table(self.generation + 1), key(number)));
+        self.oldest = end;
     }
 
     /// Appends the information that is needed to read the pages.
@@ -196,6 +223,7 @@ impl Pages {
         };
         let is_sane =
             pages.oldest <= pages.first && pages.first <= pages.next && pages.len_bytes < u64::MAX / 4;
+        let pages = Pages { loaded_len_bytes: pages.len_bytes, ..pages };
         if is_sane { Ok(pages) } else { Err(DecodeError::Invalid { field: "pages" }) }
     }
 }

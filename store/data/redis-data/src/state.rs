@@ -15,7 +15,7 @@ use crate::rows::{self, Stored};
 use crate::undo_log::UndoLog;
 use crate::usage::{Measure, Uses};
 use bytes::Bytes;
-use quorate_table::Batch;
+use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
 
 /// A point in the history of a [`ReplicatedState`].
@@ -131,6 +131,11 @@ impl ReplicatedState {
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
+    }
+
+    pub(crate) fn sweep(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
+        let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
+        rows::sweep(&mut self.databases, &mut self.pages, sizes, tables)
     }
 
     /// Starts recording, or stops and forgets everything recorded.

@@ -148,6 +148,16 @@ fn small_values_keep_their_order() {
 /// Collections of thousands take several stagings to be carried into a new generation, while they change.
 #[test]
 fn what_counts_is_carried_into_new_generations() {
+    carry_while_all_changes(|_| u64::MAX);
+}
+
+/// The room is often less than the data, and sometimes less than a collection.
+#[test]
+fn what_counts_survives_when_old_pages_are_freed_one_by_one() {
+    carry_while_all_changes(|rng| rng.below(400_000) >> rng.below(4));
+}
+
+fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
     let mut turned = 0;
     for seed in 0..4 {
         let (mut dataset, mut tables, mut rng) = (Dataset::new(2), MemoryTables::new(), Rng::new(seed));
@@ -167,11 +177,12 @@ fn what_counts_is_carried_into_new_generations() {
                     37 if one % 20 == 0 => "RENAME z0 z1".to_owned(),
                     38 if one % 20 == 0 => format!("DEL h{}", other % 2),
                     39 if one % 50 == 0 => "COPY t t2 REPLACE".to_owned(),
+                    39 if one % 50 < 25 => format!("SET long{} {one:01000}", other % 400),
                     _ => format!("DEL s{one}"),
                 };
                 run(&mut dataset, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
             }
-            tables.commit(stage(&mut dataset)).unwrap();
+            clean(&mut dataset, &mut tables, spare_bytes(&mut rng));
             if moment % 10 == 0 {
                 dataset.check_invariants();
                 let loaded = Dataset::load(&tables, 2).unwrap();
@@ -274,39 +285,72 @@ fn pages_len_bytes(tables: &MemoryTables) -> usize {
     TABLES.into_iter().flat_map(rows).map(|row| row.unwrap().1.len()).sum()
 }
 
-/// Stages as an idle node does, until nothing is left to free.
+/// Writes rows as a node does. Returns whether it would continue without changes.
+fn clean(dataset: &mut Dataset, tables: &mut MemoryTables, spare_bytes: u64) -> bool {
+    let mut batch = Batch::new();
+    dataset.sweep(tables, spare_bytes).unwrap();
+    let has_work = dataset.stage(&mut batch, spare_bytes);
+    tables.commit(batch).unwrap();
+    has_work
+}
+
+/// Cleans as an idle node does, until nothing is left to free. It must never need more than `spare_bytes` for that.
 fn settle(dataset: &mut Dataset, tables: &mut MemoryTables, spare_bytes: u64) {
+    let mut has_work = clean(dataset, tables, spare_bytes);
+    let limit = (pages_len_bytes(tables) as u64).saturating_add(spare_bytes);
     for calls in 0.. {
-        assert!(calls < 100, "the cleanup ends");
-        let mut batch = Batch::new();
-        let has_work = dataset.stage(&mut batch, spare_bytes);
-        tables.commit(batch).unwrap();
+        assert!(calls < 200, "the cleanup ends");
+        assert!(pages_len_bytes(tables) as u64 <= limit, "the disk is full");
         if !has_work {
             break;
         }
+        has_work = clean(dataset, tables, spare_bytes);
     }
+    assert_eq!(Dataset::load(tables, 2).unwrap().state_hash(), dataset.state_hash());
 }
 
 #[test]
-fn deletes_free_their_pages_without_further_writes_if_the_disk_has_room() {
+fn deletes_free_their_pages_without_further_writes() {
     let deletes: [fn(&mut Dataset, &[u8]); 3] = [
         |dataset, key| run(dataset, &[b"DEL", key]),
         |dataset, key| run(dataset, &[b"SET", key, b"short"]),
         |dataset, key| run(dataset, &[b"PEXPIREAT", key, b"-1"]),
     ];
-    for delete in deletes {
-        let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
+    // Of 10 MB, so many keys are kept. A tight disk frees smaller amounts.
+    for (delete, (spare_bytes, kept)) in
+        deletes.into_iter().zip([(1_000_000, 8_000), (u64::MAX, 3_000)].repeat(2))
+    {
+        let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
         let keys = || (0..10_000).map(|number: u32| number.to_string().into_bytes());
         keys().for_each(|key| run(&mut dataset, &[b"SET", &key, &[7; 1_000]]));
         settle(&mut dataset, &mut tables, u64::MAX);
-        keys().skip(3_000).for_each(|key| delete(&mut dataset, &key));
-        settle(&mut dataset, &mut tables, 1_000_000);
-        assert!((10_000_000..11_000_000).contains(&pages_len_bytes(&tables)), "no room for a new generation");
-        settle(&mut dataset, &mut tables, u64::MAX);
-        assert!(pages_len_bytes(&tables) < 3_500_000, "{}", pages_len_bytes(&tables));
-        assert_eq!(Dataset::load(&tables, 1).unwrap().state_hash(), dataset.state_hash());
+        keys().skip(kept).for_each(|key| delete(&mut dataset, &key));
+        settle(&mut dataset, &mut tables, spare_bytes);
+        assert!(pages_len_bytes(&tables) < kept * 1_070, "{}", pages_len_bytes(&tables));
         run(&mut dataset, &[b"FLUSHALL"]);
         settle(&mut dataset, &mut tables, 0);
         assert!(pages_len_bytes(&tables) < 1_000, "{}", pages_len_bytes(&tables));
     }
+}
+
+#[test]
+fn collections_free_their_pages_on_a_tight_disk_also_under_other_names() {
+    let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
+    let name = |number: u32| number.to_string().into_bytes();
+    for (key, field) in (0..40).flat_map(|key| (0..250).map(move |field| (key, field))) {
+        run(&mut dataset, &[b"HSET", &name(key), &name(field), &[7; 1_000]]);
+    }
+    settle(&mut dataset, &mut tables, u64::MAX);
+    for key in 0..40 {
+        match key % 4 {
+            0 => run(&mut dataset, &[b"DEL", &name(key)]),
+            1 => run(&mut dataset, &[b"RENAME", &name(key), &name(key - 1)]),
+            2 => run(&mut dataset, &[b"MOVE", &name(key), b"1"]),
+            _ => {}
+        }
+    }
+    settle(&mut dataset, &mut tables, 100_000);
+    assert!(pages_len_bytes(&tables) > 9_000_000, "no collection fits");
+    settle(&mut dataset, &mut tables, 1_000_000);
+    assert!(pages_len_bytes(&tables) < 8_000_000, "{}", pages_len_bytes(&tables));
 }

@@ -50,8 +50,10 @@
 //! contains the row of its key.
 
 mod load;
+mod sweep;
 
 pub(crate) use load::{Piece, Stored, load, pieces};
+pub(crate) use sweep::sweep;
 
 use crate::database::Database;
 use crate::entry::Entry;

@@ -273,7 +273,9 @@ impl RedisMachine {
 
     /// Writes rows now.
     fn store(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), TableError> {
-        let (at, batch) = self.replica.stage(now, self.configuration.clone(), self.tables.spare_len_bytes());
+        let spare_bytes = self.tables.spare_len_bytes();
+        self.replica.sweep_pages(&*self.tables, spare_bytes)?;
+        let (at, batch) = self.replica.stage(now, self.configuration.clone(), spare_bytes);
         self.tables.commit(batch)?;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));

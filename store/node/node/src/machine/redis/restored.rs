@@ -82,6 +82,6 @@ impl RestoredRedis {
         let (last, moment) = (EntrySequence::default(), Moment::NONE);
         let position = Position { at, last, moment, is_deleted: false };
         self.commands = 0;
-        self.tables.commit(Rows::default().stage(Time(0), &mut self.dataset, &position, 0))
+        self.tables.commit(Rows::default().stage(Time(0), &mut self.dataset, &position, u64::MAX))
     }
 }

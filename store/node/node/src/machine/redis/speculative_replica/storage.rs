@@ -3,7 +3,7 @@
 use super::SpeculativeReplica;
 use crate::machine::redis::rows::{Position, UNWRITTEN_LEN_BYTES};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
-use quorate_table::Batch;
+use quorate_table::{Batch, Read, TableError};
 use quorate_types::{LogIndex, Time, bug};
 
 impl SpeculativeReplica {
@@ -61,6 +61,11 @@ impl SpeculativeReplica {
         let position = self.position(now, SnapshotMeta { index, term, configuration });
         let batch = self.rows.stage(now, &mut self.dataset, &position, spare_bytes);
         (position.at, batch)
+    }
+
+    /// See [`quorate_redis_data::Dataset::sweep`].
+    pub fn sweep_pages(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
+        self.dataset.sweep(tables, spare_bytes)
     }
 
     fn position(&self, now: Time, at: SnapshotMeta) -> Position {
