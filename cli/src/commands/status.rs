@@ -253,7 +253,9 @@ fn state(status: &Value) -> String {
         let silence = member["silent_ms"].as_u64().unwrap_or_default() / 1000;
         format!("cannot reach {} (no answer for {silence} s)", text(&member["name"]))
     });
-    let problems = silent.collect::<Vec<_>>().join("; ");
+    let full = "its disk is almost full, so all nodes refuse writes that add data";
+    let full = (status["disk_is_low"] == true).then(|| full.to_owned());
+    let problems = silent.chain(full).collect::<Vec<_>>().join("; ");
     match status["failure"].as_str() {
         Some(failure) => failure.to_owned(),
         None if problems.is_empty() => "up".to_owned(),
@@ -482,6 +484,9 @@ mod tests {
             |state| json!({ "name": "n1", "members": [member("n1", None), member("n2", Some(state))] });
         assert_eq!(state(&status("alive")), "up");
         assert_eq!(state(&status("dead")), "up, but cannot reach n2 (no answer for 35 s)");
+        let mut full = status("alive");
+        full["disk_is_low"] = true.into();
+        assert!(state(&full).starts_with("up, but its disk is almost full"));
     }
 
     #[test]

@@ -50,6 +50,7 @@ pub(super) fn status(server: &Server) -> String {
         "members": members,
         "keyspaces": keyspaces,
         "log": { "appended_len_bytes": log.appended_len_bytes, "disk_len_bytes": log.disk_len_bytes, "syncs": log.syncs },
+        "disk_is_low": handle.own_disk_is_low(),
         "failure": failure,
     })
     .to_string()
