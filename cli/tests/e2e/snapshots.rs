@@ -1,4 +1,4 @@
-//! A follower that was away for so long that the log no longer has what it missed.
+//! A follower that was away for so long that memory no longer has what it missed.
 
 use crate::cluster::{Cluster, NODES, others};
 use quorate_client::pb::RangeRequest;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 const VALUE_LEN_BYTES: usize = 100_000;
-/// In all 90 MB: more than the log keeps for followers (32 MiB) by more than what makes the tables durable (32 MiB).
-const VALUES: usize = 900;
+/// In all 20 MB: much more than memory keeps for followers, with [`SMALL_UNIT`].
+const VALUES: usize = 200;
+const SMALL_UNIT: [&str; 2] = ["--storage-unit-bytes", "2097152"];
 /// So many writes are under way at a time.
 const WRITERS: usize = 8;
 const PAGE_LEN: i64 = 100;
@@ -17,8 +18,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const SNAPSHOT_SENT: &str = "sent the last piece of a snapshot";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_far_behind_gets_a_snapshot() {
-    let mut cluster = Cluster::start().await;
+async fn a_follower_that_is_far_behind_gets_the_log_from_disk() {
+    assert!(!catches_up_by_snapshot(&SMALL_UNIT).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_beyond_the_limit_of_the_log_gets_a_snapshot() {
+    assert!(catches_up_by_snapshot(&[&SMALL_UNIT[..], &["--log-retention-bytes", "0"]].concat()).await);
+}
+
+/// Lets a follower miss writes and catch up. Returns whether it got a snapshot.
+async fn catches_up_by_snapshot(arguments: &[&str]) -> bool {
+    let mut cluster = Cluster::with(arguments).await;
     let leader = cluster.leader().await;
     let away = others(leader)[0];
     let client = cluster.client(&others(away), CALL_TIMEOUT);
@@ -30,7 +41,6 @@ async fn a_follower_that_is_far_behind_gets_a_snapshot() {
     assert!(accounts.iter().all(|account| account["keys"] == VALUES + 1), "{accounts:#?}");
     assert!(accounts.iter().all(|account| account["revision"] == accounts[0]["revision"]), "{accounts:#?}");
     let logs: String = (0..NODES).map(|at| cluster.log(at)).collect();
-    assert!(logs.contains(SNAPSHOT_SENT), "the follower caught up, but not by a snapshot");
     check_all(&cluster, away).await;
 
     // It has the data on its own disk, and takes part again.
@@ -39,6 +49,7 @@ async fn a_follower_that_is_far_behind_gets_a_snapshot() {
     cluster.client(&[away], CALL_TIMEOUT).put("data/after", value("data/after")).await.unwrap();
     cluster.settled().await;
     check_all(&cluster, away).await;
+    logs.contains(SNAPSHOT_SENT)
 }
 
 async fn write_all(client: &Client) {

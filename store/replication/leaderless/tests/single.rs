@@ -337,8 +337,8 @@ fn a_request_after_a_large_response_gets_more_time() {
     deliver(&mut core, B, 1..=1);
     let mut requests = Vec::new();
     for at_ms in (0..6_000).step_by(100) {
-        acknowledge(&mut core, at_ms, B, &[(replica(B, 1), 9)]);
-        let effects = step(&mut core, at_ms, Input::Tick { unix_ms: 1000 });
+        let mut effects = acknowledge(&mut core, at_ms, B, &[(replica(B, 1), 9)]);
+        effects.extend(step(&mut core, at_ms, Input::Tick { unix_ms: 1000 }));
         for (_, body) in sent(&effects) {
             let Body::Fetch(fetch) = body else { continue };
             if requests.is_empty() {
