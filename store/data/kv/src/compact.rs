@@ -2,7 +2,8 @@
 //!
 //! A log entry sets the compacted revision, so all replicas stop serving older revisions at the same point. The rows
 //! that can no longer be read are always the first ones of the history. Each replica deletes them in slices when it
-//! has time. This progress is not part of the replicated state.
+//! has time. The events of the compacted revision stay, but without the pairs that they replaced. This progress is not
+//! part of the replicated state.
 
 use crate::marks;
 use crate::request::{Outcome, Refusal};
@@ -38,37 +39,60 @@ impl Store {
         }
         let mut upto = self.meta.compacted;
         bug!(CompactOneTooMany, upto = upto.next().next());
-        let (from, to) = (Position::start_of(self.meta.purged).key(), Position::start_of(upto).key());
-        let mut doomed = Vec::new();
-        {
-            let rows = self.rows.read();
-            let range =
-                rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
-            for item in range.take(rows_max) {
-                let (key, value) = item?;
-                let change = row::change(&value)?;
-                if change.put.is_none() {
-                    marks::COMPACTED_DELETION.reach();
-                }
-                let indexed = change.previous.is_some().then_some(change.key);
-                doomed.push((Position::of(&key)?, key, indexed));
-            }
-        }
-        let is_done = doomed.len() < rows_max;
+        let from = Position::start_of(self.meta.purged);
+        let from = self.trimmed.filter(|trimmed| trimmed.revision == upto).unwrap_or(from);
+        let slice = self.slice(from, upto, rows_max)?;
+        let is_done = slice.len() < rows_max;
         if !is_done {
             marks::COMPACTED_IN_SLICES.reach();
         }
-        self.meta.purged = match doomed.last() {
-            Some((last, ..)) if !is_done => last.revision,
+        self.trimmed = slice.last().map(|last| Position { sub: last.position.sub + 1, ..last.position });
+        self.meta.purged = match slice.last() {
+            Some(last) if !is_done => last.position.revision.min(Revision(self.meta.compacted.0 - 1)),
             _ => self.meta.compacted,
         };
-        for (position, history_key, indexed) in doomed {
-            self.rows.delete_unhashed(row::HISTORY, history_key);
-            if let Some(key) = indexed {
-                self.rows
-                    .delete_unhashed(row::VERSIONS, Bytes::from(row::version_key(&key, position.revision)));
+        for Obsolete { position, version_key, kept } in slice {
+            let key = Bytes::copy_from_slice(&position.key());
+            match kept {
+                None => self.rows.delete_unhashed(row::HISTORY, key),
+                Some(kept) if version_key.is_some() => self.rows.put_unhashed(row::HISTORY, key, kept),
+                Some(_) => {}
             }
+            version_key.into_iter().for_each(|key| self.rows.delete_unhashed(row::VERSIONS, key));
         }
         Ok(!is_done)
     }
+
+    /// The next history rows, including those of the compacted revision `upto`.
+    fn slice(&self, from: Position, upto: Revision, rows_max: usize) -> Result<Vec<Obsolete>, TableError> {
+        let (from, to) = (from.key(), Position::start_of(upto.next()).key());
+        let rows = self.rows.read();
+        let range =
+            rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
+        let obsolete = |item: Result<(Bytes, Bytes), TableError>| {
+            let (key, value) = item?;
+            let (position, change) = (Position::of(&key)?, row::change(&value)?);
+            if change.put.is_none() {
+                marks::COMPACTED_DELETION.reach();
+            }
+            let version_key =
+                change.previous.map(|_| row::version_key(&change.key, position.revision).into());
+            let kept = (position.revision == upto).then(|| {
+                let mut kept = Vec::new();
+                row::put_change(&mut kept, &change.key, change.put, None);
+                kept.into()
+            });
+            Ok(Obsolete { position, version_key, kept })
+        };
+        range.take(rows_max).map(obsolete).collect()
+    }
+}
+
+/// A history row that is deleted or shortened.
+struct Obsolete {
+    position: Position,
+    /// The key of its index row, if it has a replaced pair.
+    version_key: Option<Bytes>,
+    /// The row without that pair, if it belongs to the compacted revision.
+    kept: Option<Bytes>,
 }

@@ -210,7 +210,7 @@ impl Kv {
         self.store.has_garbage()
     }
 
-    /// Stages the deletion of up to `rows_max` history rows before the compacted revision. The next commit executes it.
+    /// Stages the deletion of up to `rows_max` history rows that compaction has freed. The next commit executes it.
     /// Returns whether there are more. Call this between entries. One slice costs about as much as `rows_max` puts.
     /// After a restart, it continues from the last commit.
     ///

@@ -17,6 +17,8 @@ pub(crate) struct Store {
     /// Leases, sessions, alarms and access rules have their rows here, too.
     pub(crate) rows: StagedRows,
     pub(crate) meta: Meta,
+    /// The position after the last slice of a compaction, since the store was opened.
+    pub(crate) trimmed: Option<Position>,
     counts: Counts,
     /// The changes since the last commit.
     events: Vec<Event>,
@@ -50,7 +52,7 @@ impl Store {
     pub(crate) fn open(tables: Box<dyn Tables>) -> Result<Self, MetaError> {
         let (meta, hash) = Meta::open(&*tables)?;
         let counts = Counts::open(&*tables)?;
-        Ok(Store { rows: StagedRows::new(tables, hash), meta, counts, events: Vec::new() })
+        Ok(Store { rows: StagedRows::new(tables, hash), meta, trimmed: None, counts, events: Vec::new() })
     }
 
     pub(crate) fn counts(&self) -> &CountTree {

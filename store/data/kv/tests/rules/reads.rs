@@ -181,3 +181,20 @@ fn the_history_has_complete_revisions_from_the_compacted_one_on() {
     assert_eq!((events.len(), &events[0].kv.value), (1, &bytes("later")));
     assert_eq!(events[0].prev_kv.as_ref().unwrap().value, bytes("3"));
 }
+
+#[test]
+fn compaction_frees_the_values_that_its_own_revision_removed() {
+    let mut kv = empty();
+    for key in ["a", "b", "c", "d", "e"] {
+        do_put(&mut kv, key, &"x".repeat(10_000)).unwrap();
+    }
+    apply(&mut kv, Command::Delete(delete(span("a", "z")))).unwrap();
+    apply(&mut kv, Command::Compact { revision: Revision(7) }).unwrap();
+    while kv.compact_slice(2).unwrap() {
+        quorate_kv::verify(&kv.commit().unwrap().view).unwrap();
+    }
+    let (view, mut events) = (kv.commit().unwrap().view, Vec::new());
+    assert!(view.len_bytes() < 1_000, "{}", view.len_bytes());
+    view.events(Revision(7), 1, 1000, &mut events).unwrap();
+    assert_eq!(events.len(), 5);
+}
