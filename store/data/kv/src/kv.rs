@@ -265,6 +265,12 @@ impl Kv {
         self.store.rows.persist_handle()
     }
 
+    /// See [`Tables::spare_len_bytes`].
+    #[must_use]
+    pub fn spare_len_bytes(&self) -> u64 {
+        self.store.rows.spare_len_bytes()
+    }
+
     /// The size of the rows that the next commit will write, with which the caller can limit a batch.
     #[must_use]
     pub fn pending_len_bytes(&self) -> usize {

@@ -46,6 +46,10 @@ impl StagedRows {
         self.tables.persist_handle()
     }
 
+    pub(crate) fn spare_len_bytes(&self) -> u64 {
+        self.tables.spare_len_bytes()
+    }
+
     /// The hash of the replicated rows, including uncommitted changes.
     pub(crate) fn hash(&self) -> StateHash {
         self.hash

@@ -267,7 +267,9 @@ impl Rpc {
             return Err(error::refusal(Refusal::NoSpace));
         }
         let view = self.served.keyspace.local_view();
-        if let Some(limit) = self.server.handle.max_delete_len_bytes() {
+        // Usually, the disk has room to delete everything, and nothing must be measured.
+        let may_exceed = |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
+        if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
             let deleted =
                 deleted_len_bytes(&view, command, limit).map_err(|source| error::tables(&source))?;
             self.wait_for_deletes(deleted.ok_or_else(|| error::delete_too_large(limit))?).await?;

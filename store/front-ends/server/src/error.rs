@@ -117,11 +117,11 @@ pub(crate) fn tables(source: &impl std::fmt::Display) -> Status {
     status(Code::Unavailable, &format!("this member cannot read its data: {source}"))
 }
 
-/// While the disk is almost full, one delete may remove values of at most `limit_len_bytes`.
+/// With the free disk space, one delete may remove values of at most `limit_len_bytes`.
 pub(crate) fn delete_too_large(limit_len_bytes: u64) -> Status {
     let text = format!(
-        "the disk is almost full, and a delete first needs as much space as the deleted values: delete at most {} KiB at \
-         once, then compact",
+        "a delete first needs as much disk space as the deleted values, and too little is free: delete at most {} KiB \
+         at once, then compact",
         limit_len_bytes >> 10
     );
     status(Code::ResourceExhausted, &text)

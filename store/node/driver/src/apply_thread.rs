@@ -299,6 +299,9 @@ impl Applier {
                     completions.push((sequence, Completion::of_redis(response)));
                 }
                 MachineEffect::PublishMessages { messages } => self.shared.pubsub.publish_later(messages),
+                MachineEffect::ExpiryPostponed { lease, limit_len_bytes } => {
+                    log_postponed(&group.name, lease, limit_len_bytes);
+                }
                 MachineEffect::Skipped { index, source } => {
                     tracing::error!(keyspace = &*group.name, %index, error = %source, "skipped a log entry \
                          that cannot be read");
@@ -347,6 +350,16 @@ fn join(mut job: ApplyJob, jobs: &Jobs) -> ApplyJob {
         }
     }
     job
+}
+
+fn log_postponed(keyspace: &str, lease: quorate_types::LeaseId, limit_len_bytes: u64) {
+    tracing::error!(
+        keyspace,
+        lease = format_args!("{:x}", lease.0),
+        limit_len_bytes,
+        "a lease cannot expire, because the disk has no room to delete all its keys at once: delete them in smaller \
+         steps, or free disk space"
+    );
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// One delete may use this fraction (1/n) of the free space, because tables write a value several times and there are
 /// other deletes.
-const DELETE_SHARE: u64 = 8;
+const DELETE_SHARE: u64 = 3;
+const LOW_DELETE_SHARE: u64 = 8;
 /// Deletes that are not in the files of the tables yet may together be this many times as large as one.
 const UNFLUSHED_DELETES: u64 = 2;
 const BALLAST_FILE: &str = "ballast";
@@ -81,15 +82,24 @@ impl DiskSpace {
         self.free.hold().map_or(0, |free| free.len_bytes)
     }
 
-    /// The maximum size of values that one delete may remove now. `None`: no limit, because no disk is low.
+    /// The maximum size of values that one delete may remove now. `None`: no limit, because no disk is known.
     pub fn max_delete_len_bytes(&self) -> Option<u64> {
         let others = self.others_max_delete_len_bytes.load(Ordering::Relaxed);
-        self.max_delete_len_bytes_here().into_iter().chain((others < u64::MAX).then_some(others)).min()
+        let here = self
+            .free
+            .hold()
+            .map(|free| free.len_bytes / if free.is_low() { LOW_DELETE_SHARE } else { DELETE_SHARE });
+        here.into_iter().chain((others < u64::MAX).then_some(others)).min()
     }
 
-    /// Like [`DiskSpace::max_delete_len_bytes`], but only for the disk of this node.
+    /// The limit for deletes that this node reports to the others, while its disk is low.
     pub fn max_delete_len_bytes_here(&self) -> Option<u64> {
-        self.is_low_here().then(|| self.free_len_bytes() / DELETE_SHARE)
+        self.is_low_here().then(|| self.free_len_bytes() / LOW_DELETE_SHARE)
+    }
+
+    /// Whether the free space must soon show what deletes have taken and freed.
+    pub fn awaits_flush(&self) -> bool {
+        self.is_low() || self.unflushed_deletes_len_bytes.load(Ordering::Relaxed) >= self.options.unit_bytes
     }
 
     /// Counts a delete of values of this size. Returns false if it must wait, because the free space does not show
@@ -239,7 +249,10 @@ mod tests {
         let check = |options, is_low, has_ballast| {
             let space = DiskSpace::new(Some(dir.path()), options);
             space.adjust_ballast();
-            assert_eq!((space.is_low(), space.max_delete_len_bytes().is_some()), (is_low, is_low));
+            assert_eq!((space.is_low(), space.max_delete_len_bytes_here().is_some()), (is_low, is_low));
+            assert!(
+                space.max_delete_len_bytes() < Some(u64::MAX / 3) && space.max_delete_len_bytes() > Some(0)
+            );
             assert_eq!(dir.path().join(BALLAST_FILE).exists(), has_ballast);
         };
         check(options(u64::MAX, 1 << 10), true, false);

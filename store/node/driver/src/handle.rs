@@ -164,7 +164,7 @@ impl Handle {
         self.inner.shared.disk_space.is_low_here()
     }
 
-    /// The maximum size of values that one delete may remove while a disk is almost full. `None`: no limit.
+    /// The maximum size of values that one delete may remove with the free disk space. `None`: no limit.
     #[must_use]
     pub fn max_delete_len_bytes(&self) -> Option<u64> {
         self.inner.shared.disk_space.max_delete_len_bytes()

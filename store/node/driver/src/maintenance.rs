@@ -132,9 +132,8 @@ impl Maintenance {
         let (elapsed, written_bytes) =
             (self.persisted.0.elapsed(), shared.log_written_bytes.load(Ordering::Relaxed));
         let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.unit_bytes;
-        // On a low disk, the free space must soon show what deletes have taken and freed.
-        let is_low = shared.disk_space.is_low() && elapsed >= CHECK_INTERVAL;
-        if !(has_grown || is_low || elapsed >= PERSIST_INTERVAL) {
+        let is_awaited = shared.disk_space.awaits_flush() && elapsed >= CHECK_INTERVAL;
+        if !(has_grown || is_awaited || elapsed >= PERSIST_INTERVAL) {
             return Ok(());
         }
         self.persisted = (Instant::now(), written_bytes);

@@ -241,6 +241,7 @@ impl World {
             }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
+            MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare room"),
             MachineEffect::Skipped { index, source } => {
                 env.break_promise(
                     Invariant::Assertion,

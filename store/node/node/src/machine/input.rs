@@ -10,7 +10,7 @@ use quorate_membership::Members;
 use quorate_redis_data::UnixMs;
 use quorate_redis_data::pubsub::Message;
 use quorate_types::codec::DecodeError;
-use quorate_types::{LogIndex, RequestFailure, Revision, Term};
+use quorate_types::{LeaseId, LogIndex, RequestFailure, Revision, Term};
 use std::sync::Arc;
 
 /// Replicas compare their state hashes at every log index that is a multiple of this.
@@ -128,4 +128,6 @@ pub enum MachineEffect {
     PublishMessages { messages: Vec<Message> },
     /// Report that a committed entry is invalid. It changes nothing on any member.
     Skipped { index: LogIndex, source: DecodeError },
+    /// Report that a lease does not expire yet, because the disk only has room to delete `limit_len_bytes` at once.
+    ExpiryPostponed { lease: LeaseId, limit_len_bytes: u64 },
 }

@@ -12,6 +12,7 @@
 
 use crate::input::Input;
 use crate::kept::{keep, kept_configuration};
+use crate::machine::expiry::Expiry;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{Answer, CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
 use crate::machine::tables::TableSpace;
@@ -27,7 +28,6 @@ use quorate_types::{GroupId, LogIndex, NodeId, Term, Time, UNANSWERED};
 use std::sync::Arc;
 use std::time::Duration;
 
-const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 /// If an expiry is not applied within this time, it is proposed again.
 const EXPIRY_RETRY: Duration = Duration::from_millis(500);
 /// A new leader does not count this time. Clients get the chance to renew their leases, and an entry without a time,
@@ -54,6 +54,7 @@ pub struct KeysMachine {
     /// Whether the clock belongs to this leadership. In this case, all new entries contain its time, so it does not
     /// need to be set again.
     clock_leads: bool,
+    expiry: Expiry,
     expire_again_at: Option<Time>,
     clock_written_at: Time,
     compact_at: Option<Time>,
@@ -78,6 +79,7 @@ impl KeysMachine {
             leading: None,
             clock_offset_ns,
             clock_leads: false,
+            expiry: Expiry::default(),
             expire_again_at: None,
             clock_written_at: now,
             compact_at: Some(now),
@@ -281,8 +283,7 @@ impl KeysMachine {
             out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
             self.compact_at = more.then(|| now + COMPACTION_PAUSE);
         }
-        self.expire_leases(now, out);
-        Ok(())
+        self.expire_leases(now, out)
     }
 
     /// Sets the clock after entries were applied, and returns it.
@@ -309,24 +310,25 @@ impl KeysMachine {
         self.leading.filter(|term| self.kv.applied().1 == *term)
     }
 
-    fn expire_leases(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        let Some(term) = self.serving_term() else { return };
+    fn expire_leases(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), MachineFailure> {
+        let Some(term) = self.serving_term() else { return Ok(()) };
         // Without writes, no lease expires.
-        if self.view.next_lease_expiry().is_none() || self.view.has_alarm(AlarmKind::Corrupt) {
-            return;
-        }
+        let expiry = self.view.next_lease_expiry().filter(|_| !self.view.has_alarm(AlarmKind::Corrupt));
+        let Some(expiry) = expiry else { return Ok(()) };
         let cluster_time_ns = now.0.saturating_add_signed(self.clock_offset_ns);
         if self.expire_again_at.is_none_or(|again| again <= now) {
-            let leases = self.view.due_leases(cluster_time_ns, MAX_EXPIRED_PER_ENTRY);
             let waited = self.expire_again_at.take().is_some();
-            if !leases.is_empty() {
+            if expiry <= cluster_time_ns {
                 if waited {
                     marks::EXPIRY_PROPOSED_AGAIN.reach();
                 }
                 self.expire_again_at = Some(now + EXPIRY_RETRY);
-                self.clock_written_at = now;
-                let command = Command::LeaseExpire { leases, term: term.0 };
-                self.propose(command, term, out);
+                let spare_bytes = self.kv.spare_len_bytes();
+                let leases = self.expiry.select((now, cluster_time_ns), &self.view, spare_bytes, out)?;
+                if !leases.is_empty() {
+                    self.clock_written_at = now;
+                    self.propose(Command::LeaseExpire { leases, term: term.0 }, term, out);
+                }
             }
         }
         if now.since(self.clock_written_at) >= CLOCK_INTERVAL {
@@ -334,6 +336,7 @@ impl KeysMachine {
             self.clock_written_at = now;
             self.propose(Command::Tick, term, out);
         }
+        Ok(())
     }
 
     /// Continues with other tables, and returns their log position.

@@ -8,6 +8,7 @@
 //! with the rows.
 
 pub(crate) mod auto_compaction;
+mod expiry;
 pub(crate) mod failure;
 pub(crate) mod input;
 pub(crate) mod keys;
