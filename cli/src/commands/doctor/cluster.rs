@@ -29,7 +29,7 @@ pub(super) struct Cluster {
 
 type Check = fn(&Cluster) -> Outcome;
 
-const CHECKS: [(&str, Check); 10] = [
+const CHECKS: [(&str, Check); 11] = [
     ("members", Cluster::members),
     ("leaders", Cluster::leaders),
     ("clocks", Cluster::clocks),
@@ -38,6 +38,7 @@ const CHECKS: [(&str, Check); 10] = [
     ("access control", Cluster::access_control),
     ("certificates", Cluster::certificates),
     ("open files", Cluster::open_files),
+    ("disk space", Cluster::disk_space),
     ("log syncs", Cluster::log_syncs),
     ("stuck work", Cluster::stuck_work),
 ];
@@ -341,6 +342,16 @@ impl Cluster {
             limits.filter_map(problem).collect(),
             format!("every node may open at least {OPEN_FILES_MIN}"),
         )
+    }
+
+    fn disk_space(&self) -> Outcome {
+        let low = self.statuses().filter(|(_, status)| status["disk_is_low"] == true);
+        let problem = |(node, _)| Problem {
+            problem: format!("the disk of {node} is almost full"),
+            why: "All nodes refuse writes that add data.".to_owned(),
+            fix: format!("df -h    # on {node}: free disk space there, or delete keys and compact"),
+        };
+        Outcome::new(low.map(problem).collect(), "each node has more than its reserve".to_owned())
     }
 
     fn log_syncs(&self) -> Outcome {
