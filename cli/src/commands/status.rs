@@ -347,7 +347,7 @@ pub(super) fn without_leader(nodes: &[Node]) -> Vec<String> {
     has_leader.iter().filter(|(_, has_leader)| !**has_leader).map(|(name, _)| line(name)).collect()
 }
 
-/// The members that catch up with leaders, and the replicas without a leader that cannot catch up.
+/// The members that catch up with leaders, or with other replicas.
 fn catching_up(nodes: &[Node]) -> Vec<String> {
     let statuses = || nodes.iter().filter_map(|(_, status)| status.as_ref().ok());
     let keyspaces = statuses().flat_map(|status| status["keyspaces"].as_array().into_iter().flatten());
@@ -375,18 +375,22 @@ fn catching_up(nodes: &[Node]) -> Vec<String> {
             .map(|one| line(keyspace, one))
             .collect::<Vec<_>>()
     };
-    let outrun = |status: &Value| {
-        let keyspaces = status["keyspaces"].as_array().into_iter().flatten();
-        let line = |keyspace: &Value| {
-            format!(
-                "{} catches up with {}, but writes outrun it: {OUTRUN_ADVICE}",
-                text(&status["name"]),
-                text(&keyspace["name"])
-            )
-        };
-        keyspaces.filter(|keyspace| keyspace["is_outrun"] == true).map(line).collect::<Vec<_>>()
+    keyspaces.flat_map(lines).chain(statuses().flat_map(copying_replicas)).collect()
+}
+
+/// The replicas without a leader on one node that copy rows from others.
+fn copying_replicas(status: &Value) -> Vec<String> {
+    let line = |keyspace: &Value| {
+        let received = bytes(keyspace["copied_bytes"].as_u64().filter(|copied| *copied > 0)?);
+        let (node, name) = (text(&status["name"]), text(&keyspace["name"]));
+        let line = format!("{node} catches up with {name} from other replicas: {received} received");
+        Some(if keyspace["is_outrun"] == true {
+            format!("{line}; writes outrun it: {OUTRUN_ADVICE}")
+        } else {
+            line
+        })
     };
-    keyspaces.flat_map(lines).chain(statuses().flat_map(outrun)).collect()
+    status["keyspaces"].as_array().into_iter().flatten().filter_map(line).collect()
 }
 
 /// Which member keeps or leads how much of each divided keyspace, according to the first node that responds.

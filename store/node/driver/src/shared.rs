@@ -26,6 +26,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
+/// A replica without a leader logs its progress each time it has copied this much.
+const PROGRESS_LEN_BYTES: u64 = 64 << 20;
+
 /// The state of Redis data, for all threads.
 #[derive(Default)]
 pub struct RedisFacts {
@@ -134,8 +137,17 @@ impl GroupShared {
         redis.status = replica.redis_status();
         let status = replica.status();
         let (round, is_outrun) = (status.row_rounds, status.is_outrun());
+        let received_bytes = status.copied_len_bytes;
         let before = redis.replica.replace(status);
         drop(redis);
+        let steps = |len_bytes: u64| len_bytes.div_ceil(PROGRESS_LEN_BYTES);
+        if before.as_ref().is_some_and(|before| steps(received_bytes) > steps(before.copied_len_bytes)) {
+            tracing::info!(
+                keyspace = self.name,
+                received_bytes,
+                "the replica is copying the rows that it lacks"
+            );
+        }
         match before.as_ref().is_some_and(|before| round > before.row_rounds) {
             true if is_outrun => tracing::warn!(
                 keyspace = self.name,

@@ -36,6 +36,7 @@ pub(crate) struct Fetcher {
     response_len_bytes: usize,
     /// See [`Leaderless::row_rounds`].
     rounds: u32,
+    copied_len_bytes: u64,
 }
 
 /// The request that waits for a response.
@@ -101,6 +102,12 @@ impl Leaderless {
         self.fetcher.rounds
     }
 
+    /// The size of the rows that this replica has received since it last had all updates.
+    #[must_use]
+    pub fn copied_len_bytes(&self) -> u64 {
+        self.fetcher.copied_len_bytes
+    }
+
     /// Requests what is missing, if it is time.
     pub(crate) fn fetch_missing(&mut self, out: &mut Vec<Effect>) {
         if self.fetcher.is_storing() {
@@ -108,6 +115,7 @@ impl Leaderless {
         }
         let Some(source) = self.source() else {
             (self.fetcher.due, self.fetcher.response_len_bytes, self.fetcher.rounds) = (None, 0, 0);
+            self.fetcher.copied_len_bytes = 0;
             bug!(LateRowsMerged, return);
             self.fetcher.open = None;
             return;
@@ -180,6 +188,7 @@ impl Leaderless {
 
     pub(crate) fn on_rows(&mut self, rows: Rows, out: &mut Vec<Effect>) {
         self.fetcher.on_response(rows.data.len());
+        self.fetcher.copied_len_bytes += rows.data.len() as u64;
         if self.has_lost_data(&rows.version, out) {
             return;
         }

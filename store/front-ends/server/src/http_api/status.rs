@@ -103,6 +103,7 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
         "role": role,
         "replicas": replica.as_ref().map(|replica| replica.replicas),
         "is_outrun": replica.as_ref().map(|replica| replica.is_outrun()),
+        "copied_bytes": replica.as_ref().map(|replica| replica.copied_len_bytes),
         "reachable_replicas": replica.as_ref().map(|replica| replica.reachable),
         "placement": match has_parts_with_leaders {
             true => Some(leaders(handle, &statuses)),

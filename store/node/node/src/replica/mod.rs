@@ -183,6 +183,7 @@ impl Replica {
             copies: self.protocol.write_copies.min(self.core.reachable_replicas()),
             has_data: self.core.has_data(),
             row_rounds: self.core.row_rounds(),
+            copied_len_bytes: self.core.copied_len_bytes(),
             is_merging_rows: self.rows.is_merging(),
             pending_requests: self.responses.len() + self.requests.len() + self.forwarding.len(),
         }

@@ -22,6 +22,8 @@ pub struct ReplicaStatus {
     pub is_merging_rows: bool,
     /// See [`quorate_leaderless::Leaderless::row_rounds`].
     pub row_rounds: u32,
+    /// See [`quorate_leaderless::Leaderless::copied_len_bytes`].
+    pub copied_len_bytes: u64,
     /// Requests that wait for other replicas or for the disk.
     pub pending_requests: usize,
 }
@@ -51,6 +53,7 @@ impl ReplicaStatus {
             has_data: one.has_data && other.has_data,
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
             row_rounds: one.row_rounds.max(other.row_rounds),
+            copied_len_bytes: one.copied_len_bytes + other.copied_len_bytes,
             parts,
             pending_requests,
             ..one
