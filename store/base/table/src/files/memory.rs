@@ -1,6 +1,7 @@
 //! Files in memory, so that the simulator runs the same flushes and merges as a node.
 
 use super::run::record_len_bytes;
+use super::stack::Stack;
 use super::{FileSet, Goal, Record, Records, SortedFile};
 use crate::{Batch, Bounds, Direction, TableError, TableId, is_empty};
 use quorate_types::Bytes;
@@ -11,6 +12,8 @@ use std::sync::Arc;
 
 /// A few rows fill a file, so that short runs have merges of many steps.
 const FILE_LEN_BYTES: u64 = 256;
+/// Far more than merges need, if they end.
+const STEPS_PER_FILE_MAX: usize = 1_000;
 const INFALLIBLE: &str = "memory does not fail";
 
 #[derive(Clone, Debug)]
@@ -101,6 +104,19 @@ impl MemoryFiles {
         self.set.plan(goal) && self.set.merge(free_len_bytes, write).expect(INFALLIBLE)
     }
 
+    /// Merges on a disk of this size, until nothing is left to merge or the disk is full.
+    fn merge_all(&mut self, goal: Goal, capacity: u64) -> Result<(), String> {
+        for _ in 0..STEPS_PER_FILE_MAX * (self.set.files().count() + 1) {
+            if !self.merge(goal, capacity.saturating_sub(self.set.len_bytes())) {
+                return Ok(());
+            }
+            if self.set.tables.values().any(Stack::keeps_merged_file) {
+                return Err("a merge keeps a file whose rows it has already written".to_owned());
+            }
+        }
+        Err("the merges never end".to_owned())
+    }
+
     /// Reads the list of files and all rows again, as after a restart.
     pub(crate) fn recover(&mut self) -> Batch {
         let files: BTreeMap<u64, MemoryFile> =
@@ -131,14 +147,14 @@ impl MemoryFiles {
         let tables = files.set.tables().count() as u64;
 
         let mut roomy = files.clone();
-        while roomy.merge(Goal::Bounded, u64::MAX) {}
+        roomy.merge_all(Goal::Bounded, u64::MAX)?;
         let (len_bytes, limit) = (roomy.set.len_bytes(), 2 * live + tables * FILE_LEN_BYTES);
         if len_bytes > limit {
             return Err(format!("after all merges, {live} bytes of rows still occupy {len_bytes} bytes"));
         }
 
         let capacity = files.set.len_bytes() + (files.set.run_count() as u64 + 2) * file_len_bytes;
-        while files.merge(Goal::LowDisk, capacity.saturating_sub(files.set.len_bytes())) {}
+        files.merge_all(Goal::LowDisk, capacity)?;
         if files.set.plan(Goal::LowDisk) {
             return Err(format!("the merges of {live} bytes of rows fill a disk of {capacity} bytes"));
         }

@@ -107,6 +107,11 @@ impl<F: SortedFile> Run<F> {
         }
     }
 
+    /// Whether a merge has passed the whole first file. That must never happen: it needs room for all its inputs then.
+    pub(super) fn keeps_merged_file(&self) -> bool {
+        self.files.first().is_some_and(|first| first.file.keys().1 < &self.from[..])
+    }
+
     /// Removes the records before `key`, and the files that contain no others.
     pub(super) fn remove_before(&mut self, key: &Bytes) {
         if *key > self.from {

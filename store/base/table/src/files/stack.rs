@@ -62,6 +62,10 @@ impl<F: SortedFile> Stack<F> {
         self.tiers.iter().map(Vec::len).sum()
     }
 
+    pub(super) fn keeps_merged_file(&self) -> bool {
+        self.tiers.iter().flatten().any(Run::keeps_merged_file)
+    }
+
     pub(super) fn is_behind(&self, file_len_bytes: u64) -> bool {
         let (garbage, total) = self.sizes();
         self.run_count() > RUNS_MAX || garbage > total / 2 + 2 * file_len_bytes
