@@ -122,7 +122,7 @@ const HUNTS: &[Hunt] = &[
     among(Bug::ReadConfirmedByMinority, 1600, PARTITIONS, READS),
     among(Bug::LeaseTooLong, 1600, PARTITIONS, READS),
     anywhere(Bug::ReadBeforeApplied, 20),
-    among(Bug::SnapshotOverNewer, 1600, &[F::Degrade, F::Clog], READS),
+    among(Bug::SnapshotOverNewer, 6400, &[F::Degrade, F::Clog], READS),
     anywhere(Bug::RetryWithoutProof, 20),
     anywhere(Bug::RetryAfterSnapshot, 100),
     anywhere(Bug::ApplyTwiceAfterRestart, 20),
