@@ -5,9 +5,11 @@ use crate::toxic::{Toxic, Window};
 use quorate_types::Rng;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use socket2::SockRef;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
+use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, lookup_host};
@@ -87,7 +89,7 @@ impl Proxy {
         self.description.listen = listener.local_addr()?.to_string();
         let (upstream, toxics) = (self.description.upstream.clone(), self.toxics.subscribe());
         let name = self.description.name.clone();
-        self.task = Some(tokio::spawn(accept(listener, name, upstream, toxics, Rng::new(self.seed))));
+        self.task = Some(tokio::spawn(accept(Port(listener), name, upstream, toxics, Rng::new(self.seed))));
         self.description.enabled = true;
         Ok(())
     }
@@ -164,8 +166,20 @@ impl Drop for Proxy {
     }
 }
 
+/// A listener that refuses connections as soon as it is dropped.
+///
+/// Closing is not enough: a process that another thread is starting holds a copy of the socket for a moment.
+struct Port(TcpListener);
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        // Some systems cannot shut a listener down. There, the port closes with the last copy.
+        drop(SockRef::from(&self.0).shutdown(Shutdown::Both));
+    }
+}
+
 async fn accept(
-    listener: TcpListener,
+    listener: Port,
     name: String,
     upstream: String,
     toxics: watch::Receiver<Arc<Vec<Toxic>>>,
@@ -176,7 +190,7 @@ async fn accept(
     let mut connections = JoinSet::new();
     loop {
         let place = places.clone().acquire_owned().await;
-        match listener.accept().await {
+        match listener.0.accept().await {
             Ok((client, _)) => {
                 // One draw for each connection, so that a connection does not change those after it.
                 let mut own = rng.fork();
@@ -195,5 +209,20 @@ async fn accept(
             }
         }
         while connections.try_join_next().is_some() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_port_closes_although_another_process_has_a_copy_of_its_socket() {
+        let port = Port(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let copy = SockRef::from(&port.0).try_clone().unwrap();
+        assert!(copy.is_listener().unwrap());
+        drop(port);
+        assert!(!copy.is_listener().unwrap());
     }
 }
