@@ -4,49 +4,79 @@
 //! After a mismatch, only the last star is tried with a longer match, because earlier ones could not do better. So the
 //! time is at most the product of both lengths.
 
-/// Whether `pattern` matches the whole `text`.
+/// The steps for [`matches()`]: about a tenth of a millisecond.
+const STEPS_MAX: u64 = 16 << 10;
+/// How many bytes of a pattern are compared in the time of a step, which is about ten nanoseconds.
+const STEP_LEN_BYTES: u64 = 4;
+
+/// Whether `pattern` matches the whole `text`, which is a short name. False if that needs more than 65,536
+/// comparisons.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut seen) = (0, 0);
-    // The position after the last star, and where its match ends in the text.
-    let mut retry: Option<(usize, usize)> = None;
-    loop {
-        if pattern.get(at) == Some(&b'*') {
-            at += 1;
-            retry = Some((at, seen));
-            continue;
-        }
-        let step = match text.get(seen) {
-            None if at == pattern.len() => return true,
-            None => return false,
-            Some(byte) if at < pattern.len() => one(&pattern[at..], *byte),
-            Some(_) => None,
-        };
-        match (step, &mut retry) {
-            (Some(len), _) => {
-                at += len;
-                seen += 1;
-            }
-            (None, Some((behind, end))) => {
-                *end += 1;
-                (at, seen) = (*behind, *end);
-            }
-            (None, None) => return false,
-        }
+    matches_within(pattern, text, STEPS_MAX).0.unwrap_or(false)
+}
+
+/// Matches many patterns or many names for one request, within about 30 ms and a microsecond for each further pair.
+#[derive(Default, Debug)]
+pub struct Matcher {
+    steps: u64,
+}
+
+impl Matcher {
+    /// As [`matches()`]. Once earlier calls needed eight million comparisons, false if this one needs more than 256.
+    pub fn matches(&mut self, pattern: &[u8], text: &[u8]) -> bool {
+        let steps_max = if self.steps < 128 * STEPS_MAX { STEPS_MAX } else { 64 };
+        let (found, steps) = matches_within(pattern, text, steps_max);
+        self.steps += steps;
+        found.unwrap_or(false)
     }
 }
 
-/// The length of the element at the start of `pattern`, if it matches `byte`.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Whether `pattern` matches the whole `text`, and the steps to find that out. `None` if `steps_max` are not enough.
+#[must_use]
+pub fn matches_within(pattern: &[u8], text: &[u8], steps_max: u64) -> (Option<bool>, u64) {
+    let (mut at, mut seen, mut compared) = (0, 0, 0);
+    // The position after the last star, and where its match ends in the text.
+    let mut retry: Option<(usize, usize)> = None;
+    let found = loop {
+        if compared / STEP_LEN_BYTES > steps_max {
+            break None;
+        }
+        compared += 1;
+        if pattern.get(at) == Some(&b'*') {
+            at += 1;
+            if at == pattern.len() {
+                break Some(true);
+            }
+            retry = Some((at, seen));
+            continue;
+        }
+        let Some(byte) = text.get(seen) else { break Some(at == pattern.len()) };
+        let (is_match, len) = one(&pattern[at..], *byte);
+        compared += len.saturating_sub(1) as u64;
+        match &mut retry {
+            _ if is_match => (at, seen) = (at + len, seen + 1),
+            Some((behind, end)) => {
+                *end += 1;
+                (at, seen) = (*behind, *end);
+            }
+            None => break Some(false),
+        }
+    };
+    (found, compared / STEP_LEN_BYTES)
+}
+
+/// Whether the element at the start of `pattern` matches `byte`, and its length.
+fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
-        [b'?', ..] => Some(1),
+        [b'?', ..] => (true, 1),
         [b'[', class @ ..] => {
             let (is_in, len) = in_class(class, byte);
-            is_in.then_some(len + 1)
+            (is_in, len + 1)
         }
-        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
-        [literal, ..] => (*literal == byte).then_some(1),
-        [] => None,
+        [b'\\', escaped, ..] => (*escaped == byte, 2),
+        [literal, ..] => (*literal == byte, 1),
+        [] => (false, 0),
     }
 }
 

@@ -23,7 +23,7 @@ mod request;
 mod writer;
 
 pub use double::{Double, double_text, parse_double};
-pub use glob::matches as glob_matches;
+pub use glob::{Matcher as GlobMatcher, matches as glob_matches, matches_within as glob_matches_within};
 pub use inline::split_inline;
 pub use number::{parse_integer, put_integer};
 pub use pieces::Pieces;

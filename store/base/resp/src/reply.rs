@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 /// Room for what is no text.
 const NUMBERS_LEN_BYTES: usize = 16;
+/// The memory of an element without its content.
+const ELEMENT_MEMORY_BYTES: usize = 64;
 
 /// The protocol version of a connection; clients change it with `HELLO`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -91,6 +93,17 @@ impl Reply {
     /// Its approximate encoded length.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
+        self.size(NUMBERS_LEN_BYTES)
+    }
+
+    /// About how much memory it keeps in use, including content that it shares.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.size(ELEMENT_MEMORY_BYTES)
+    }
+
+    fn size(&self, element_bytes: usize) -> usize {
+        let size = |reply: &Reply| reply.size(element_bytes);
         let content = match self {
             Reply::Status(text)
             | Reply::Error(text)
@@ -98,14 +111,14 @@ impl Reply {
             | Reply::Bulk(text)
             | Reply::BigNumber(text) => text.len(),
             Reply::Verbatim { text, .. } => text.len(),
-            Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => all.iter().map(Reply::len_bytes).sum(),
+            Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => all.iter().map(size).sum(),
             Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
-                pairs.iter().map(|(one, other)| one.len_bytes() + other.len_bytes()).sum()
+                pairs.iter().map(|(one, other)| size(one) + size(other)).sum()
             }
             Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => 0,
             Reply::Kept(kept) => return kept.len_bytes,
         };
-        NUMBERS_LEN_BYTES + content
+        element_bytes + content
     }
 
     /// Whether it is an error.

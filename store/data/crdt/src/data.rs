@@ -10,13 +10,31 @@ use crate::value::Value;
 use crate::write::Writer;
 use quorate_redis_data::pubsub::{Audience, Message};
 use quorate_redis_data::{
-    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Lookups, Outcome, UnixMs,
+    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Group, Lookups, MemoryMeter,
+    Outcome, RequestLimit, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The maximum size of the update of a request. It must fit into one message, which can have up to 64 MiB.
+pub const UPDATE_LEN_MAX_BYTES: usize = 48 << 20;
+/// The approximate size of an argument in the update, in addition to its own bytes.
+const ARGUMENT_LEN_BYTES: usize = 64;
+/// Shorter replies need so little memory that they are not compared with that of the node.
+const SHORT_LEN_BYTES: usize = 64 << 10;
+
+/// About how large the update and the rows of a command are. The row of each element contains its key.
+#[must_use]
+pub fn update_len_bytes(command: &Command) -> usize {
+    let arguments = command.arguments();
+    let has_elements =
+        matches!(command.spec().group, Group::Hash | Group::Set | Group::SortedSet | Group::Leaderboard);
+    let key_len = if has_elements && !command.spec().is_read() { arguments[1].len() } else { 0 };
+    arguments.iter().map(|argument| argument.len() + key_len.max(ARGUMENT_LEN_BYTES)).sum()
+}
 
 /// The result of [`MergedData::evaluate`].
 #[derive(Clone, PartialEq, Debug)]
@@ -88,8 +106,9 @@ impl MergedData {
         self.evaluate_some(dot, unix_ms, seed, commands, usize::MAX)
     }
 
-    /// As [`MergedData::evaluate`], but postpones a command that [may have a long
-    /// reply](quorate_redis_data::Spec::may_answer_at_length), and all that follow, once the replies have `max_bytes`.
+    /// As [`MergedData::evaluate`], but postpones a command that [may be
+    /// costly](quorate_redis_data::Spec::may_be_costly), and all that follow, once the replies have `max_bytes` or the
+    /// work corresponds to that.
     ///
     /// # Panics
     /// If a command's database does not exist.
@@ -103,14 +122,19 @@ impl MergedData {
     ) -> Evaluated {
         let (mut update, mut seeds) = (self.begin(dot, unix_ms), Rng::new(seed));
         let (mut replies, mut len_bytes) = (Vec::with_capacity(commands.len()), 0);
+        let steps = self.dataset.steps();
         for command in commands {
-            if len_bytes >= max_bytes && command.spec().may_answer_at_length() {
+            let work = usize::try_from(self.dataset.steps() - steps).unwrap_or(usize::MAX);
+            if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly() {
                 break;
             }
             let reply = if let Some(refusal) = refusal(command, self.level) {
                 refusal
             } else if command.spec().is_read() {
-                self.dataset.read(UnixMs(unix_ms), seeds.next_u64(), command)
+                let reply = self.dataset.read(UnixMs(unix_ms), seeds.next_u64(), command);
+                let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
+                let checked = is_long.then(|| self.dataset.check_replies(len_bytes + reply.memory_bytes()));
+                checked.and_then(Result::err).unwrap_or(reply)
             } else {
                 self.write(seeds.next_u64(), command, &mut update)
             };
@@ -118,6 +142,16 @@ impl MergedData {
             replies.push(reply);
         }
         Evaluated { replies, update: self.end(update) }
+    }
+
+    /// The error if these commands exceed the budget of one request together. Changes nothing.
+    ///
+    /// # Panics
+    /// If a command's database does not exist.
+    pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
+        let may_exceed =
+            commands.len() > 1024 || commands.iter().any(|command| command.spec().may_be_costly());
+        may_exceed.then(|| self.dataset.refusal(UnixMs(unix_ms), seed, commands)).flatten()
     }
 
     /// Reads an update of another replica, for [`MergedData::merge_decoded`].
@@ -202,6 +236,7 @@ impl MergedData {
     pub fn emptied(&self) -> MergedData {
         let mut data = MergedData::new(self.dataset.databases(), self.level);
         data.dataset.set_audience(self.dataset.audience().cloned());
+        data.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
         data.clock = self.clock;
         data
     }
@@ -233,6 +268,16 @@ impl MergedData {
     /// As [`Dataset::set_audience`].
     pub fn set_audience(&mut self, audience: Arc<dyn Audience>) {
         self.dataset.set_audience(Some(audience));
+    }
+
+    /// As [`Dataset::set_memory_meter`].
+    pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.dataset.set_memory_meter(meter);
+    }
+
+    /// As [`Dataset::set_request_limit`].
+    pub fn set_request_limit(&mut self, limit: RequestLimit) {
+        self.dataset.set_request_limit(limit);
     }
 
     /// As [`Dataset::take_published`]. These are the notifications about this replica's own changes.
@@ -313,7 +358,19 @@ impl MergedData {
 
     /// Evaluates a command that can write, and adds its deltas to the update.
     fn write(&mut self, seed: u64, command: &Command, update: &mut UpdateBuilder) -> Reply {
-        let by_name = self.removal_by_name(update.now, command);
+        let by_name = match self.removal_by_name(update.now, command).transpose() {
+            Ok(by_name) => by_name,
+            Err(refusal) => return refusal,
+        };
+        if by_name
+            .as_ref()
+            .is_some_and(|one| update.body.len_bytes() + update_len_bytes(one) > UPDATE_LEN_MAX_BYTES)
+        {
+            return Reply::error(
+                "ERR nothing was done: a keyspace without a leader cannot remove so many members at once: use a \
+                 smaller range",
+            );
+        }
         let command = by_name.as_ref().unwrap_or(command);
         let InDataset { outcome, effects } = self.dataset.evaluate(update.now, seed, command);
         let Outcome::Reply(reply) = outcome else { unreachable!("blocking commands are refused") };
@@ -338,8 +395,9 @@ impl MergedData {
         }
     }
 
-    /// Replaces `ZREMRANGEBY…` by `ZREM` with the members that are in the range on this replica.
-    fn removal_by_name(&self, now: UnixMs, command: &Command) -> Option<Command> {
+    /// Replaces `ZREMRANGEBY…` by `ZREM` with the members that are in the range on this replica. The error is the
+    /// reply if they are too many to read.
+    fn removal_by_name(&self, now: UnixMs, command: &Command) -> Option<Result<Command, Reply>> {
         let range = match command.spec().name {
             "zremrangebyrank" => "zrange",
             "zremrangebyscore" => "zrangebyscore",
@@ -351,9 +409,19 @@ impl MergedData {
             let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], behind].concat();
             Command::parse(arguments, command.database()).ok()
         };
-        let Reply::Array(found) = self.dataset.read(now, 0, &parse(range, bounds)?) else { return None };
+        let found = match self.dataset.read(now, 0, &parse(range, bounds)?) {
+            Reply::Array(found) => found,
+            Reply::Kept(kept) => {
+                if let Reply::Array(found) = kept.reply() {
+                    found.clone()
+                } else {
+                    return None;
+                }
+            }
+            refusal => return Some(Err(refusal)),
+        };
         let member = |reply| if let Reply::Bulk(member) = reply { Some(member) } else { None };
-        parse("zrem", &found.into_iter().filter_map(member).collect::<Vec<_>>())
+        parse("zrem", &found.into_iter().filter_map(member).collect::<Vec<_>>()).map(Ok)
     }
 
     /// Adds the deltas of `write` to the state and to the update. The dataset must already show them.

@@ -51,6 +51,6 @@ mod strings;
 mod value;
 mod write;
 
-pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
+pub use data::{DecodedUpdate, Evaluated, MergedData, UPDATE_LEN_MAX_BYTES, Update, update_len_bytes};
 pub use honored::refusal;
 pub use rows::{Piece, TABLES, rows_since};

@@ -12,7 +12,7 @@ use crate::value::{Combine, Value};
 use quorate_redis_data::{Change, Command, Dataset, Effect, Expiry, UnixMs, parse_score, value};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::{Bytes, HybridClock, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Collects the deltas of a command after its evaluation in the dataset.
 pub struct Writer<'a> {
@@ -34,8 +34,9 @@ impl Writer<'_> {
             "del" | "unlink" | "lb.drop" => {
                 (1..arguments.len()).for_each(|at| self.delete(key(at)));
                 // The scores of a leaderboard are under other keys.
+                let named: BTreeSet<_> = arguments[1..].iter().collect();
                 let is_other = |effect: &&Effect| match &effect.change {
-                    Change::Delete { key } => !arguments[1..].contains(key),
+                    Change::Delete { key } => !named.contains(key),
                     _ => false,
                 };
                 effects.iter().filter(is_other).for_each(|effect| self.effect(effect));

@@ -8,6 +8,7 @@ use crate::dataset::Dataset;
 use crate::effect::{Applied, Change, Effect};
 use crate::entry::{Entry, UnixMs};
 use crate::failure::Failure;
+use crate::request_budget::RequestBudget;
 use crate::value::{Hash, List, Set, SortedSet, Stream, Text, Value};
 use bytes::Bytes;
 use quorate_types::Rng;
@@ -31,6 +32,10 @@ impl<'a> View<'a> {
 
     pub(crate) fn count(&self) -> usize {
         self.arguments.len()
+    }
+
+    pub(crate) fn budget(&self) -> &'a RequestBudget {
+        self.dataset.budget()
     }
 
     /// The random numbers for this command.
@@ -124,6 +129,26 @@ impl<'a> Edit<'a> {
 
     pub(crate) fn count(&self) -> usize {
         self.arguments.len()
+    }
+
+    pub(crate) fn budget(&self) -> &RequestBudget {
+        self.dataset.budget()
+    }
+
+    /// Does `work`, and undoes its changes if it fails.
+    pub(crate) fn atomically<T, E>(
+        &mut self,
+        work: impl FnOnce(&mut Edit<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let Edit { database, now, seed, arguments, .. } = *self;
+        let (count, effects) = (self.effects.len(), &mut *self.effects);
+        let result = self
+            .dataset
+            .atomically(|dataset| work(&mut Edit { dataset, database, now, seed, arguments, effects }));
+        if result.is_err() {
+            self.effects.truncate(count);
+        }
+        result
     }
 
     pub(crate) fn view(&self) -> View<'_> {

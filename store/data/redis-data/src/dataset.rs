@@ -3,6 +3,7 @@
 //! Each field of [`Dataset`] is a part that keeps its own invariants. This file connects them. `inspect` only reads
 //! the state. `evaluate`, `promise` and `dry_run` change it only through effects.
 
+use crate::cache_budget::ProcessMemory;
 use crate::database::Database;
 use crate::effect::{Applied, Effect};
 use crate::entry::UnixMs;
@@ -11,6 +12,7 @@ use crate::interpreter::Interpreter;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
 use crate::pubsub::{Audience, Message};
+use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
 use crate::room::{MemoryMeter, Room};
 use crate::rows::{self, Piece, Stored};
 use crate::scope::KeyScope;
@@ -20,12 +22,15 @@ use crate::undo::Mark;
 use crate::usage::Measure;
 use crate::wall_clock::WallClock;
 use bytes::Bytes;
+use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The default number of databases, as in Redis.
 pub const DATABASES_DEFAULT: u16 = 16;
+/// About how much memory an effect needs until it is committed, without its content: in lists and in the undo log.
+pub(crate) const EFFECT_LEN_BYTES: usize = 256;
 
 /// All data of a replicated keyspace.
 ///
@@ -37,6 +42,8 @@ pub struct Dataset {
     state: ReplicatedState,
     /// What commands may still add to the memory and to the current log entry.
     room: Room,
+    /// What the current request may still use.
+    budget: RequestBudget,
     /// Messages that wait until the effects of their commands are committed.
     published: Published,
     interpreter: Interpreter,
@@ -61,8 +68,8 @@ impl Dataset {
     }
 
     fn of(state: ReplicatedState) -> Dataset {
-        let (room, published, interpreter, scope, clock, taken_expiries) = Default::default();
-        Dataset { state, room, published, interpreter, scope, clock, taken_expiries }
+        let (room, budget, published, interpreter, scope, clock, taken_expiries) = Default::default();
+        Dataset { state, room, budget, published, interpreter, scope, clock, taken_expiries }
     }
 
     /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as
@@ -166,6 +173,26 @@ impl Dataset {
         done
     }
 
+    /// Does `work`, and undoes its changes if it fails. Recording may be off.
+    pub(crate) fn atomically<T, E>(
+        &mut self,
+        work: impl FnOnce(&mut Dataset) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let was_recorded = self.state.is_recorded();
+        if !was_recorded {
+            self.record();
+        }
+        let before = self.mark();
+        let result = work(self);
+        if result.is_err() {
+            self.retract(before);
+        }
+        if !was_recorded {
+            self.stop_recording();
+        }
+        result
+    }
+
     /// As [`Dataset::tentatively`], but the limit of a cache does not apply.
     pub(crate) fn tentatively_without_eviction<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
         let eviction = self.room.replace_eviction(None);
@@ -207,18 +234,59 @@ impl Dataset {
 
     /// Sets what measures the memory. Without it, only [`Dataset::set_eviction`] limits the data.
     pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.room.set_meter(meter);
+        self.budget.set_meter(meter);
     }
 
     /// See [`Dataset::set_memory_meter`].
     #[must_use]
     pub fn memory_meter(&self) -> Option<&Arc<dyn MemoryMeter>> {
-        self.room.meter()
+        self.budget.meter()
+    }
+
+    /// Sets what each request may use, instead of the default.
+    pub fn set_request_limit(&mut self, limit: RequestLimit) {
+        self.budget.set_limit(limit);
+    }
+
+    /// The work of all requests so far, in the steps of [`RequestLimit`]. A step also stands for 32 bytes of memory.
+    #[must_use]
+    pub fn steps(&self) -> u64 {
+        self.budget.steps()
+    }
+
+    /// Checks whether the node may hold replies of this size for one request.
+    ///
+    /// # Errors
+    /// The reply that replaces the last of them. Its command must be undone.
+    pub fn check_replies(&self, memory_bytes: usize) -> Result<(), Reply> {
+        let process = self.budget.meter().and_then(|meter| meter.last_measured());
+        match process.map(ProcessMemory::replies_max_bytes) {
+            Some(max_bytes) if memory_bytes > max_bytes => Err(Reply::error(format!(
+                "ERR nothing was done: the reply needs more than {} MiB, a fifth of maxmemory. Request less at a time",
+                max_bytes >> 20
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn budget(&self) -> &RequestBudget {
+        &self.budget
+    }
+
+    /// Ends the request that began with [`RequestBudget::begin`].
+    pub(crate) fn end_request(&self) {
+        self.budget.end(|| if self.slots().is_some() { self.room.grown_bytes(&self.state) } else { 0 });
     }
 
     /// The effects from now on become one entry of the log. Commands that exceed its size fail.
     pub fn begin_entry(&mut self) {
         self.room.begin_entry(self.state.memory_bytes());
+    }
+
+    /// Whether the effects since [`Dataset::begin_entry`] are too large for one entry.
+    #[must_use]
+    pub fn is_entry_full(&self) -> bool {
+        self.room.entry_len_bytes() == 0
     }
 
     /// What the current log entry can still carry.
@@ -228,13 +296,20 @@ impl Dataset {
 
     /// An effect was added to the current log entry.
     pub(crate) fn note_logged(&mut self, effect: &Effect) {
-        self.room.note(effect);
+        let (len_bytes, count) = effect.change.size();
+        self.room.note(len_bytes);
+        self.budget.note(EFFECT_LEN_BYTES + len_bytes + 2 * ELEMENT_LEN_BYTES * count);
     }
 
     /// Whether there is memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
     #[must_use]
     pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
-        self.room.reserve(&self.state, more, copied)
+        let (meter, is_shard) = (self.budget.meter().map(|meter| &**meter), self.slots().is_some());
+        let others = || match meter.filter(|_| is_shard).map(|meter| meter.reserve(0)) {
+            Some(all) => all.grown + all.running.saturating_sub(self.budget.reserved_bytes()),
+            None => 0,
+        };
+        self.room.reserve(&self.state, meter, (more, copied), others)
     }
 
     /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is used to interpret
@@ -325,6 +400,7 @@ impl Dataset {
 
     /// Adds a message, and returns how many clients will get it.
     pub(crate) fn publish(&mut self, message: Message) -> usize {
+        self.budget.note(ELEMENT_LEN_BYTES + message.channel.len() + message.payload.len());
         self.published.add(message)
     }
 

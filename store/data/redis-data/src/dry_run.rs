@@ -10,7 +10,7 @@
 use crate::command::Command;
 use crate::dataset::Dataset;
 use crate::entry::UnixMs;
-use crate::evaluate::{Outcome, Transaction};
+use crate::evaluate::{Evaluated, Outcome, Transaction};
 use crate::part::MissingKeys;
 use crate::request::Response;
 use bytes::Bytes;
@@ -77,7 +77,8 @@ impl Dataset {
         // The values belong to other parts, which check their own limits when they get the changes.
         self.tentatively_without_eviction(|dataset| {
             let put = dataset.evaluate_transaction(now, seed, &of(state));
-            if let Some(error) = replies(put.outcome).into_iter().find(Reply::is_error) {
+            let replies_to_put = replies(put.outcome).unwrap_or_else(|refusal| vec![refusal]);
+            if let Some(error) = replies_to_put.into_iter().find(Reply::is_error) {
                 return Some(Response::Replies(vec![error]));
             }
             dataset.begin_entry();
@@ -90,8 +91,12 @@ impl Dataset {
             if !missing.is_empty() {
                 return Some(MissingKeys::response(missing));
             }
-            let evaluated = evaluated?;
-            let changed = evaluated.effects.iter().flat_map(|effect| {
+            let Evaluated { outcome, effects } = evaluated?;
+            let replies = match replies(outcome) {
+                Ok(replies) => replies,
+                Err(refusal) => return Some(Response::Replies(vec![refusal])),
+            };
+            let changed = effects.iter().flat_map(|effect| {
                 let keys = effect.change.keys();
                 keys.map(|key| (effect.database, key.cloned().unwrap_or_default()))
             });
@@ -101,10 +106,15 @@ impl Dataset {
                             put the same {tag} into the names of all keys";
                 return Some(Response::Replies(vec![Reply::error(text)]));
             }
+            // Their encoding is shorter, so this is only a first check.
+            dataset.read_states(&Vec::from_iter(changed.iter().cloned()), len_max_bytes.saturating_mul(4))?;
             let messages = dataset.published().since(published).to_vec();
             let changes = keys.iter().zip(expiries).filter(|(key, _)| changed.contains(key));
-            let changes = changes.map(|(key, before)| dataset.change_to(now, key, before)).collect();
-            let response = Response::DryRun { replies: replies(evaluated.outcome), changes, messages };
+            let changes = match changes.map(|(key, before)| dataset.change_to(now, key, before)).collect() {
+                Ok(changes) => changes,
+                Err(refusal) => return Some(Response::Replies(vec![refusal])),
+            };
+            let response = Response::DryRun { replies, changes, messages };
             (response.len_bytes() <= len_max_bytes).then_some(response)
         })
     }
@@ -114,19 +124,29 @@ impl Dataset {
     }
 
     /// The command that brings a key into its current state. `before`: the expiry that it has where it is.
-    fn change_to(&self, now: UnixMs, key: &(u16, Bytes), before: Option<i64>) -> Command {
+    ///
+    /// # Errors
+    /// The reply, if there is no memory to read the value.
+    fn change_to(&self, now: UnixMs, key: &(u16, Bytes), before: Option<i64>) -> Result<Command, Reply> {
         let read = self.read_states(std::slice::from_ref(key), usize::MAX).unwrap_or_default();
         let replies: Vec<Reply> = read.iter().map(|command| self.read(now, 0, command)).collect();
+        if let Some(refusal) = replies.iter().find(|reply| reply.is_error()) {
+            return Err(refusal.clone());
+        }
         let mut change = Command::put_state(key.0, key.1.clone(), &replies);
         if before.is_some() && before == self.expiry(key) && change.arguments.len() > 4 {
             change.arguments.truncate(4);
             change.arguments.extend(KEEP_EXPIRY.map(|word| Bytes::from_static(word.as_bytes())));
         }
-        change
+        Ok(change)
     }
 }
 
-fn replies(outcome: Outcome) -> Vec<Reply> {
-    let Outcome::Reply(Reply::Array(replies)) = outcome else { unreachable!("nothing is watched") };
-    replies
+/// The replies of a transaction, or why it was refused.
+fn replies(outcome: Outcome) -> Result<Vec<Reply>, Reply> {
+    match outcome {
+        Outcome::Reply(Reply::Array(replies)) => Ok(replies),
+        Outcome::Reply(refusal) => Err(refusal),
+        Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
+    }
 }

@@ -164,16 +164,19 @@ impl Change {
         std::iter::once(self.key()).chain(to)
     }
 
-    /// The size of the values, fields and members in it.
-    pub(crate) fn content_len_bytes(&self) -> usize {
-        let sum = |all: &[Bytes]| all.iter().map(Bytes::len).sum();
-        match self {
-            Change::PutText { value, .. } | Change::SetAt { value, .. } | Change::Insert { value, .. } => {
-                value.len()
-            }
-            Change::Overwrite { bytes, .. } => bytes.len(),
+    /// The size of the names and values in it, and the number of its elements.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let sum = |all: &[Bytes]| (all.iter().map(Bytes::len).sum(), all.len());
+        let (content_len_bytes, count) = match self {
+            Change::PutText { value, .. }
+            | Change::SetAt { value, .. }
+            | Change::Insert { value, .. }
+            | Change::Overwrite { bytes: value, .. }
+            | Change::PutScore { member: value, .. }
+            | Change::Rename { to: value, .. }
+            | Change::Copy { to: value, .. } => (value.len(), 0),
             Change::PutFields { pairs, .. } => {
-                pairs.iter().map(|(field, value)| field.len() + value.len()).sum()
+                (pairs.iter().map(|(field, value)| field.len() + value.len()).sum(), pairs.len())
             }
             Change::Push { values: all, .. }
             | Change::RemoveFields { fields: all, .. }
@@ -183,10 +186,20 @@ impl Change {
             | Change::RemoveScores { members: all, .. }
             | Change::Stream { change: StreamChange::Add { pairs: all, .. }, .. } => sum(all),
             Change::PutScores { scores, .. } | Change::PutSortedSet { scores, .. } => {
-                scores.iter().map(|(member, _)| member.len()).sum()
+                (scores.iter().map(|(member, _)| member.len()).sum(), scores.len())
             }
-            _ => 0,
-        }
+            Change::RemoveBetween { ends, .. } => (ends[0].0.len() + ends[1].0.len(), 0),
+            Change::Stream { change: StreamChange::Group { group, change }, .. } => match change {
+                GroupChange::Deliver { consumer, entries, .. } => {
+                    (group.len() + consumer.len(), entries.len())
+                }
+                GroupChange::RemoveConsumer { consumer } => (group.len() + consumer.len(), 0),
+                GroupChange::Acknowledge { ids } => (group.len(), ids.len()),
+                _ => (group.len(), 0),
+            },
+            _ => (0, 0),
+        };
+        (self.key().map_or(0, Bytes::len) + content_len_bytes, count)
     }
 }
 

@@ -40,6 +40,12 @@ pub struct Evaluated {
     pub effects: Vec<Effect>,
 }
 
+impl Evaluated {
+    pub(crate) fn without_effects(reply: Reply) -> Evaluated {
+        Evaluated { outcome: Outcome::Reply(reply), effects: Vec::new() }
+    }
+}
+
 /// Commands that are evaluated atomically, if no watched key has changed.
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
@@ -59,7 +65,10 @@ impl Dataset {
         self.state().uses().begin(now.0, seed);
         let (database, arguments) = (command.database, &command.arguments[..]);
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
-        answer(&view, command.spec, read).unwrap_or_else(Reply::from)
+        self.budget().begin();
+        let answer = self.charge_arguments(command).and_then(|()| answer(&view, command.spec, read));
+        self.end_request();
+        answer.unwrap_or_else(Reply::from)
     }
 
     /// Evaluates a command and applies its effects. All random choices depend on `seed`.
@@ -68,7 +77,10 @@ impl Dataset {
     /// If the command's database does not exist.
     pub fn evaluate(&mut self, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
         let mut effects = Vec::new();
-        let outcome = match self.run(now, seed, command, &mut effects) {
+        self.budget().begin();
+        let tried = self.run(now, seed, command, &mut effects);
+        self.end_request();
+        let outcome = match tried {
             Tried::Done(reply) => Outcome::Reply(reply),
             Tried::Empty { timeout_ms, .. } => Outcome::WouldBlock { timeout_ms },
         };
@@ -76,7 +88,7 @@ impl Dataset {
     }
 
     /// Evaluates the commands in order, without blocking. If a watched key has changed, nothing is done and the reply
-    /// is null.
+    /// is null. If the commands exceed their budget together, nothing is done and the reply is an error.
     ///
     /// # Panics
     /// If a command's database does not exist.
@@ -84,8 +96,7 @@ impl Dataset {
         self.evaluate_short(now, seed, transaction, usize::MAX).expect("no answers are as long")
     }
 
-    /// The same with a limit for the size of the replies. `None` if they exceed it; the caller must
-    /// [undo](Dataset::retract) the effects then.
+    /// The same with a limit for the size of the replies. `None` if they exceed it; nothing is done then.
     ///
     /// # Panics
     /// As [`Dataset::evaluate_transaction`].
@@ -98,20 +109,64 @@ impl Dataset {
     ) -> Option<Evaluated> {
         let is_as_seen =
             |(database, key, seen): &(u16, Bytes, Version)| self.version(*database, key, now) == *seen;
-        let mut effects = Vec::new();
         if !transaction.watched.iter().all(is_as_seen) {
-            return Some(Evaluated { outcome: Outcome::Reply(Reply::NullArray), effects });
+            return Some(Evaluated::without_effects(Reply::NullArray));
         }
-        let mut seeds = Rng::new(seed);
-        let mut len_bytes = 0;
-        let replies = transaction.commands.iter().map(|command| {
+        self.budget().begin();
+        let result =
+            self.atomically(|dataset| dataset.run_all(now, seed, &transaction.commands, len_max_bytes));
+        self.end_request();
+        result.map_or_else(|failure| failure.map(|failure| Evaluated::without_effects(failure.into())), Some)
+    }
+
+    /// The error that [`Dataset::evaluate_transaction`] would return for these commands because of their budget.
+    /// Changes nothing.
+    ///
+    /// # Panics
+    /// If a command's database does not exist.
+    pub fn refusal(&mut self, now: UnixMs, seed: u64, commands: &[Command]) -> Option<Reply> {
+        self.budget().begin();
+        let undone = self.atomically(|dataset| {
+            Err::<(), _>(match dataset.run_all(now, seed, commands, usize::MAX) {
+                Ok(Evaluated { outcome: Outcome::Reply(reply), .. }) => {
+                    dataset.check_replies(reply.memory_bytes()).err()
+                }
+                Ok(_) => None,
+                Err(failure) => failure.map(Reply::from),
+            })
+        });
+        self.end_request();
+        undone.err().flatten()
+    }
+
+    /// Runs the commands of a transaction. They fail without a reason if their replies exceed `len_max_bytes`.
+    fn run_all(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        commands: &[Command],
+        len_max_bytes: usize,
+    ) -> Result<Evaluated, Option<Failure>> {
+        let (mut seeds, mut len_bytes) = (Rng::new(seed), 0);
+        let (mut replies, mut effects) = (Vec::with_capacity(commands.len()), Vec::new());
+        for command in commands {
+            let start = self.budget().begin_command();
             let (Tried::Done(reply) | Tried::Empty { otherwise: reply, .. }) =
                 self.run(now, seeds.next_u64(), command, &mut effects);
+            self.budget().check()?;
+            self.budget().end_command(start, reply.memory_bytes());
             len_bytes += reply.len_bytes();
-            (len_bytes <= len_max_bytes).then_some(reply)
-        });
-        let replies = replies.collect::<Option<Vec<Reply>>>()?;
-        Some(Evaluated { outcome: Outcome::Reply(Reply::Array(replies)), effects })
+            if len_bytes > len_max_bytes {
+                return Err(None);
+            }
+            replies.push(reply);
+        }
+        Ok(Evaluated { outcome: Outcome::Reply(Reply::Array(replies)), effects })
+    }
+
+    /// Charges what every command may do with each of its arguments.
+    fn charge_arguments(&self, command: &Command) -> Result<(), Failure> {
+        self.budget().allocate_elements(2 * command.arguments.len())
     }
 
     /// Prefetches the data for the next commands, about [`TOGETHER`] at a time. Changes nothing.
@@ -150,7 +205,9 @@ impl Dataset {
         let mut effects = Vec::new();
         let (database, arguments) = (command.database, &command.arguments[..]);
         let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
+        edit.budget().begin();
         let is_done = put_back(&mut edit, command, reply);
+        self.end_request();
         Evaluated { outcome: Outcome::Reply(Reply::flag(is_done)), effects }
     }
 
@@ -183,6 +240,9 @@ impl Dataset {
         command: &Command,
         effects: &mut Vec<Effect>,
     ) -> Tried {
+        if let Err(failure) = self.charge_arguments(command) {
+            return Tried::Done(failure.into());
+        }
         let (database, arguments) = (command.database, &command.arguments[..]);
         let first = effects.len();
         self.state().uses().begin(now.0, seed);

@@ -20,6 +20,8 @@ use quorate_resp::{Reply, glob_matches};
 
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
+/// About how many elements describe a library or a function.
+const DESCRIPTION_ELEMENTS: usize = 8;
 
 /// `FCALL`, or `FCALL_RO` if it may only read.
 pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<Shortage>) -> Answer {
@@ -38,6 +40,7 @@ pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<S
     if let Some(shortage) = rules.shortage.filter(|_| !only_reads) {
         return Ok(shortage.refusal());
     }
+    script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
     Ok(script::run(edit, (seeds, rules), |interpreter, host| interpreter.call(name, &call, host)))
@@ -67,6 +70,19 @@ pub(crate) fn manage(edit: &mut Edit<'_>, shortage: Option<Shortage>) -> Answer 
     let adds = name == "load" || name == "restore";
     if let Some(shortage) = shortage.filter(|_| adds) {
         return Ok(shortage.refusal());
+    }
+    if adds {
+        let len_bytes = rest.iter().map(Bytes::len).sum::<usize>();
+        edit.reserve(len_bytes)?;
+        edit.budget().spend(script::INTERPRETER_STEPS + script::COMPILE_STEPS * len_bytes)?;
+    }
+    if matches!(name, "dump" | "restore") {
+        edit.budget().allocate(edit.dataset.library_codes().iter().map(|code| 2 * code.len()).sum())?;
+    }
+    let parts = |library: &Library| 1 + library.functions().len();
+    if matches!(name, "list" | "stats") {
+        let count = edit.dataset.libraries().all().map(parts).sum::<usize>();
+        edit.budget().allocate_elements(DESCRIPTION_ELEMENTS * count)?;
     }
     match name {
         "load" => load(edit, rest),

@@ -8,6 +8,7 @@
 //! **Invariant:** the places are `0..len()`, and the index contains each of them once.
 
 use crate::dirty_set::DirtySet;
+use crate::reads::note_read;
 use bytes::Bytes;
 use quorate_ranking::{Index, Slot};
 use xxhash_rust::xxh3::xxh3_64;
@@ -54,11 +55,13 @@ impl<V> Named<V> {
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
+        note_read();
         self.find(name).ok().map(|place| &self.items[place].value)
     }
 
     /// The item at `place`.
     pub(crate) fn at(&self, place: usize) -> Option<(&Bytes, &V)> {
+        note_read();
         self.items.get(place).map(|item| (&item.name, &item.value))
     }
 
@@ -90,7 +93,7 @@ impl<V> Named<V> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &V)> {
-        self.items.iter().map(|item| (&item.name, &item.value))
+        self.items.iter().inspect(|_| note_read()).map(|item| (&item.name, &item.value))
     }
 
     /// Adds a name that [`Named::find`] did not find. Returns its place, which is the last one.

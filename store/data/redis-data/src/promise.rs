@@ -9,6 +9,7 @@ use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Outcome, Transaction};
 use crate::locks::{DECISION, PROMISE, TransactionId, VALID, locked_keys};
 use crate::pubsub::{Kind, Message};
+use crate::reserve::ENTRY_FULL;
 use crate::spec::Run;
 use crate::value::{Form, Value};
 use bytes::Bytes;
@@ -120,6 +121,9 @@ impl Dataset {
         let (evaluated, value) = self.tentatively(|dataset| {
             let published = dataset.published().count();
             let evaluated = dataset.evaluate_short(now, seed, transaction, len_max_bytes)?;
+            if dataset.is_entry_full() {
+                return Some((Evaluated::without_effects(ENTRY_FULL.into()), Vec::new()));
+            }
             let value = content(transaction, &evaluated.effects, dataset.published().since(published));
             Some((evaluated, value))
         })?;

@@ -265,7 +265,7 @@ pub struct Watched {
 #[derive(Clone, PartialEq, Debug)]
 pub enum Response {
     /// The reply to each command, or to a transaction. There are fewer replies than commands if those after a long
-    /// reply were [postponed](crate::Spec::may_answer_at_length); these were not executed.
+    /// reply were [postponed](crate::Spec::may_be_costly); these were not executed.
     Replies(Vec<Reply>),
     /// The keys that are watched now.
     Watching(Vec<Watched>),

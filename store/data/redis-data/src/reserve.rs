@@ -8,25 +8,41 @@
 
 use crate::command::Shortage;
 use crate::context::Edit;
+use crate::dataset::Dataset;
 use crate::failure::Failure;
+use crate::request_budget::ELEMENT_LEN_BYTES;
 use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Spec;
+use crate::value::Value;
 use bytes::Bytes;
 
-/// About how much memory an element of a collection needs beside its content.
-const ELEMENT_LEN_BYTES: usize = 64;
 /// The row of a string of this size counts as memory that is needed.
 const LONG_LEN_BYTES: usize = 1 << 20;
+/// The charge for an effect includes a copy of a shorter string.
+const COPIED_MIN_BYTES: usize = 256;
+/// The work to change a part of a string, which includes the digest of the bytes around it.
+pub(crate) const EDIT_STEPS: usize = 50;
 
-const ENTRY_FULL: Failure = Failure::fixed(
+pub(crate) const ENTRY_FULL: Failure = Failure::fixed(
     "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)",
 );
-pub(crate) const NO_MEMORY: Failure = Failure::fixed(Shortage::Memory.reason());
+static NO_MEMORY: Failure = Failure::fixed(Shortage::Memory.reason());
+
+impl Dataset {
+    /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
+    ///
+    /// # Errors
+    /// If there is not enough. The request must end then.
+    pub(crate) fn reserve_data(&mut self, more: usize, copied: usize) -> Result<(), Failure> {
+        self.budget().allocate_lasting(more)?;
+        if self.reserve(more, copied) { Ok(()) } else { Err(self.budget().refuse(&NO_MEMORY)) }
+    }
+}
 
 impl Edit<'_> {
     /// To be called before a change that creates `more` bytes which the client's request does not contain.
     pub(crate) fn reserve(&mut self, more: usize) -> Result<(), Failure> {
-        if self.dataset.reserve(more, 0) { Ok(()) } else { Err(NO_MEMORY) }
+        self.dataset.reserve_data(more, 0)
     }
 
     /// Reserves memory for a collection with these elements. The log must contain them, too.
@@ -63,7 +79,15 @@ impl Edit<'_> {
             _ if self.dataset.database(self.database).is_unwritten(key) => more,
             _ => new_len,
         };
-        if self.dataset.reserve(more, copied) { Ok(new_len) } else { Err(NO_MEMORY) }
+        // If a reply still refers to the string, the change copies it.
+        if len >= COPIED_MIN_BYTES
+            && let Some(Value::Text(text)) = self.view().peek(key).map(|entry| &entry.value)
+            && !text.bytes().is_unique()
+        {
+            self.budget().allocate_lasting(len)?;
+        }
+        self.budget().spend(EDIT_STEPS)?;
+        self.dataset.reserve_data(more, copied).map(|()| new_len)
     }
 
     /// Fails if a command adds data, and the current log entry is full or an argument is longer than a value may be.
@@ -71,7 +95,7 @@ impl Edit<'_> {
         if !spec.may_take_memory() {
             return Ok(());
         }
-        if self.dataset.entry_len_bytes() == 0 {
+        if self.dataset.is_entry_full() {
             return Err(ENTRY_FULL);
         }
         // The encoding of a value is a little longer than the value.

@@ -1,11 +1,9 @@
 //! Limits for what commands may add, and what is left of them on this replica.
 
 use crate::cache_budget::{CacheShare, ProcessMemory};
-use crate::effect::Effect;
 use crate::eviction_policy::Eviction;
 use crate::state::ReplicatedState;
 use std::fmt;
-use std::sync::Arc;
 
 /// The longest string that commands create, and the longest element, field or member. Members send each other messages
 /// of up to 64 MiB, and a write needs several times its size for a moment.
@@ -13,10 +11,32 @@ pub const VALUE_LEN_MAX_BYTES: usize = 32 << 20;
 /// The maximum size of all changes that are logged together.
 pub const ENTRY_LEN_MAX_BYTES: usize = 48 << 20;
 
-/// Measures the memory of this process.
+/// Memory of a node that a measurement may not show yet, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reservations {
+    /// Of the requests that are being evaluated.
+    pub running: u64,
+    /// Of the data that large requests have just added to shards.
+    pub grown: u64,
+}
+
+/// Measures the memory of this process, and knows what its requests are about to use.
 pub trait MemoryMeter: fmt::Debug + Send + Sync {
     /// `None` if there is no limit.
     fn measure(&self) -> Option<ProcessMemory>;
+
+    /// The result of a recent [`MemoryMeter::measure`]. This is cheap.
+    fn last_measured(&self) -> Option<ProcessMemory> {
+        self.measure()
+    }
+
+    /// Notes that a request is about to use this much more memory. Returns all reservations, including this one.
+    fn reserve(&self, len_bytes: u64) -> Reservations {
+        Reservations { running: len_bytes, grown: 0 }
+    }
+
+    /// Ends the reservations of a request, which has made the data of a shard grow by `grown_bytes`.
+    fn release(&self, _len_bytes: u64, _grown_bytes: u64) {}
 
     /// How much of their declared size the caches may use. This is cheap.
     fn cache_share(&self) -> CacheShare {
@@ -30,13 +50,17 @@ const MEASURED_BYTES: u64 = 1 << 20;
 const ROW_COPIES: usize = 2;
 /// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
 const OVERDRAFT_SHARE: u64 = 8;
+/// From this size on, new data in a shard competes with that in other shards.
+const LARGE_BYTES: u64 = 128 << 10;
+/// What other shards add on this node counts this many times. Each of the three replicas of a shard leads other
+/// shards, and may add as much at the same moment. All of that is copied to write its rows.
+const SHARDS_FACTOR: u64 = 3 * (1 + ROW_COPIES as u64);
 
 /// What is left for commands on this replica. Not part of the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Room {
     /// The limit of a cache.
     eviction: Option<Eviction>,
-    meter: Option<Arc<dyn MemoryMeter>>,
     /// What was reserved since the last measurement.
     unmeasured_bytes: u64,
     /// The largest size of the data so far. The process keeps the memory of deleted data, and uses it again.
@@ -51,7 +75,6 @@ impl Default for Room {
     fn default() -> Room {
         Room {
             eviction: None,
-            meter: None,
             unmeasured_bytes: 0,
             most_bytes: 0,
             before_bytes: 0,
@@ -70,19 +93,17 @@ impl Room {
         self.eviction
     }
 
-    pub(crate) fn set_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.meter = meter;
-    }
-
-    pub(crate) fn meter(&self) -> Option<&Arc<dyn MemoryMeter>> {
-        self.meter.as_ref()
-    }
-
     /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them. Usually this
-    /// only counts. Returns whether there is enough.
-    pub(crate) fn reserve(&mut self, state: &ReplicatedState, more: usize, copied: usize) -> bool {
+    /// only counts. Returns whether there is enough. `others`: what is reserved for the other shards of the keyspace.
+    pub(crate) fn reserve(
+        &mut self,
+        state: &ReplicatedState,
+        meter: Option<&dyn MemoryMeter>,
+        (more, copied): (usize, usize),
+        others: impl FnOnce() -> u64,
+    ) -> bool {
         let (more, unmeasured) = (more as u64, self.unmeasured_bytes + more as u64);
-        let is_measured = unmeasured + copied as u64 >= MEASURED_BYTES;
+        let is_measured = unmeasured + copied as u64 >= MEASURED_BYTES || more >= LARGE_BYTES;
         self.unmeasured_bytes = if is_measured { 0 } else { unmeasured };
         if !is_measured {
             return true;
@@ -90,7 +111,7 @@ impl Room {
         if self.eviction.is_some_and(|eviction| !eviction.fits(state, more)) {
             return false;
         }
-        let Some(ProcessMemory { max, used }) = self.meter.as_ref().and_then(|meter| meter.measure()) else {
+        let Some(ProcessMemory { max, used }) = meter.and_then(MemoryMeter::measure) else {
             return true;
         };
         let (copies, memory_bytes) = ((ROW_COPIES * copied) as u64, state.memory_bytes());
@@ -98,8 +119,9 @@ impl Room {
         let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
-        unmeasured + copies + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
-            || evicts && added + more + copies <= max / OVERDRAFT_SHARE
+        let others = if more >= LARGE_BYTES { SHARDS_FACTOR * others() } else { 0 };
+        unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
+            || evicts && added + more + copies + others <= max / OVERDRAFT_SHARE
     }
 
     /// The next effects go into a new log entry.
@@ -107,6 +129,11 @@ impl Room {
         self.entry_len_bytes = ENTRY_LEN_MAX_BYTES;
         self.before_bytes = memory_bytes;
         self.most_bytes = self.most_bytes.max(memory_bytes);
+    }
+
+    /// How much the data has grown since the current log entry began.
+    pub(crate) fn grown_bytes(&self, state: &ReplicatedState) -> u64 {
+        state.memory_bytes().saturating_sub(self.before_bytes)
     }
 
     /// What the current log entry can still carry.
@@ -119,8 +146,8 @@ impl Room {
         self.entry_len_bytes = entry_len_bytes;
     }
 
-    /// An effect was added to the current log entry.
-    pub(crate) fn note(&mut self, effect: &Effect) {
-        self.entry_len_bytes = self.entry_len_bytes.saturating_sub(effect.change.content_len_bytes());
+    /// An effect of this size was added to the current log entry.
+    pub(crate) fn note(&mut self, len_bytes: usize) {
+        self.entry_len_bytes = self.entry_len_bytes.saturating_sub(len_bytes);
     }
 }

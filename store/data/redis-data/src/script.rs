@@ -12,10 +12,9 @@ use crate::effect::Effect;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
-use crate::lua::{Host, Ran, Script, ScriptArguments, Scripts};
+use crate::lua::{Host, Ran, Script, ScriptArguments};
 use crate::part::{MissingKeys, all_parts};
 use crate::pubsub::{Kind as Channel, Message};
-use crate::reserve::NO_MEMORY;
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{Answer, Group, Script as Kind, Tried};
 use crate::table;
@@ -28,6 +27,14 @@ use std::any::Any;
 const REPEATED_LEN_MAX_BYTES: usize = 128;
 /// The length of a script's name.
 const NAME_LEN_BYTES: usize = 40;
+/// A cached script needs about this many times the memory of its text.
+const COMPILED_FACTOR: usize = 4;
+/// The work to compile a byte,
+pub(crate) const COMPILE_STEPS: usize = 4;
+/// to start a script,
+const START_STEPS: usize = 200;
+/// and to create an interpreter.
+pub(crate) const INTERPRETER_STEPS: usize = 100_000;
 const NO_SCRIPT: Failure = Failure::fixed("NOSCRIPT No matching script. Please use EVAL.");
 /// Commands of connections and servers that exist, but not for scripts.
 const NOT_FOR_SCRIPTS: [&str; 35] = [
@@ -87,20 +94,36 @@ const ONLY_FOR_CLIENTS: [&str; 12] = [
 /// Executes a command for scripts.
 pub(crate) fn evaluate(edit: &mut Edit<'_>, kind: Kind, shortage: Option<Shortage>) -> Answer {
     match kind {
-        Kind::Text { only_reads } => {
-            run_one(edit, (only_reads, shortage), |scripts, text| scripts.load(text))
-        }
+        Kind::Text { only_reads } => run_one(edit, (only_reads, shortage), load),
         // Redis finds this before other mistakes.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
-        Kind::Name { only_reads } => {
-            run_one(edit, (only_reads, shortage), |scripts, name| scripts.find(name).ok_or(NO_SCRIPT.into()))
-        }
+        Kind::Name { only_reads } => run_one(edit, (only_reads, shortage), |dataset, name| {
+            dataset.interpreter().scripts.find(name).ok_or(NO_SCRIPT.into())
+        }),
         Kind::Cache => manage(edit),
         Kind::Function { .. } | Kind::Libraries => unreachable!("`functions` handles them"),
     }
 }
 
-type ScriptOf = fn(&mut Scripts, &Bytes) -> Result<Script, Reply>;
+type ScriptOf = fn(&mut Dataset, &Bytes) -> Result<Script, Reply>;
+
+/// Caches a script. If the node has no memory for more data, the cache loses the others.
+fn load(dataset: &mut Dataset, text: &Bytes) -> Result<Script, Reply> {
+    let compiled_bytes = COMPILED_FACTOR * text.len();
+    dataset.budget().allocate(compiled_bytes)?;
+    let scripts = &mut dataset.interpreter().scripts;
+    let (loaded, script) = (scripts.loaded(), scripts.load(text)?);
+    if scripts.loaded() == loaded {
+        return Ok(script);
+    }
+    dataset.budget().note_steps((COMPILE_STEPS * text.len()) as u64);
+    if dataset.reserve(compiled_bytes, 0) {
+        return Ok(script);
+    }
+    let scripts = &mut dataset.interpreter().scripts;
+    scripts.flush();
+    scripts.load(text)
+}
 
 /// Runs the script that `script_of` finds with the first argument.
 fn run_one(
@@ -110,7 +133,7 @@ fn run_one(
 ) -> Answer {
     let (text, rest) = (edit.argument(1), &edit.arguments[3..]);
     let (keys, arguments) = split_keys(integer(edit.argument(2))?, rest)?;
-    let script = match script_of(&mut edit.dataset.interpreter().scripts, text) {
+    let script = match script_of(edit.dataset, text) {
         Ok(script) => script,
         Err(error) => return Ok(error),
     };
@@ -124,9 +147,16 @@ fn run_one(
         only_reads: must_only_read || script.only_reads(),
         shortage: shortage.filter(|_| !script.allows_growth()),
     };
+    charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
     Ok(run(edit, (seeds, rules), |interpreter, host| interpreter.scripts.run(&script, &call, host)))
+}
+
+/// Charges the start of a script. The interpreter copies its arguments.
+pub(crate) fn charge_copies(edit: &Edit<'_>) -> Result<(), Failure> {
+    edit.budget().spend(START_STEPS)?;
+    edit.budget().allocate(edit.arguments[3..].iter().map(Bytes::len).sum())
 }
 
 /// The keys and the other arguments of a script.
@@ -144,38 +174,32 @@ pub(crate) fn run(
     (seeds, rules): (Rng, Rules),
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
 ) -> Reply {
-    let was_recorded = edit.dataset.state().is_recorded();
-    if !was_recorded {
-        edit.dataset.record();
-    }
-    let (before, effects) = (edit.dataset.mark(), edit.effects.len());
-    let mut interpreter = std::mem::take(edit.dataset.interpreter());
-    let commands = Commands {
-        dataset: std::mem::replace(edit.dataset, Dataset::nowhere()),
-        effects: std::mem::take(edit.effects),
-        database: edit.database,
-        now: edit.now,
-        seeds,
-        rules,
-        missing: Vec::new(),
-    };
-    let (result, host) = work(&mut interpreter, Box::new(commands));
-    let host: Box<dyn Any> = host;
-    let commands: Box<Commands> = host.downcast().expect("a script returns its host");
-    (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
-    *edit.dataset.interpreter() = interpreter;
-    let mut result = result.map_err(Reply::from);
-    if !commands.missing.is_empty() {
-        edit.dataset.scope_mut().note_missing(commands.missing);
-        result = Err(MissingKeys::reply());
-    }
-    if result.is_err() {
-        edit.dataset.retract(before);
-        edit.effects.truncate(effects);
-    }
-    if !was_recorded {
-        edit.dataset.stop_recording();
-    }
+    let result = edit.atomically(|edit| {
+        let mut interpreter = std::mem::take(edit.dataset.interpreter());
+        let commands = Commands {
+            dataset: std::mem::replace(edit.dataset, Dataset::nowhere()),
+            effects: std::mem::take(edit.effects),
+            database: edit.database,
+            now: edit.now,
+            seeds,
+            rules,
+            missing: Vec::new(),
+            steps: 0,
+        };
+        let (result, host) = work(&mut interpreter, Box::new(commands));
+        let host: Box<dyn Any> = host;
+        let commands: Box<Commands> = host.downcast().expect("a script returns its host");
+        (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
+        *edit.dataset.interpreter() = interpreter;
+        if !commands.missing.is_empty() {
+            edit.dataset.scope_mut().note_missing(commands.missing);
+            return Err(MissingKeys::reply());
+        }
+        edit.budget().check()?;
+        let reply = result?;
+        edit.budget().allocate(reply.memory_bytes())?;
+        Ok(reply)
+    });
     result.unwrap_or_else(|refusal| refusal)
 }
 
@@ -196,10 +220,37 @@ struct Commands {
     rules: Rules,
     /// The keys of other parts that it has asked for.
     missing: Vec<(u16, Bytes)>,
+    /// The work of the last command.
+    steps: u64,
 }
 
 impl Host for Commands {
     fn call(&mut self, arguments: Vec<Bytes>) -> Reply {
+        let start = self.dataset.budget().begin_script_command();
+        let reply = self.execute(arguments);
+        // The interpreter copies the reply into its own memory.
+        self.steps = self.dataset.budget().end_command(start, 0);
+        reply
+    }
+
+    fn last_steps(&self) -> u64 {
+        self.steps
+    }
+
+    fn has_given_up(&self) -> bool {
+        !self.missing.is_empty() || self.dataset.budget().check().is_err()
+    }
+
+    fn knows(&self, arguments: &[Bytes]) -> bool {
+        let name = &arguments[0];
+        let others = ["echo", "ping", "publish", "select", "spublish", "time"];
+        table::find(name).is_some()
+            || others.iter().chain(&NOT_FOR_SCRIPTS).chain(&ONLY_FOR_CLIENTS).any(|other| is(name, other))
+    }
+}
+
+impl Commands {
+    fn execute(&mut self, arguments: Vec<Bytes>) -> Reply {
         let Some(spec) = table::find(&arguments[0]) else {
             let reply = self.call_server(&arguments);
             if !matches!(reply, Reply::Error(_)) {
@@ -234,8 +285,10 @@ impl Host for Commands {
         }
         // A short script can create long arguments.
         let len_bytes = command.arguments.iter().map(Bytes::len).sum();
-        if spec.may_take_memory() && !self.dataset.reserve(len_bytes, 0) {
-            return NO_MEMORY.into();
+        if spec.may_take_memory()
+            && let Err(failure) = self.dataset.reserve_data(len_bytes, 0)
+        {
+            return failure.into();
         }
         if self.dataset.is_blocked(&command, self.now) {
             self.dataset.meet_lock();
@@ -248,19 +301,6 @@ impl Host for Commands {
         reply
     }
 
-    fn has_given_up(&self) -> bool {
-        !self.missing.is_empty()
-    }
-
-    fn knows(&self, arguments: &[Bytes]) -> bool {
-        let name = &arguments[0];
-        let others = ["echo", "ping", "publish", "select", "spublish", "time"];
-        table::find(name).is_some()
-            || others.iter().chain(&NOT_FOR_SCRIPTS).chain(&ONLY_FOR_CLIENTS).any(|other| is(name, other))
-    }
-}
-
-impl Commands {
     /// The error if a key of this command, or of an earlier one, is in another part.
     fn lacks_keys(&mut self, command: &Command) -> Option<Reply> {
         let scope = self.dataset.scope();
@@ -298,7 +338,10 @@ impl Commands {
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
                 let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
                 let message = Message { kind, channel: channel.clone(), payload: payload.clone() };
-                Reply::count(self.dataset.publish(message))
+                match self.dataset.budget().allocate(channel.len() + payload.len()) {
+                    Ok(()) => Reply::count(self.dataset.publish(message)),
+                    Err(failure) => failure.into(),
+                }
             }
             (b"ping" | b"echo" | b"time" | b"select" | b"publish" | b"spublish", _) => wrong_count(),
             _ if NOT_FOR_SCRIPTS.iter().any(|other| is(&arguments[0], other)) => not_allowed(),
@@ -338,12 +381,15 @@ fn manage(edit: &mut Edit<'_>) -> Answer {
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("script|{name}")));
     }
+    if name == "load" {
+        return Ok(load(edit.dataset, &rest[0])
+            .map_or_else(|error| error, |script| Reply::Bulk(script.name().into())));
+    }
+    if name == "flush" {
+        edit.budget().spend(INTERPRETER_STEPS)?;
+    }
     let scripts = &mut edit.dataset.interpreter().scripts;
     match name {
-        "load" => Ok(match scripts.load(&rest[0]) {
-            Ok(script) => Reply::Bulk(script.name().into()),
-            Err(error) => error,
-        }),
         "exists" => {
             Ok(Reply::Array(rest.iter().map(|name| Reply::flag(scripts.find(name).is_some())).collect()))
         }

@@ -53,6 +53,10 @@ pub(crate) mod flag {
     pub(crate) const STALE: u16 = 1 << 7;
     pub(crate) const SKIP_MONITOR: u16 = 1 << 8;
     pub(crate) const NO_MANDATORY_KEYS: u16 = 1 << 9;
+    /// Not shown: its cost follows from the size of its arguments, although Redis does not call it fast.
+    pub(crate) const CHEAP: u16 = 1 << 14;
+    /// Not shown: it can need much work or memory, although Redis calls it fast.
+    pub(crate) const COSTLY: u16 = 1 << 15;
 }
 
 const FLAG_NAMES: [&str; 10] = [
@@ -179,10 +183,11 @@ impl Spec {
         self.flags & flag::DENYOOM != 0
     }
 
-    /// Whether it only reads, and may have a much longer reply than request. After another long reply, it is postponed.
+    /// Whether it can need much more memory or work than its arguments suggest. If the commands before it in a pipeline
+    /// were costly, it is postponed.
     #[must_use]
-    pub fn may_answer_at_length(&self) -> bool {
-        self.is_read() && self.flags & flag::FAST == 0
+    pub fn may_be_costly(&self) -> bool {
+        self.flags & (flag::FAST | flag::CHEAP) == 0 || self.flags & flag::COSTLY != 0
     }
 
     /// Whether it may block. Some options decide that, so see also [`Command::may_wait`](crate::Command::may_wait).

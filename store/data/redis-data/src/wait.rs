@@ -17,12 +17,16 @@ use crate::dataset::Dataset;
 use crate::effect::Effect;
 use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Outcome};
+use crate::request_budget::NODE_FULL;
 use crate::spec::{Group, Keys, Run};
 use crate::value::{StreamId, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// After this much work for waiting clients, each one is served only if the node has memory.
+const UNMEASURED_STEPS: u64 = 500_000;
 
 /// A waiting client, by the number of its arrival.
 #[derive(Debug)]
@@ -195,7 +199,7 @@ impl Waiting {
         seed: u64,
         effects: &[Effect],
     ) -> Vec<Served> {
-        let mut seeds = Rng::new(seed);
+        let (mut seeds, steps) = (Rng::new(seed), dataset.steps());
         let grown = |effects: &[Effect]| -> Vec<(u16, Bytes)> {
             effects.iter().filter_map(Effect::grown).map(|(database, key)| (database, key.clone())).collect()
         };
@@ -208,7 +212,13 @@ impl Waiting {
                     last = arrival;
                     let Waiter { client, command } = &self.waiters[&arrival];
                     let client = *client;
-                    let evaluated = dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key));
+                    // Each client gets a copy of new entries, and many small copies are not measured.
+                    let evaluated =
+                        if dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full() {
+                            Evaluated::without_effects(NODE_FULL.clone().into())
+                        } else {
+                            dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
+                        };
                     match (&evaluated.outcome, &queue_key) {
                         (Outcome::Reply(_), _) => {}
                         // The others in the group get nothing either.

@@ -10,7 +10,7 @@
 //! Caches evict keys instead of rejecting writes, also to make room for other keyspaces (see [`CacheBudget`]).
 
 use crate::process;
-use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, PartUsage, ProcessMemory};
+use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, PartUsage, ProcessMemory, Reservations};
 use quorate_types::Lock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 /// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, there is
 /// no room.
 const GROWTH_SHARE: u64 = 8;
+/// After this time, the measurements of all nodes show what a request has added to a shard.
+const GROWTH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Memory in use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,6 +70,12 @@ struct Inner {
     at_limit: Mutex<(Option<Usage>, CacheBudget)>,
     /// The time of the next measurement, in milliseconds.
     due_ms: AtomicU64,
+    /// The memory of the process at the last measurement, in bytes.
+    used: AtomicU64,
+    /// See [`Reservations::running`].
+    running: AtomicU64,
+    /// See [`Reservations::grown`], and since when it is counted.
+    grown: Mutex<(u64, Instant)>,
 }
 
 impl Default for Memory {
@@ -95,6 +103,9 @@ impl Memory {
             cache_share,
             at_limit,
             due_ms,
+            used: AtomicU64::new(0),
+            running: AtomicU64::new(0),
+            grown: Mutex::new((0, Instant::now())),
         }))
     }
 
@@ -125,6 +136,24 @@ impl Memory {
         if is_mine {
             self.decide(self.measure().unwrap_or(ProcessMemory { max: 0, used: 0 }), &parts());
         }
+    }
+
+    /// Counts new data of a shard. Returns all recent growth.
+    fn grow(&self, len_bytes: u64) -> u64 {
+        let (grown, since) = &mut *self.0.grown.hold();
+        if *grown == 0 || since.elapsed() > GROWTH_PERIOD {
+            (*grown, *since) = (0, Instant::now());
+        }
+        *grown += len_bytes;
+        *grown
+    }
+
+    /// Runs `work`, which needs this much memory, if the node has it.
+    pub fn with_reserved<T>(&self, len_bytes: usize, work: impl FnOnce() -> T) -> Option<T> {
+        let running = self.reserve(len_bytes as u64).running;
+        let done = self.measure().is_none_or(|process| running <= process.left_for_requests()).then(work);
+        self.release(len_bytes as u64, 0);
+        done
     }
 
     fn decide(&self, process: ProcessMemory, parts: &[PartUsage]) {
@@ -158,7 +187,24 @@ impl Memory {
 impl MemoryMeter for Memory {
     fn measure(&self) -> Option<ProcessMemory> {
         let max = Some(self.max()).filter(|max| *max > 0)?;
-        process::memory().map(|memory| ProcessMemory { max, used: memory.resident })
+        let used = process::memory()?.resident;
+        self.0.used.store(used, Ordering::Relaxed);
+        Some(ProcessMemory { max, used })
+    }
+
+    fn last_measured(&self) -> Option<ProcessMemory> {
+        let max = Some(self.max()).filter(|max| *max > 0)?;
+        Some(ProcessMemory { max, used: self.0.used.load(Ordering::Relaxed) })
+    }
+
+    fn reserve(&self, len_bytes: u64) -> Reservations {
+        let running = self.0.running.fetch_add(len_bytes, Ordering::Relaxed) + len_bytes;
+        Reservations { running, grown: self.grow(0) }
+    }
+
+    fn release(&self, len_bytes: u64, grown_bytes: u64) {
+        self.grow(grown_bytes);
+        self.0.running.fetch_sub(len_bytes, Ordering::Relaxed);
     }
 
     fn cache_share(&self) -> CacheShare {

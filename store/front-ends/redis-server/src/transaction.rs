@@ -21,7 +21,7 @@ pub(crate) struct Transaction {
     /// The database of the next command, after queued `SELECT` commands.
     pub(crate) database: u16,
     pub(crate) queued: Vec<Queued>,
-    /// The size of all arguments.
+    /// The memory of all commands.
     pub(crate) len_bytes: usize,
     /// How many commands have copies of their arguments.
     detached: usize,
@@ -40,7 +40,8 @@ impl Transaction {
             Queued::Data(command) => command.arguments(),
             Queued::ServerCommand(_, arguments) => arguments,
         };
-        self.len_bytes += arguments.iter().map(Bytes::len).sum::<usize>();
+        self.len_bytes +=
+            size_of::<Queued>() + arguments.iter().map(|one| size_of::<Bytes>() + one.len()).sum::<usize>();
         let is_taken = self.queued.len() < QUEUED_MAX && self.len_bytes <= max_len_bytes;
         if is_taken {
             self.queued.push(queued);

@@ -57,6 +57,9 @@ pub(crate) struct Wire<T> {
     pub(crate) room: Room,
     /// Other memory that the connection uses.
     beside_len_bytes: usize,
+    /// The same for its watched keys, and for its subscriptions.
+    pub(crate) watched_len_bytes: usize,
+    pub(crate) topics_len_bytes: usize,
     held: Held,
     pub(crate) received_len_bytes: u64,
     pub(crate) sent_len_bytes: u64,
@@ -73,6 +76,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             has_ended: false,
             room: Room::UNAUTHENTICATED,
             beside_len_bytes: 0,
+            watched_len_bytes: 0,
+            topics_len_bytes: 0,
             held,
             received_len_bytes: 0,
             sent_len_bytes: 0,
@@ -87,7 +92,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
 
     /// False if it is too much, and the connection is closed.
     fn count(&mut self) -> bool {
-        self.held.set(self.beside_len_bytes + self.input.buffer().len() + self.output.len())
+        let beside = self.beside_len_bytes + self.watched_len_bytes + self.topics_len_bytes;
+        self.held.set(beside + self.input.buffer().len() + self.output.len())
     }
 
     /// Waits for more input. False if there will be none.

@@ -52,6 +52,8 @@ struct Running {
     /// The requests that wait for its end. `None`: it has only a short time.
     others: Option<VecDeque<RedisRequest>>,
     must_stop: bool,
+    /// Its share of the node's memory.
+    memory_bytes: u64,
 }
 
 impl BusyLeader {
@@ -134,9 +136,15 @@ impl Supervisor for BusyLeader {
         self.steps_max
     }
 
+    fn memory_max_bytes(&self) -> usize {
+        let share = self.running.hold().as_ref().map(|running| running.memory_bytes);
+        share.and_then(|share| usize::try_from(share).ok()).unwrap_or(usize::MAX)
+    }
+
     fn may_continue(&self) -> bool {
         let mut running = self.running.hold();
-        let Some(Running { origin, began_at, confirmed_at, looked_at, others, must_stop }) = &mut *running
+        let Some(Running { origin, began_at, confirmed_at, looked_at, others, must_stop, .. }) =
+            &mut *running
         else {
             return true;
         };
@@ -167,15 +175,24 @@ impl ScriptSupervisor for BusyLeader {
         if others.is_some() {
             self.confirm(origin);
         }
-        let running =
-            Running { origin, began_at: now, confirmed_at: now, looked_at: now, others, must_stop: false };
+        let running = Running {
+            origin,
+            began_at: now,
+            confirmed_at: now,
+            looked_at: now,
+            others,
+            must_stop: false,
+            memory_bytes: self.shared.script_memory.take(),
+        };
         *self.running.hold() = Some(running);
     }
 
     fn end(&self) -> EndedScript {
-        let Some(Running { began_at, others, must_stop, .. }) = self.running.hold().take() else {
+        let Some(Running { began_at, others, must_stop, memory_bytes, .. }) = self.running.hold().take()
+        else {
             return EndedScript::default();
         };
+        self.shared.script_memory.give_back(memory_bytes);
         let is_postponed = must_stop && others.is_none();
         EndedScript { is_postponed, others: others.unwrap_or_default(), took: began_at.elapsed() }
     }

@@ -12,7 +12,7 @@ use crate::membership::MembersChanged;
 use crate::peers::{PeerSenders, Peers, Source, hear_peers, introduction};
 use crate::runner::Runner;
 use crate::shard_parts::ShardParts;
-use crate::shared::{GroupShared, NodeShared};
+use crate::shared::GroupShared;
 use crate::shared_executor::SharedExecutor;
 use crate::start_error::StartError;
 use crate::threads::Threads;
@@ -77,9 +77,9 @@ impl ExecutorThread {
     }
 
     /// Adds a replica without a leader. It executes commands on this thread, so it has no separate state machine.
-    pub fn add_replica(&mut self, opened: OpenedReplica, node: &NodeShared) -> ShardParts {
+    pub fn add_replica(&mut self, opened: OpenedReplica, setup: &MachineSetup<'_>) -> ShardParts {
         let OpenedReplica { keyspace, mut replica } = opened;
-        replica.set_audience(node.pubsub.clone());
+        replica.set_up(setup.shared.pubsub.clone(), setup.config.memory_meter.clone());
         let shared = Arc::new(GroupShared::of_replica(&replica, keyspace));
         let apply = ApplySender::new(Arc::default(), None);
         self.add(Shard::Leaderless(Box::new(replica)), shared, apply)

@@ -6,6 +6,7 @@ use crate::disk_space::DiskSpace;
 use crate::history::{History, Outcomes};
 use crate::meters::Meters;
 use crate::pubsub::PubSub;
+use crate::script_memory::ScriptMemory;
 use crate::tracer::Tracer;
 use crate::waiters::Waiters;
 use arc_swap::ArcSwap;
@@ -308,6 +309,7 @@ pub struct NodeShared {
     /// Records traces of requests, if tracing is on.
     pub tracer: Option<Tracer>,
     pub pubsub: Arc<PubSub>,
+    pub script_memory: ScriptMemory,
     pub history: History,
     /// Access it with [`NodeShared::wall_clocks`].
     wall_clocks: Mutex<WallClocks>,
@@ -343,6 +345,7 @@ impl NodeShared {
             meters: Meters::new(),
             tracer: config.tracer.clone(),
             pubsub: Arc::new(PubSub::new(clock, seeds.next_u64())),
+            script_memory: ScriptMemory::new(config.memory_meter.clone()),
             history: History::default(),
             wall_clocks: Mutex::new(WallClocks::new(me, clock.now())),
         }

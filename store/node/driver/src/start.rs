@@ -135,7 +135,7 @@ fn place(
         let (sender, connections) = mpsc::channel(1);
         let mut executor = ExecutorThread::new();
         executor.source = Some(Source::Connections(connections));
-        shards.extend(replicas.into_iter().map(|replica| executor.add_replica(replica, &setup.shared)));
+        shards.extend(replicas.into_iter().map(|replica| executor.add_replica(replica, setup)));
         executors.push(executor);
         sender
     });

@@ -17,30 +17,38 @@ fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<&'a Set>>, Fai
     keys.iter().map(|key| view.set(key)).collect()
 }
 
-/// Up to `limit` members that are in all sets.
-fn common(view: &View<'_>, keys: &[Bytes], limit: usize) -> Result<Vec<Bytes>, Failure> {
-    let sets = sets(view, keys)?;
-    let Some(mut sets) = sets.into_iter().collect::<Option<Vec<_>>>() else { return Ok(Vec::new()) };
+/// The members that are in all sets, as far as the request has steps.
+fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
+    let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
     sets.sort_by_key(|set| set.len());
-    let Some((smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
-    let is_in_all = |member: &Bytes| others.iter().all(|set| set.contains(member));
-    Ok(smallest.iter().filter(is_in_all).take(limit).collect())
+    let (budget, smallest) = (view.budget(), sets.first().copied());
+    let is_in_all =
+        move |member: &Bytes| sets[1..].iter().all(|set| budget.may_look_up(member) && set.contains(member));
+    Ok(budget.metered(smallest.into_iter().flat_map(Set::iter), |_| 2).filter(is_in_all))
 }
 
 pub(crate) fn intersection(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
-    common(view, keys, usize::MAX)
+    view.budget().collect(common(view, keys)?)
 }
 
 pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
+    let (budget, mut all) = (view.budget(), IndexSet::<_, FxBuildHasher>::default());
     let members = sets(view, keys)?.into_iter().flatten().flat_map(Set::iter);
-    Ok(members.collect::<IndexSet<_, FxBuildHasher>>().into_iter().collect())
+    for member in members.take_while(|member| budget.may_look_up(member)) {
+        if all.insert(member) {
+            budget.allocate_elements(2)?;
+        }
+    }
+    budget.check().map(|()| all.into_iter().collect())
 }
 
 pub(crate) fn difference(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
-    let sets = sets(view, keys)?;
+    let (budget, sets) = (view.budget(), sets(view, keys)?);
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
-    let is_in_none = |member: &Bytes| !others.iter().flatten().any(|set| set.contains(member));
-    Ok(first.iter().filter(is_in_none).collect())
+    let others: Vec<&Set> = others.iter().flatten().copied().collect();
+    let is_in_none =
+        |member: &Bytes| others.iter().all(|set| budget.may_look_up(member) && !set.contains(member));
+    budget.collect(budget.metered(first.iter(), |_| 2).filter(is_in_none))
 }
 
 pub(crate) fn read(view: &View<'_>, combine: Combine) -> Answer {
@@ -70,5 +78,6 @@ pub(crate) fn sintercard(view: &View<'_>) -> Answer {
         limit = at_least(value, 0, Failure::fixed("ERR LIMIT can't be negative"))?;
     }
     let limit = if limit == 0 { usize::MAX } else { limit };
-    Ok(Reply::count(common(view, keys, limit)?.len()))
+    let count = common(view, keys)?.take(limit).count();
+    view.budget().check().map(|()| Reply::count(count))
 }

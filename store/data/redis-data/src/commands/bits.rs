@@ -3,12 +3,17 @@
 use crate::argument::{integer, is};
 use crate::commands::bit_field::{Field, offset};
 use crate::context::{Edit, View};
+use crate::dataset::EFFECT_LEN_BYTES;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
+use crate::reserve::EDIT_STEPS;
 use crate::spec::Answer;
 use crate::value::Form;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
+
+/// A loop over single bytes is this many times slower than a copy.
+const BYTEWISE_FACTOR: usize = 4;
 
 /// The content of a string; empty if it does not exist.
 fn content(view: &View<'_>, key: &[u8]) -> Result<Bytes, Failure> {
@@ -97,6 +102,7 @@ pub(crate) fn bitcount(view: &View<'_>) -> Answer {
         _ => return Err(Failure::SYNTAX),
     };
     let Some((first, last)) = range else { return Ok(Reply::Integer(0)) };
+    view.budget().read(BYTEWISE_FACTOR * ((last - first) >> 3))?;
     let whole = bytes[first >> 3..=last >> 3].iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
     // The bits of the outer bytes that are not in the range.
     let before = (first & !7..first).filter(|at| bit(bytes, *at)).count();
@@ -144,6 +150,7 @@ pub(crate) fn bitpos(view: &View<'_>) -> Answer {
         return Ok(Reply::Integer(-1));
     };
     let found = first_bit(bytes, (first, last), wanted);
+    view.budget().read(BYTEWISE_FACTOR * ((found.unwrap_or(last) - first) >> 3))?;
     Ok(match found {
         Some(at) => Reply::count(at),
         // Without an end, zeros follow the string.
@@ -169,6 +176,8 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> Answer {
     let view = edit.view();
     let sources = sources.iter().map(|key| content(&view, key)).collect::<Result<Vec<_>, _>>()?;
     let len = sources.iter().map(Bytes::len).max().unwrap_or(0);
+    edit.budget().read((BYTEWISE_FACTOR * len).saturating_mul(sources.len()))?;
+    edit.budget().allocate(len)?;
     edit.reserve_text(&key, 0, (0, len))?;
     let mut value = sources[0].to_vec();
     value.resize(len, 0);
@@ -193,11 +202,14 @@ pub(crate) fn bitfield(edit: &mut Edit<'_>) -> Answer {
     let Some(last) = fields.iter().filter(|field| field.writes()).map(Field::last).max() else {
         return read_fields(&edit.view(), &fields);
     };
+    // Each field is a change of its own.
+    edit.budget().allocate(fields.len().saturating_mul(EFFECT_LEN_BYTES + key.len()))?;
+    edit.budget().spend(fields.len() * EDIT_STEPS)?;
     make_room(edit, &key, last)?;
     let mut replies = Vec::with_capacity(fields.len());
     for field in &fields {
-        let bytes = content(&edit.view(), &key)?;
-        let (reply, new) = field.apply(&bytes);
+        // A change would copy the string if this still referred to it.
+        let (reply, new) = field.apply(&content(&edit.view(), &key)?);
         replies.push(reply);
         if let Some((offset, bytes)) = new {
             edit.make(Change::Overwrite { key: key.clone(), offset, bytes: bytes.into() });

@@ -4,33 +4,42 @@ use crate::argument::{count, is, negatable};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
+use crate::request_budget::LOOKUP_STEPS;
 use crate::spec::Answer;
+use crate::value::Set;
 use bytes::Bytes;
 use quorate_resp::Reply;
-use quorate_types::Rng;
 use std::collections::BTreeSet;
 
 /// The maximum number of elements with repetition, which bounds the size of the reply.
 const REPEATS_MAX: u64 = 1 << 20;
 
 /// Random positions below `len`: up to `count` different ones, or exactly `-count` with repetition if it is negative.
-pub(super) fn places(rng: &mut Rng, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
-    let wanted = count.unsigned_abs();
+pub(super) fn places(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
+    let (wanted, mut rng) = (count.unsigned_abs(), view.rng());
     if count < 0 {
         if wanted > REPEATS_MAX {
             return Err(Failure::OUT_OF_RANGE);
         }
+        charge(view, wanted as usize)?;
         return Ok((0..wanted).map(|_| rng.below(len as u64) as usize).collect());
     }
-    Ok(distinct(rng, usize::try_from(wanted).unwrap_or(usize::MAX), len))
+    distinct(view, usize::try_from(wanted).unwrap_or(usize::MAX), len)
+}
+
+/// Charges the positions of `count` elements, and their places in the reply.
+fn charge(view: &View<'_>, count: usize) -> Result<(), Failure> {
+    view.budget().allocate_elements(count)?;
+    view.budget().spend(2 * LOOKUP_STEPS * count)
 }
 
 /// Up to `count` different random positions below `len`, all equally likely.
-fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
+fn distinct(view: &View<'_>, count: usize, len: usize) -> Result<Vec<usize>, Failure> {
+    charge(view, count.min(len))?;
     if count >= len {
-        return (0..len).collect();
+        return Ok((0..len).collect());
     }
-    let mut drawn = BTreeSet::new();
+    let (mut drawn, mut rng) = (BTreeSet::new(), view.rng());
     // Floyd's algorithm: a position that is already drawn is replaced by the newest one, which cannot have been drawn
     // yet.
     for newest in len - count..len {
@@ -39,7 +48,7 @@ fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
             drawn.insert(newest);
         }
     }
-    drawn.into_iter().collect()
+    Ok(drawn.into_iter().collect())
 }
 
 pub(crate) fn hrandfield(view: &View<'_>) -> Answer {
@@ -58,7 +67,8 @@ pub(crate) fn hrandfield(view: &View<'_>) -> Answer {
         return Err(Failure::OUT_OF_RANGE);
     }
     let Some(hash) = view.hash(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(&mut view.rng(), wanted, hash.len())?;
+    let places = places(view, wanted, hash.len())?;
+    view.budget().allocate_elements(usize::from(with_values) * places.len())?;
     let drawn = places.into_iter().filter_map(|place| hash.at(place));
     Ok(if with_values {
         let pair =
@@ -80,7 +90,7 @@ pub(crate) fn srandmember(view: &View<'_>) -> Answer {
     }
     let wanted = negatable(view.argument(2))?;
     let Some(set) = view.set(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(&mut view.rng(), wanted, set.len())?;
+    let places = places(view, wanted, set.len())?;
     Ok(Reply::Array(places.into_iter().filter_map(|place| set.at(place)).map(Reply::Bulk).collect()))
 }
 
@@ -90,9 +100,9 @@ pub(crate) fn spop(edit: &mut Edit<'_>) -> Answer {
         return Err(Failure::SYNTAX);
     }
     let wanted = edit.arguments.get(2).map(|text| count(text)).transpose()?;
-    let mut rng = edit.view().rng();
     let set = edit.view().set(&key)?;
-    let places = set.map_or(Vec::new(), |set| distinct(&mut rng, wanted.unwrap_or(1), set.len()));
+    let places = distinct(&edit.view(), wanted.unwrap_or(1), set.map_or(0, Set::len))?;
+    edit.budget().allocate_elements(3 * places.len())?;
     let members: Vec<Bytes> = places.into_iter().filter_map(|place| set?.at(place)).collect();
     edit.check_logged(members.iter())?;
     if !members.is_empty() {

@@ -18,18 +18,22 @@ use quorate_ranking::Score;
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
 
-/// The maximum number of elements.
-const ELEMENTS_MAX: usize = 2 << 20;
 /// About how much memory an element needs beside its content until the value is complete.
 const PIECE_LEN_BYTES: usize = 200;
+/// The work to read, sort and add an element.
+const PIECE_STEPS: usize = 50;
 const TOO_LARGE: Failure = Failure::fixed(
-    "ERR nothing was done: the value is too large to restore (48 MiB, 2,097,152 elements): use `quorate snapshot load`",
+    "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate snapshot load`",
 );
 const BAD_DATA: Failure = Failure::fixed("ERR Bad data format");
 
 pub(crate) fn dump(view: &View<'_>) -> Answer {
     let key = view.argument(1);
     let Some(entry) = view.entry(key) else { return Ok(Reply::Null) };
+    let len_bytes = entry.value.memory_bytes() + entry.value.other_bytes();
+    view.budget().allocate(len_bytes)?;
+    // The checksum and the elements take longer than a copy.
+    view.budget().read(8 * len_bytes)?;
     let mut writer = Writer::of_value(Vec::new());
     let held = Held { key, value: &entry.value, expires_at_ms: None };
     let written = held.write(&mut writer, view.dataset.ahead_ms()).and_then(|()| writer.finish());
@@ -134,10 +138,11 @@ fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Piece>, Failure> {
         if len_bytes > VALUE_LEN_MAX_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        if pieces.len() > ELEMENTS_MAX {
-            return Err(TOO_LARGE);
-        }
-        edit.reserve(PIECE_LEN_BYTES + len_bytes)?;
+        edit.reserve(match &piece {
+            Piece::Command(words) => words.iter().map(|word| PIECE_LEN_BYTES / 2 + word.len()).sum(),
+            _ => PIECE_LEN_BYTES + len_bytes,
+        })?;
+        edit.budget().spend(PIECE_STEPS)?;
         pieces.push(piece);
     }
 }

@@ -70,6 +70,8 @@ pub(crate) fn hexists(view: &View<'_>) -> Answer {
 /// Converts all fields and values with `convert`.
 fn all<T>(view: &View<'_>, convert: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<T>, Failure> {
     let hash = view.hash(view.argument(1))?;
+    let elements = size_of::<T>() / size_of::<Reply>();
+    view.budget().allocate_elements(elements * hash.map_or(0, crate::value::Hash::len))?;
     let fields = hash.into_iter().flat_map(crate::value::Hash::iter);
     Ok(fields.map(|(field, value)| convert(field, value)).collect())
 }
@@ -107,14 +109,17 @@ pub(crate) fn hincrby(edit: &mut Edit<'_>) -> Answer {
 }
 
 pub(crate) fn hincrbyfloat(edit: &mut Edit<'_>) -> Answer {
+    edit.budget().spend(Wide::steps(edit.argument(3)))?;
     let amount = Wide::parse(edit.argument(3)).ok_or(Failure::NOT_FLOAT)?;
     if amount.is_infinite() {
         return Err(Failure::fixed("ERR value is NaN or Infinity"));
     }
     let value = current(edit)?;
+    edit.budget().spend(value.as_deref().map_or(0, Wide::steps))?;
     let value = Wide::parse(value.as_deref().unwrap_or(b"0"));
     let value = value.ok_or(Failure::fixed("ERR hash value is not a float"))?;
     let sum = Bytes::from(value.add(amount).ok_or(Failure::INFINITE)?.text());
+    edit.budget().spend(Wide::steps(&sum))?;
     put_one(edit, sum.clone());
     Ok(Reply::Bulk(sum))
 }

@@ -25,6 +25,8 @@ const DENSE_LEN_BYTES: usize = HEADER_LEN_BYTES + REGISTERS * 6 / 8;
 const SPARSE_LEN_MAX_BYTES: usize = HEADER_LEN_BYTES + 3000;
 /// The highest value that the short form can have.
 const SPARSE_VALUE_MAX: u8 = 32;
+/// The work to read, merge, count and write all registers.
+const REGISTERS_STEPS: usize = REGISTERS / 8;
 const ALPHA: Double = 0.721_347_520_444_481_7;
 
 const NOT_ONE: Failure = Failure::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
@@ -63,6 +65,7 @@ impl Registers {
 
     /// Reads the string under a key; `None` if there is none.
     fn read(view: &View<'_>, key: &[u8]) -> Result<Option<Registers>, Failure> {
+        view.budget().spend(REGISTERS_STEPS)?;
         let Some(text) = view.text(key)? else { return Ok(None) };
         let bytes = text.bytes();
         let body = bytes.get(HEADER_LEN_BYTES..).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::keys::memory_bytes;
 use crate::spec::Answer;
 use bytes::Bytes;
-use quorate_resp::{Reply, glob_matches};
+use quorate_resp::Reply;
 
 pub(crate) fn del(edit: &mut Edit<'_>) -> Answer {
     let keys = &edit.arguments[1..];
@@ -92,7 +92,8 @@ pub(crate) fn copy(edit: &mut Edit<'_>) -> Answer {
         return Ok(Reply::Integer(0));
     }
     leaderboard::check_stays(&edit.view(), key)?;
-    let copied_bytes = edit.view().peek(key).map_or(0, |entry| memory_bytes(to, entry));
+    let copied_bytes =
+        edit.view().peek(key).map_or(0, |entry| memory_bytes(to, entry) + entry.value.other_bytes());
     edit.reserve(copied_bytes)?;
     edit.make(Change::Copy { key: key.clone(), to_database, to: to.clone() });
     Ok(Reply::Integer(1))
@@ -116,9 +117,9 @@ pub(crate) fn shift(edit: &mut Edit<'_>) -> Answer {
 
 pub(crate) fn keys(view: &View<'_>) -> Answer {
     let pattern = view.argument(1);
-    let all = view.dataset.keys(view.database, view.now);
-    let found = all.filter(|key| glob_matches(pattern, key)).map(|key| Reply::Bulk(key.clone()));
-    Ok(Reply::Array(found.collect()))
+    let all = view.budget().metered(view.keys().iter(), |_| 2);
+    let found = all.filter(|(key, entry)| !entry.is_expired(view.now) && view.budget().matches(pattern, key));
+    view.budget().collect(found.map(|(key, _)| Reply::Bulk(key.clone()))).map(Reply::Array)
 }
 
 pub(crate) fn randomkey(view: &View<'_>) -> Answer {
@@ -128,14 +129,15 @@ pub(crate) fn randomkey(view: &View<'_>) -> Answer {
     }
     let start = view.rng().below(database.len() as u64) as usize;
     // Start there and wrap around, until a key that has not expired.
-    let places = (start..database.len()).chain(0..start);
+    let places = view.budget().metered((start..database.len()).chain(0..start), |_| 1);
     let found = places.filter_map(|place| database.at(place)).find(|(_, entry)| !entry.is_expired(view.now));
-    Ok(found.map(|(key, _)| key.clone()).into())
+    view.budget().check().map(|()| found.map(|(key, _)| key.clone()).into())
 }
 
 pub(crate) fn dbsize(view: &View<'_>) -> Answer {
     let database = view.keys();
-    Ok(Reply::count(database.len() - database.due(view.now).count()))
+    let expired = view.budget().metered(database.due(view.now), |_| 1).count();
+    view.budget().check().map(|()| Reply::count(database.len() - expired))
 }
 
 /// Accepts the options `SYNC` and `ASYNC`, which make no difference here.

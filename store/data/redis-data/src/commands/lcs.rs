@@ -59,6 +59,10 @@ pub(crate) fn lcs(view: &View<'_>) -> Answer {
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));
     }
+    view.budget().allocate(cells * size_of::<u32>())?;
+    // Each common byte can be a match of its own.
+    view.budget().allocate_elements(8 * a.len().min(b.len()))?;
+    view.budget().spend(cells / 4)?;
     let lens = lens(&a, &b);
     let len = lens[cells - 1] as usize;
     if options.wants_len {

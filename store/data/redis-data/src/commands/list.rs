@@ -4,10 +4,33 @@ use crate::argument::{at_least, integer, is, place, range};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
+use crate::request_budget::STEP_LEN_BYTES;
 use crate::spec::Answer;
 use crate::value::{End, List};
 use bytes::Bytes;
 use quorate_resp::Reply;
+
+/// The search for a position skips this many elements in a step.
+const SKIPPED_PER_STEP: usize = 64;
+
+/// The work to find a position, from the nearer end.
+fn steps_to(index: i64, len: usize) -> usize {
+    let index = usize::try_from(index).unwrap_or(0);
+    index.min(len.saturating_sub(index)) / SKIPPED_PER_STEP
+}
+
+/// The distances from `end` of the elements that are equal to `value`, among the first `count`, as far as the request
+/// has steps.
+fn find<'a>(
+    view: &View<'a>,
+    (list, end, count): (&'a List, End, usize),
+    value: &'a Bytes,
+) -> impl Iterator<Item = usize> + use<'a> {
+    let steps =
+        |element: &&Bytes| 1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 };
+    let elements = view.budget().metered(list.iter_from(end).take(count), steps);
+    elements.enumerate().filter(move |(_, element)| *element == value).map(|(distance, _)| distance)
+}
 
 /// Pushes the values after the key. Returns the new length.
 pub(crate) fn push(edit: &mut Edit<'_>, end: End, only_if_present: bool) -> Answer {
@@ -28,6 +51,7 @@ pub(crate) fn llen(view: &View<'_>) -> Answer {
 pub(crate) fn lindex(view: &View<'_>) -> Answer {
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Null) };
     let index = place(integer(view.argument(2))?, list.len());
+    view.budget().spend(steps_to(index, list.len()))?;
     Ok(usize::try_from(index).ok().and_then(|index| list.at(index)).cloned().into())
 }
 
@@ -35,6 +59,7 @@ pub(crate) fn lset(edit: &mut Edit<'_>) -> Answer {
     let key = edit.argument(1).clone();
     let len = edit.view().list(&key)?.map(List::len).ok_or(Failure::NO_SUCH_KEY)?;
     let index = place(integer(edit.argument(2))?, len);
+    edit.budget().spend(steps_to(index, len))?;
     let index = usize::try_from(index).ok().filter(|index| *index < len);
     let index = index.ok_or(Failure::fixed("ERR index out of range"))?;
     edit.make(Change::SetAt { key, index, value: edit.argument(3).clone() });
@@ -45,6 +70,8 @@ pub(crate) fn lrange(view: &View<'_>) -> Answer {
     let (start, end) = (integer(view.argument(2))?, integer(view.argument(3))?);
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let (start, len) = range(start, end, list.len());
+    view.budget().spend(steps_to(start as i64, list.len()))?;
+    view.budget().allocate_elements(len)?;
     Ok(Reply::Array(list.range(start, len).cloned().map(Reply::Bulk).collect()))
 }
 
@@ -65,9 +92,10 @@ pub(crate) fn lrem(edit: &mut Edit<'_>) -> Answer {
     let limit =
         if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };
     let end = if count < 0 { End::Right } else { End::Left };
-    let found = list.iter_from(end).enumerate().filter(|(_, element)| *element == value).take(limit);
+    let found = find(&edit.view(), (list, end, usize::MAX), value).take(limit);
     let mut indices: Vec<usize> =
-        found.map(|(step, _)| if end == End::Left { step } else { list.len() - 1 - step }).collect();
+        found.map(|step| if end == End::Left { step } else { list.len() - 1 - step }).collect();
+    edit.budget().check()?;
     indices.sort_unstable();
     let removed = indices.len();
     if removed > 0 {
@@ -85,8 +113,8 @@ pub(crate) fn linsert(edit: &mut Edit<'_>) -> Answer {
     let key = edit.argument(1).clone();
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
     let len = list.len();
-    let Some(pivot) = list.iter().position(|element| element == edit.argument(3)) else {
-        return Ok(Reply::Integer(-1));
+    let Some(pivot) = find(&edit.view(), (list, End::Left, len), edit.argument(3)).next() else {
+        return edit.budget().check().map(|()| Reply::Integer(-1));
     };
     edit.make(Change::Insert { key, index: pivot + behind, value: edit.argument(4).clone() });
     Ok(Reply::count(len + 1))
@@ -136,15 +164,14 @@ pub(crate) fn lpos(view: &View<'_>) -> Answer {
     // In Redis, negating the lowest rank overflows, so it skips nothing.
     let skipped = search.rank.checked_abs().map_or(0, |rank| rank - 1);
     let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-    let found = list.iter_from(end).take(seen).enumerate().filter(|(_, element)| *element == value);
-    let places = found.skip(skipped).map(|(step, _)| match end {
+    let places = find(view, (list, end, seen), value).skip(skipped).map(|step| match end {
         End::Left => step,
         End::Right => list.len() - 1 - step,
     });
-    let mut places = places.map(Reply::count);
+    let count = search.count.map_or(1, |count| if count == 0 { usize::MAX } else { count });
+    let mut places = view.budget().collect(places.take(count).map(Reply::count))?;
     Ok(match search.count {
-        None => places.next().unwrap_or(Reply::Null),
-        Some(0) => Reply::Array(places.collect()),
-        Some(count) => Reply::Array(places.take(count).collect()),
+        None => places.pop().unwrap_or(Reply::Null),
+        Some(_) => Reply::Array(places),
     })
 }

@@ -13,6 +13,7 @@ use quorate_resp::Reply;
 /// Removes up to `count` elements from an existing list.
 fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<Bytes>, Failure> {
     let list = edit.view().list(key)?;
+    edit.budget().allocate_elements(2 * list.map_or(0, |list| list.len().min(count)))?;
     let taken: Vec<Bytes> =
         list.into_iter().flat_map(|list| list.iter_from(end)).take(count).cloned().collect();
     if !taken.is_empty() {
@@ -56,6 +57,8 @@ fn shift(edit: &mut Edit<'_>, from: End, onto: End) -> Result<Option<Bytes>, Fai
     let Some(list) = edit.view().list(key)? else { return Ok(None) };
     let len = list.len();
     edit.view().list(to)?;
+    // The element is copied, and logged.
+    edit.budget().allocate(list.iter_from(from).next().map_or(0, |element| 2 * element.len()))?;
     if key == to && len == 1 {
         // The list must not be deleted with its expiry while its only element is being moved.
         let value = list_first(edit, key)?;

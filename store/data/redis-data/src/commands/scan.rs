@@ -6,9 +6,10 @@
 use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
+use crate::request_budget::{ELEMENT_LEN_BYTES, LOOKUP_STEPS};
 use crate::spec::Answer;
 use bytes::Bytes;
-use quorate_resp::{Double, Reply, double_text, glob_matches, put_integer};
+use quorate_resp::{Double, Reply, double_text, put_integer};
 
 /// The default number of names in a step.
 const COUNT_DEFAULT: usize = 10;
@@ -44,8 +45,12 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn takes(&self, name: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob_matches(pattern, name))
+    /// Whether the reply gets this name, which then needs `len_bytes` of memory.
+    fn takes(&self, view: &View<'_>, name: &[u8], len_bytes: usize) -> bool {
+        let budget = view.budget();
+        budget.spend(LOOKUP_STEPS).is_ok()
+            && self.pattern.is_none_or(|pattern| budget.matches(pattern, name))
+            && budget.allocate(len_bytes).is_ok()
     }
 }
 
@@ -64,7 +69,8 @@ fn cursor(text: &[u8]) -> Result<u64, Failure> {
     Ok(if is_negative { value.wrapping_neg() } else { value })
 }
 
-fn scan_reply(next: u64, items: Vec<Reply>) -> Answer {
+fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> Answer {
+    view.budget().check()?;
     Ok(Reply::Array(vec![Reply::Bulk(next.to_string().into()), Reply::Array(items)]))
 }
 
@@ -74,37 +80,37 @@ pub(crate) fn scan(view: &View<'_>) -> Answer {
     let mut items = Vec::new();
     let next = view.keys().walk(cursor, options.count, |key, entry| {
         let kind_fits = options.kind.is_none_or(|kind| is(kind, entry.value.kind()));
-        if !entry.is_expired(view.now) && kind_fits && options.takes(key) {
+        if options.takes(view, key, ELEMENT_LEN_BYTES) && kind_fits && !entry.is_expired(view.now) {
             items.push(Reply::Bulk(key.clone()));
         }
     });
-    scan_reply(next, items)
+    scan_reply(view, next, items)
 }
 
 pub(crate) fn hscan(view: &View<'_>) -> Answer {
     let cursor = cursor(view.argument(2))?;
-    let Some(hash) = view.hash(view.argument(1))? else { return scan_reply(0, Vec::new()) };
+    let Some(hash) = view.hash(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;
     let mut items = Vec::new();
     let next = hash.walk(cursor, options.count, |field, value| {
-        if options.takes(field) {
+        if options.takes(view, field, 2 * ELEMENT_LEN_BYTES) {
             items.extend([Reply::Bulk(field.clone()), Reply::Bulk(value.clone())]);
         }
     });
-    scan_reply(next, items)
+    scan_reply(view, next, items)
 }
 
 pub(crate) fn sscan(view: &View<'_>) -> Answer {
     let cursor = cursor(view.argument(2))?;
-    let Some(set) = view.set(view.argument(1))? else { return scan_reply(0, Vec::new()) };
+    let Some(set) = view.set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;
     let mut items = Vec::new();
     let next = set.walk(cursor, options.count, |member| {
-        if options.takes(&member) {
+        if options.takes(view, &member, ELEMENT_LEN_BYTES) {
             items.push(Reply::Bulk(member));
         }
     });
-    scan_reply(next, items)
+    scan_reply(view, next, items)
 }
 
 /// A score in the reply of a scan. In small sorted sets, Redis prints whole numbers with all their digits.
@@ -121,14 +127,14 @@ fn score_text(score: Double, is_packed: bool) -> Vec<u8> {
 
 pub(crate) fn zscan(view: &View<'_>) -> Answer {
     let cursor = cursor(view.argument(2))?;
-    let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(0, Vec::new()) };
+    let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;
     let mut items = Vec::new();
     let next = set.scan(cursor, options.count, |member, score| {
-        if options.takes(member) {
+        if options.takes(view, member, 3 * ELEMENT_LEN_BYTES + member.len()) {
             let score = Bytes::from(score_text(score.get(), set.is_packed()));
             items.extend([Reply::Bulk(Bytes::copy_from_slice(member)), Reply::Bulk(score)]);
         }
     });
-    scan_reply(next, items)
+    scan_reply(view, next, items)
 }

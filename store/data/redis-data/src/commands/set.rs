@@ -53,5 +53,6 @@ pub(crate) fn smismember(view: &View<'_>) -> Answer {
 
 pub(crate) fn smembers(view: &View<'_>) -> Answer {
     let set = view.set(view.argument(1))?;
+    view.budget().allocate_elements(set.map_or(0, crate::value::Set::len))?;
     Ok(Reply::Set(set.into_iter().flat_map(crate::value::Set::iter).map(Reply::Bulk).collect()))
 }

@@ -5,6 +5,7 @@ use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::parse_sort_score;
+use crate::request_budget::{LOOKUP_STEPS, STEP_LEN_BYTES};
 use crate::spec::Answer;
 use crate::value::{End, Value};
 use bytes::Bytes;
@@ -31,7 +32,11 @@ impl<'a> Pattern<'a> {
         })
     }
 
+    /// `None` also if the request has no steps left.
     fn value(&self, view: &View<'_>, element: &[u8]) -> Option<Bytes> {
+        let len_bytes =
+            self.before.len() + element.len() + self.after.len() + self.field.map_or(0, <[u8]>::len);
+        view.budget().spend(2 * (LOOKUP_STEPS + len_bytes / STEP_LEN_BYTES)).ok()?;
         let key = [self.before, element, self.after].concat();
         match (&view.entry(&key)?.value, self.field) {
             (Value::Text(text), None) => Some(text.bytes().clone()),
@@ -122,12 +127,13 @@ pub(crate) fn reads_computed_keys(arguments: &[Bytes]) -> bool {
 
 /// The elements in their order, and whether that order means anything.
 fn elements(view: &View<'_>) -> Result<(Vec<Bytes>, bool), Failure> {
+    let budget = view.budget();
     Ok(match view.entry(view.argument(1)).map(|entry| &entry.value) {
         None => (Vec::new(), true),
-        Some(Value::List(list)) => (list.iter().cloned().collect(), true),
-        Some(Value::Set(set)) => (set.iter().collect(), false),
+        Some(Value::List(list)) => (budget.collect(list.iter().cloned())?, true),
+        Some(Value::Set(set)) => (budget.collect(set.iter())?, false),
         Some(Value::SortedSet(set)) => {
-            (set.iter().map(|(member, _)| Bytes::copy_from_slice(member)).collect(), true)
+            (set.iter().map(|(member, _)| budget.copy(member)).collect::<Result<_, _>>()?, true)
         }
         Some(_) => return Err(Failure::WRONG_TYPE),
     })
@@ -135,6 +141,8 @@ fn elements(view: &View<'_>) -> Result<(Vec<Bytes>, bool), Failure> {
 
 fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure> {
     let (mut all, has_order) = elements(view)?;
+    // Each element gets a key, and sorting needs a buffer.
+    view.budget().allocate_elements(2 * all.len())?;
     // What is stored must not depend on the order of a hash table.
     let is_unsorted = options.is_unsorted && (has_order || options.store.is_none());
     let order = |ordering: Ordering| if options.is_descending { ordering.reverse() } else { ordering };
@@ -148,16 +156,19 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
         }
     } else if options.is_alphabetic || options.is_unsorted {
         let mut keyed: Vec<_> = all.into_iter().map(|element| (value(&element), element)).collect();
+        view.budget().sort(keyed.len(), keyed.iter().flat_map(|(key, _)| key).map(Bytes::len).sum())?;
         keyed.sort_by(|(one, _), (other, _)| order(one.cmp(other)));
         all = keyed.into_iter().map(|(_, element)| element).collect();
     } else {
         let score = |element: &Bytes| -> Result<Score, Failure> {
             let text = value(element).unwrap_or_default();
+            view.budget().spend(LOOKUP_STEPS + text.len())?;
             parse_sort_score(&text)
                 .ok_or(Failure::fixed("ERR One or more scores can't be converted into double"))
         };
         let keyed = all.into_iter().map(|element| Ok((score(&element)?, element)));
         let mut keyed = keyed.collect::<Result<Vec<_>, Failure>>()?;
+        view.budget().sort(keyed.len(), keyed.iter().map(|(_, element)| element.len()).sum())?;
         keyed.sort_by(|one, other| order(one.cmp(other)));
         all = keyed.into_iter().map(|(_, element)| element).collect();
     }
@@ -179,7 +190,9 @@ fn results(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Option<Bytes>>,
             Get::Nothing => None,
         })
     };
-    Ok(sorted.iter().flat_map(get).collect())
+    view.budget().allocate_elements(sorted.len().saturating_mul(2 * options.get.len()))?;
+    let results = sorted.iter().flat_map(get).collect();
+    view.budget().check().map(|()| results)
 }
 
 fn listed(results: Vec<Option<Bytes>>) -> Reply {

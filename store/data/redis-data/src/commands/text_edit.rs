@@ -71,9 +71,11 @@ pub(crate) fn decrby(edit: &mut Edit<'_>) -> Answer {
 pub(crate) fn incrbyfloat(edit: &mut Edit<'_>) -> Answer {
     let key = edit.argument(1).clone();
     let value = edit.view().text(&key)?.map(|text| text.bytes().clone());
+    edit.budget().spend(value.as_deref().map_or(0, Wide::steps) + Wide::steps(edit.argument(2)))?;
     let value = Wide::parse(value.as_deref().unwrap_or(b"0")).ok_or(Failure::NOT_FLOAT)?;
     let amount = Wide::parse(edit.argument(2)).ok_or(Failure::NOT_FLOAT)?;
     let sum = Bytes::from(value.add(amount).ok_or(Failure::INFINITE)?.text());
+    edit.budget().spend(Wide::steps(&sum))?;
     edit.make(Change::PutText { key, value: sum.clone(), form: Form::Printed, expiry: Expiry::Kept });
     Ok(Reply::Bulk(sum))
 }

@@ -74,23 +74,24 @@ fn put_group<W: Write>(
     group: &StreamGroup,
     ahead_ms: i64,
 ) -> io::Result<()> {
-    let (position, all) = (group.position(), || group.pending_from(StreamId::MIN));
+    let position = group.position();
     let unix_ms = |at_ms: i64| at_ms.saturating_add(ahead_ms).to_le_bytes();
     writer.string(name)?;
     put_id(writer, position.last)?;
     writer.length(position.read.unwrap_or(UNKNOWN))?;
     writer.length(group.pending_len() as u64)?;
-    for entry in all() {
+    for entry in group.pending_from(StreamId::MIN) {
         writer.put(&raw(entry.id))?;
         writer.put(&unix_ms(entry.delivered_ms))?;
         writer.length(entry.deliveries)?;
     }
     writer.length(group.consumers().len() as u64)?;
+    let mut pending = group.pending_by_consumer();
     for (name, consumer) in group.consumers() {
         writer.string(name)?;
         writer.put(&unix_ms(consumer.seen_ms))?;
         writer.length(consumer.pending as u64)?;
-        for entry in all().filter(|entry| entry.consumer == *name) {
+        for entry in pending.remove(name).unwrap_or_default() {
             writer.put(&raw(entry.id))?;
         }
     }

@@ -23,6 +23,11 @@ pub trait Supervisor: Send + Sync {
     /// How many steps a script may take. A step is about one instruction.
     fn steps_max(&self) -> u64;
 
+    /// How much memory the node has for the interpreter of the script that begins now, in bytes.
+    fn memory_max_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Whether the running script may continue. Otherwise, it is stopped. This is called every few microseconds, and
     /// before each command of the script.
     fn may_continue(&self) -> bool;
@@ -128,6 +133,11 @@ impl Budget {
         self.steps.store(steps, Ordering::Relaxed);
         self.has_begun.store(true, Ordering::Relaxed);
         self.is_killed.store(false, Ordering::Relaxed);
+    }
+
+    /// See [`Supervisor::memory_max_bytes`].
+    pub(crate) fn memory_max_bytes(&self) -> usize {
+        self.supervisor.as_ref().map_or(usize::MAX, |supervisor| supervisor.memory_max_bytes())
     }
 
     /// Counts steps.

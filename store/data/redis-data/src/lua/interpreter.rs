@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 /// The memory of an interpreter, with everything that the last scripts left.
 const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
 /// If this much more is in use after a script than after the last collection, the garbage collector runs.
-const COLLECT_LEN_BYTES: usize = 16 << 20;
+const COLLECT_LEN_BYTES: usize = 4 << 20;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
 
@@ -179,7 +179,7 @@ impl Interpreter {
         work: impl FnOnce() -> mlua::Result<(bool, Value)>,
     ) -> Ran {
         self.seed.store(seed, Ordering::Relaxed);
-        self.budget.begin();
+        self.begin();
         self.json.reset();
         *self.current.get() = Some(Session { host, protocol: Protocol::Resp2 });
         let result = work();
@@ -200,6 +200,15 @@ impl Interpreter {
         (self.collect().and(reply), host)
     }
 
+    /// Sets the limits of a script.
+    fn begin(&self) {
+        self.budget.begin();
+        let kept = self.used_len_bytes.load(Ordering::Relaxed);
+        let limit = self.budget.memory_max_bytes().saturating_add(kept + COLLECT_LEN_BYTES);
+        // This fails only for an interpreter with another allocator.
+        let _ = self.lua.set_memory_limit(limit.min(MEMORY_MAX_LEN_BYTES));
+    }
+
     /// Frees the memory that scripts have left, if it is much. What cached scripts need stays.
     fn collect(&self) -> Result<(), Stopped> {
         let kept = self.used_len_bytes.load(Ordering::Relaxed);
@@ -215,7 +224,7 @@ impl Interpreter {
     /// # Errors
     /// The message of an error in the library, or that it was stopped. Then the interpreter must not be used again.
     pub(crate) fn load_library(&self, body: &Function) -> Result<Result<(), Vec<u8>>, Stopped> {
-        self.budget.begin();
+        self.begin();
         let run = || -> mlua::Result<(bool, Value)> {
             body.set_environment(self.libraries.raw_get("globals")?)?;
             let redis: Table = self.globals.raw_get("redis")?;

@@ -43,6 +43,11 @@ pub trait Host: Any + Send {
     /// Executes a command. An error is a reply, too.
     fn call(&mut self, arguments: Vec<Bytes>) -> Reply;
 
+    /// The work of the last command, in the steps of a script.
+    fn last_steps(&self) -> u64 {
+        0
+    }
+
     /// Whether there is such a command.
     fn knows(&self, arguments: &[Bytes]) -> bool;
 

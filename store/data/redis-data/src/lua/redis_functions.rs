@@ -80,6 +80,8 @@ pub(crate) fn table(lua: &Lua, current: &Current) -> mlua::Result<Table> {
 impl Session {
     fn execute(&mut self, command: Vec<Bytes>, budget: &Budget) -> Reply {
         let reply = self.host.call(command);
+        // If none are left, the next instructions stop the script.
+        let _ = budget.spend(self.host.last_steps());
         if reply.is_error() && self.host.has_given_up() {
             budget.kill();
         }

@@ -138,6 +138,11 @@ impl Scripts {
         self.cached.get(&digest).map(|cached| Script { digest, declared: cached.declared })
     }
 
+    /// A number that changes when a script is compiled or run.
+    pub(crate) fn loaded(&self) -> u64 {
+        self.uses
+    }
+
     /// Forgets all scripts.
     pub fn flush(&mut self) {
         *self = Scripts { supervisor: self.supervisor.clone(), ..Scripts::default() };

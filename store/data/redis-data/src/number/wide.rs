@@ -49,6 +49,14 @@ impl Wide {
         (!is_lost).then_some(Wide(number))
     }
 
+    /// About how many steps it takes to parse or print `text`. An exponent can stand for thousands of digits.
+    pub(crate) fn steps(text: &[u8]) -> usize {
+        let text = &text[..text.len().min(TEXT_LEN_MAX_BYTES)];
+        let exponent = text.iter().rev().position(|byte| matches!(byte, b'e' | b'E'));
+        let digits = if exponent.is_some_and(|len| len > 3) { TEXT_LEN_MAX_BYTES } else { text.len() };
+        50 + digits * digits / 100
+    }
+
     pub(crate) fn is_infinite(self) -> bool {
         self.0.is_infinite()
     }

@@ -6,7 +6,7 @@ use crate::pubsub::notifications::Notifications;
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::{Kind, Message, Topic};
 use crate::pubsub::tracked_keys::TrackedKeys;
-use quorate_resp::glob_matches;
+use quorate_resp::GlobMatcher;
 use quorate_types::{Bytes, NodeId, Time};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +119,8 @@ impl Broker {
         let same = self.topics[message.kind as usize].get(&message.channel);
         let patterns = (message.kind == Kind::Channel).then_some(&self.topics[Kind::Pattern as usize]);
         let patterns = patterns.into_iter().flatten();
-        let matching = patterns.filter(|(pattern, _)| glob_matches(pattern, &message.channel));
+        let mut matcher = GlobMatcher::default();
+        let matching = patterns.filter(move |(pattern, _)| matcher.matches(pattern, &message.channel));
         same.into_iter()
             .map(|audience| (None, audience))
             .chain(matching.map(|(name, audience)| (Some(name), audience)))
@@ -164,6 +165,12 @@ impl Broker {
         let all = self.topics[kind as usize].iter();
         let all = all.map(|(name, audience)| (name, self.clients(audience)));
         all.filter(|(_, count)| *count > 0)
+    }
+
+    /// How many different patterns the clients of all nodes have. Each message is compared with all of them.
+    #[must_use]
+    pub fn patterns(&self) -> usize {
+        self.topics[Kind::Pattern as usize].len()
     }
 
     /// The number of subscribers of a topic.

@@ -7,6 +7,7 @@ use super::chunks::Chunks;
 use super::digest::{Sequence, Share};
 use super::parts::Parts;
 use crate::incarnation::Incarnation;
+use crate::reads::note_read;
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader};
 
@@ -96,7 +97,7 @@ impl List {
             Form::Short(chunk) => (Some(chunk), None),
             Form::Long(chunks) => (None, Some(chunks.iter())),
         };
-        short.into_iter().chain(long.into_iter().flatten()).flat_map(Chunk::iter)
+        short.into_iter().chain(long.into_iter().flatten()).flat_map(Chunk::iter).inspect(|_| note_read())
     }
 
     /// All elements, the one at `end` first.
@@ -111,7 +112,7 @@ impl List {
             Form::Short(chunk) => (Some(chunk.from(start.min(chunk.len()))), None),
             Form::Long(chunks) => (None, Some(chunks.from(start))),
         };
-        short.into_iter().flatten().chain(long.into_iter().flatten()).take(len)
+        short.into_iter().flatten().chain(long.into_iter().flatten()).take(len).inspect(|_| note_read())
     }
 
     /// An empty list whose elements will be loaded from their own rows.

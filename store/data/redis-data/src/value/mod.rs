@@ -105,6 +105,17 @@ impl Value {
         }
     }
 
+    /// About how much memory it needs beside [`Value::memory_bytes`]: that of the groups of a stream.
+    pub(crate) fn other_bytes(&self) -> usize {
+        const ITEM_LEN_BYTES: usize = 96;
+        let Value::Stream(stream) = self else { return 0 };
+        let of_group = |(name, group): (&Bytes, &StreamGroup)| {
+            let consumers = group.consumers().map(|(name, _)| ITEM_LEN_BYTES + name.len()).sum::<usize>();
+            size_of::<StreamGroup>() + name.len() + consumers + ITEM_LEN_BYTES * group.pending_len()
+        };
+        stream.groups().map(of_group).sum()
+    }
+
     /// The result of `OBJECT ENCODING`: how Redis 7.0 would store it.
     #[must_use]
     pub fn encoding(&self) -> &'static str {

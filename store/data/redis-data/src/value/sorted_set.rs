@@ -18,6 +18,7 @@ pub(crate) use top::RankQuery;
 
 use super::digest;
 use crate::incarnation::Incarnation;
+use crate::reads::note_read;
 use packed::Packed;
 use quorate_ranking::{Ranking, Score};
 use quorate_resp::Reply;
@@ -27,6 +28,8 @@ use top::Top;
 /// Replies with this number of members of a large set are cached. The members of a small set are next to each other in
 /// memory.
 const KEPT: RangeInclusive<usize> = 16..=1000;
+/// Longer replies are not cached.
+const KEPT_LEN_MAX_BYTES: usize = 256 << 10;
 
 /// Members with scores, in order.
 #[derive(Clone, Debug)]
@@ -64,6 +67,7 @@ impl<P: Iterator, R: Iterator<Item = P::Item>> Iterator for Walk<P, R> {
 
     #[inline]
     fn next(&mut self) -> Option<P::Item> {
+        note_read();
         match self {
             Walk::Packed(packed) => packed.next(),
             Walk::Ranked(ranked) => ranked.next(),
@@ -81,6 +85,7 @@ impl<P: Iterator, R: Iterator<Item = P::Item>> Iterator for Walk<P, R> {
 impl<P: DoubleEndedIterator, R: DoubleEndedIterator<Item = P::Item>> DoubleEndedIterator for Walk<P, R> {
     #[inline]
     fn next_back(&mut self) -> Option<P::Item> {
+        note_read();
         match self {
             Walk::Packed(packed) => packed.next_back(),
             Walk::Ranked(ranked) => ranked.next_back(),
@@ -136,6 +141,7 @@ impl SortedSet {
     /// The score of `member`.
     #[must_use]
     pub fn score(&self, member: &[u8]) -> Option<Score> {
+        note_read();
         match &self.members {
             Members::Packed(packed) => packed.score(member),
             Members::Ranked(ranked) => ranked.ranking.score(member),
@@ -186,24 +192,28 @@ impl SortedSet {
 
     /// The reply with the members in these ranks, which correspond to `query`. If it is worth it, the reply is cached
     /// until one of them changes.
-    pub(crate) fn reply_to(
+    pub(crate) fn reply_to<E>(
         &self,
         ranks: Range<usize>,
         query: RankQuery,
-        build: impl FnOnce(Range<usize>) -> Reply,
-    ) -> Reply {
+        build: impl FnOnce(Range<usize>) -> Result<Reply, E>,
+    ) -> Result<Reply, E> {
         if self.is_packed() || !KEPT.contains(&ranks.len()) {
             return build(ranks);
         }
         if let Some(reply) = self.top.find(query) {
-            return reply;
+            return Ok(reply);
         }
         let last = if query.from_end { ranks.start } else { ranks.end - 1 };
         let last = self.range(last..last + 1).next().map(|(_, score)| score);
         let is_full = ranks.len() == query.count;
-        let reply = build(ranks).kept();
+        let reply = build(ranks)?;
+        if reply.len_bytes() > KEPT_LEN_MAX_BYTES {
+            return Ok(reply);
+        }
+        let reply = reply.kept();
         self.top.keep(query, last.filter(|_| is_full), reply.clone());
-        reply
+        Ok(reply)
     }
 
     /// The number of members with a lower score; with `or_equal`, also those with this score.

@@ -6,6 +6,8 @@ use crate::server_command::ServerCommand;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
+/// How many commands one request can name. There are fewer.
+const NAMES_MAX: usize = 512;
 /// Categories in Redis' order.
 const CATEGORIES: [&str; 21] = [
     "keyspace",
@@ -130,6 +132,10 @@ impl Catalogue {
             b"count" => Reply::count(self.all().filter(is_whole).count()),
             b"list" => self.list(names),
             b"getkeys" => self.keys(names),
+            // The description of a command is hundreds of times as long as its name.
+            _ if names.len() > NAMES_MAX => {
+                Reply::error("ERR too many command names: leave them out to get all")
+            }
             b"docs" if names.is_empty() => {
                 Reply::Map(self.all().filter(is_whole).map(|row| self.docs(&row)).collect())
             }
@@ -153,9 +159,10 @@ impl Catalogue {
             [by, kind, category] if is(by, "FILTERBY") && is(kind, "ACLCAT") => {
                 Box::new(move |row| row.categories().any(|name| is(category, name)))
             }
-            [by, kind, pattern] if is(by, "FILTERBY") && is(kind, "PATTERN") => Box::new(move |row| {
-                quorate_resp::glob_matches(&pattern.to_ascii_lowercase(), row.name.as_bytes())
-            }),
+            [by, kind, pattern] if is(by, "FILTERBY") && is(kind, "PATTERN") => {
+                let pattern = pattern.to_ascii_lowercase();
+                Box::new(move |row| quorate_resp::glob_matches(&pattern, row.name.as_bytes()))
+            }
             _ => return syntax_error(),
         };
         Reply::Array(self.all().filter(is_chosen).map(|row| Reply::text(row.name)).collect())

@@ -10,7 +10,7 @@ use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::parse_memory_size;
 use quorate_redis_data::pubsub::Notifications;
-use quorate_resp::{Reply, glob_matches, parse_integer};
+use quorate_resp::{GlobMatcher, Reply, parse_integer};
 use std::sync::atomic::Ordering;
 
 /// Applies a number.
@@ -114,9 +114,12 @@ static SETTINGS: [Setting; 35] = [
 
 pub(crate) fn get(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
     let mut settings: Vec<(Reply, Reply)> = Vec::new();
+    let patterns: Vec<_> =
+        arguments[2..].iter().map(|pattern| (pattern, pattern.to_ascii_lowercase())).collect();
+    let mut matcher = GlobMatcher::default();
     for setting in &SETTINGS {
-        let is_this = |pattern: &&Bytes| glob_matches(&pattern.to_ascii_lowercase(), setting.name.as_bytes());
-        let Some(pattern) = arguments[2..].iter().find(is_this) else { continue };
+        let found = patterns.iter().find(|(_, pattern)| matcher.matches(pattern, setting.name.as_bytes()));
+        let Some(&(pattern, _)) = found else { continue };
         // A complete name is returned as the client wrote it.
         let is_whole = pattern.eq_ignore_ascii_case(setting.name.as_bytes());
         let name = if is_whole { Reply::Bulk(pattern.clone()) } else { Reply::text(setting.name) };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Kind, Topic};
-use quorate_resp::{Reply, glob_matches};
+use quorate_resp::{GlobMatcher, Reply};
 
 fn names(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {
     let pattern = match &arguments[2..] {
@@ -15,7 +15,8 @@ fn names(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {
             ));
         }
     };
-    let is_wanted = |name: &Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
+    let mut matcher = GlobMatcher::default();
+    let mut is_wanted = |name: &Bytes| pattern.is_none_or(|pattern| matcher.matches(pattern, name));
     let names = broker.topics(kind).map(|(name, _)| name).filter(|name| is_wanted(name));
     Reply::Array(names.cloned().map(Reply::Bulk).collect())
 }

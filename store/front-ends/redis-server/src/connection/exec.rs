@@ -7,7 +7,7 @@ use crate::state::Wanted;
 use crate::store::{Session, Store};
 use crate::transaction::{Queued, Transaction};
 use bytes::Bytes;
-use quorate_redis_data::{Command, Request, Response, Shortage};
+use quorate_redis_data::{Command, Request, Response, Shortage, Watched};
 use quorate_resp::Reply;
 use std::io;
 use std::time::Instant;
@@ -56,7 +56,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// A rejected `EXEC` also ends the transaction.
     pub(super) async fn refuse_exec(&mut self, refusal: &Reply) -> io::Result<()> {
         self.transaction = None;
-        self.watched.clear();
+        self.take_watched();
         self.note_queued();
         let Reply::Error(why) = refusal else { unreachable!("a refusal is an error") };
         let why = why.strip_prefix(b"ERR ").unwrap_or(why);
@@ -64,8 +64,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.refuse(&Reply::error(text)).await
     }
 
+    /// Ends all watches, and returns them.
+    pub(super) fn take_watched(&mut self) -> Vec<Watched> {
+        self.wire.watched_len_bytes = 0;
+        std::mem::take(&mut self.watched).into_values().collect()
+    }
+
     pub(super) fn unwatch(&mut self) -> Reply {
-        self.watched.clear();
+        self.take_watched();
         Reply::OK
     }
 
@@ -76,7 +82,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Some(Reply::error("ERR EXEC without MULTI"));
         };
         self.note_queued();
-        let watched = std::mem::take(&mut self.watched);
+        let watched = self.take_watched();
         if transaction.is_aborted {
             return Some(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
@@ -137,7 +143,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if is_wanted {
             self.wire.output.extend_from_slice(format!("*{}\r\n", queued.len()).as_bytes());
         }
-        self.wire.keep_beside(replies.iter().map(Reply::len_bytes).sum());
+        self.wire.keep_beside(replies.iter().map(Reply::memory_bytes).sum());
         let mut replies = replies.into_iter();
         for queued in queued {
             let reply = match queued {
@@ -165,11 +171,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(moved) = self.moved(database, false, arguments.get(1)) {
             return moved;
         }
-        let is_watched = |key: &Bytes| {
-            self.watched.iter().any(|watched| watched.database == database && watched.key == key)
-        };
-        let keys = arguments[1..].iter().filter(|key| !is_watched(key));
-        let keys: Vec<_> = keys.map(|key| (database, Bytes::copy_from_slice(key))).collect();
+        let keys = arguments[1..].iter().map(|key| (database, Bytes::copy_from_slice(key)));
+        let keys: Vec<_> = keys.filter(|key| !self.watched.contains_key(key)).collect();
         if keys.is_empty() {
             return Reply::OK;
         }
@@ -178,7 +181,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         match self.session.execute(Request::Watch(keys)).await {
             Ok(Response::Watching(watched)) => {
-                self.watched.extend(watched);
+                for one in watched {
+                    self.wire.watched_len_bytes += 2 * size_of::<Watched>() + one.key.len();
+                    self.watched.insert((one.database, one.key.clone()), one);
+                }
                 Reply::OK
             }
             // This keyspace does not support WATCH.

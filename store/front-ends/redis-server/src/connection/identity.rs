@@ -123,8 +123,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     pub(super) fn reset(&mut self) -> Reply {
         self.transaction = None;
-        self.watched.clear();
-        self.subscriptions = None;
+        self.take_watched();
+        (self.subscriptions, self.wire.topics_len_bytes) = (None, 0);
         self.state.reset();
         self.session = self.store.session(&self.client);
         self.begin_session();

@@ -23,6 +23,7 @@ use crate::wire::{Room, Wire};
 use bytes::Bytes;
 use quorate_redis_data::{Command, Request, Response, Shortage, Spec, Watched, slot};
 use quorate_resp::{Reply, RequestLimits, RequestParser};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -48,7 +49,8 @@ pub(crate) struct Connection<S: Store, T> {
     specs: Vec<&'static Spec>,
     piece_len_bytes: usize,
     transaction: Option<Transaction>,
-    watched: Vec<Watched>,
+    /// By database and key.
+    watched: BTreeMap<(u16, Bytes), Watched>,
     subscriptions: Option<Box<Subscriptions<S>>>,
     /// Whether the commands of a transaction are being executed, none of which may wait.
     is_in_exec: bool,
@@ -60,7 +62,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let limits = limits(&state, &session);
         let held = Held::new(state.port.clone(), state.connected().clone());
         let wire = Wire::new(stream, RequestParser::new(limits), held);
-        let (batch, watched) = (Vec::new(), Vec::new());
+        let (batch, watched) = (Vec::new(), BTreeMap::new());
         let mut connection = Connection {
             wire,
             store,
@@ -377,7 +379,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let mut batch = std::mem::take(&mut self.batch);
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
-            let may_be_left = batch.iter().skip(1).any(|command| command.spec().may_answer_at_length());
+            let may_be_left = batch.iter().skip(1).any(|command| command.spec().may_be_costly());
             let (count, mut again) = (batch.len(), if may_be_left { batch.clone() } else { Vec::new() });
             self.specs.clear();
             self.specs.extend(batch.iter().map(Command::spec));
@@ -417,7 +419,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(failure) => vec![failure.reply(); count],
         };
         self.collect_messages();
-        let len_bytes = replies.iter().map(Reply::len_bytes).sum();
+        let len_bytes = replies.iter().map(Reply::memory_bytes).sum();
         self.wire.keep_beside(len_bytes);
         let are_short = len_bytes < self.wire.room.output_len_bytes;
         for reply in &replies {

@@ -10,7 +10,7 @@ use crate::state::Wanted;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Kind, Message, Subscriber, Topic};
+use quorate_redis_data::pubsub::{Broker, Kind, Message, Subscriber, Topic};
 use quorate_resp::{Protocol, Reply};
 use std::collections::BTreeSet;
 use std::io;
@@ -19,6 +19,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The maximum number of subscriptions of a connection.
 const TOPICS_MAX: usize = 1 << 20;
+/// The maximum number of different patterns of all clients. Each message is compared with all of them.
+const PATTERNS_MAX: usize = 1 << 14;
 /// Messages that are sent together, while the others wait in the mailbox.
 const TOGETHER_LEN_BYTES: usize = 256 << 10;
 
@@ -37,6 +39,11 @@ impl<S: Store> Drop for Subscriptions<S> {
         self.store.unsubscribe(self.mailbox.id(), &topics);
         self.store.broker(|broker| broker.tracked_keys().remove(self.mailbox.id()));
     }
+}
+
+/// About how much memory a subscription needs. Each node also knows those of the other nodes.
+fn memory_bytes(topic: &Topic) -> usize {
+    1024 + 3 * topic.name.len()
 }
 
 /// Returns when the client closes the connection, and sends published messages until then.
@@ -137,6 +144,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !topics.iter().all(|topic| self.session.may_subscribe(topic)) {
             return Some(CommandFailure::ChannelNotPermitted.reply());
         }
+        if kind == Kind::Pattern && self.store.broker(Broker::patterns) + topics.len() > PATTERNS_MAX {
+            return Some(Reply::error(
+                "ERR too many patterns: all clients together can subscribe to 16384. Use SUBSCRIBE for single channels",
+            ));
+        }
+        if self.wire.topics_len_bytes + topics.iter().map(memory_bytes).sum::<usize>()
+            > self.state.port.held_len_max_bytes() / 2
+        {
+            return Some(Reply::error("ERR too many subscriptions"));
+        }
         let subscriptions = self.open_subscriptions(rules);
         if subscriptions.topics.len() + topics.len() > TOPICS_MAX {
             return Some(Reply::error("ERR too many subscriptions"));
@@ -149,6 +166,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.store.subscribe(&client, &topics).await;
         for (topic, is_new) in topics.iter().zip(added) {
             self.state.subscribed[kind as usize] += usize::from(is_new);
+            self.wire.topics_len_bytes += usize::from(is_new) * memory_bytes(topic);
             self.confirm(name, kind, Some(&topic.name));
         }
         self.note_subscriptions();
@@ -180,6 +198,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let subscriptions = self.subscriptions.as_mut();
             let is_known = subscriptions.is_some_and(|subscriptions| subscriptions.topics.remove(topic));
             self.state.subscribed[kind as usize] -= usize::from(is_known);
+            self.wire.topics_len_bytes -= usize::from(is_known) * memory_bytes(topic);
             self.confirm(name, kind, Some(&topic.name));
         }
         if topics.is_empty() {
@@ -193,6 +212,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.connected().seen().subscribed = self.state.subscribed;
         if !self.state.is_subscriber() && !self.state.is_monitor && !self.state.is_caching {
             self.subscriptions = None;
+            self.wire.topics_len_bytes = 0;
         }
     }
 

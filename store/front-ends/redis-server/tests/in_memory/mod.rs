@@ -194,7 +194,7 @@ impl InMemorySession {
         let mut replies = Vec::with_capacity(commands.len());
         for command in commands {
             // The replicated store does so behind a long answer.
-            if !replies.is_empty() && command.spec().may_answer_at_length() {
+            if !replies.is_empty() && command.spec().may_be_costly() {
                 break;
             }
             match inner.evaluate(command) {

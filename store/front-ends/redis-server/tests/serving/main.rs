@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
 mod administration;
+mod amplification;
 mod closing;
 mod cluster;
 mod commands;

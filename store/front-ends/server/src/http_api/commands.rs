@@ -3,16 +3,16 @@
 //! The body is a command as a JSON array, such as `["GET", "greeting"]`, or an array of commands. They run one after
 //! the other, with the permissions of the token's user.
 
+use super::redis_command::{bounded_json, failed};
 use crate::redis::RedisSession;
 use crate::server::Server;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
-use quorate_http::{Response, json_error, json_response};
+use quorate_http::{Response, json_error};
 use quorate_resp::{Reply, double_text};
 use quorate_types::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize, Serializer};
 use std::time::Duration;
 
 const COMMANDS_MAX: usize = 1_000;
@@ -57,18 +57,24 @@ pub(super) async fn answer(
         Ok(Body::Many(commands)) => commands,
         Ok(Body::One(words)) => {
             let (status, result) = run(server, session, database, words).await;
-            return json_response(status, &result);
+            return bounded_json(server, status, &result);
         }
         Err(_) => {
             let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
             return json_error(StatusCode::BAD_REQUEST, text);
         }
     };
-    let mut results = Vec::with_capacity(commands.len());
+    let (mut results, room) =
+        (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_room());
     for words in commands {
-        results.push(run(server, session, database, words).await.1);
+        let mut result = match room.refusal() {
+            Some(refusal) => refusal,
+            None => run(server, session, database, words).await.1.0,
+        };
+        room.keep(&mut result);
+        results.push(Outcome(result));
     }
-    json_response(StatusCode::OK, &results)
+    bounded_json(server, StatusCode::OK, &results)
 }
 
 async fn run(
@@ -76,61 +82,76 @@ async fn run(
     session: &mut RedisSession,
     database: u16,
     words: Vec<Word>,
-) -> (StatusCode, Value) {
+) -> (StatusCode, Outcome) {
     if words.is_empty() {
-        return (StatusCode::BAD_REQUEST, json!({ "error": "a command needs a name" }));
+        return (StatusCode::BAD_REQUEST, Outcome(Reply::error("a command needs a name")));
     }
     let words = words.into_iter().map(Bytes::from).collect();
     let reply = tokio::time::timeout(TIMEOUT, session.run(&server.options.memory, words, database)).await;
     match reply {
-        Ok(Reply::Error(text)) => {
-            let status = super::redis_command::failed(&text).status();
-            (status, json!({ "error": String::from_utf8_lossy(&text) }))
-        }
-        Ok(reply) => (StatusCode::OK, json!({ "result": value(&reply) })),
+        Ok(Reply::Error(text)) => (failed(&text).status(), Outcome(Reply::Error(text))),
+        Ok(reply) => (StatusCode::OK, Outcome(reply)),
         Err(_) => {
             let text = format!(
                 "no response within {} s: use a Redis client for commands that wait",
                 TIMEOUT.as_secs()
             );
-            (StatusCode::GATEWAY_TIMEOUT, json!({ "error": text }))
+            (StatusCode::GATEWAY_TIMEOUT, Outcome(Reply::error(text)))
+        }
+    }
+}
+
+/// The result of a command: `{"result": …}` or `{"error": "…"}`.
+struct Outcome(Reply);
+
+impl Serialize for Outcome {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            error @ Reply::Error(_) => Json(error).serialize(serializer),
+            reply => serializer.collect_map([("result", Json(reply))]),
         }
     }
 }
 
 /// A reply as JSON. Bytes that are no text become `{"base64": "…"}`.
-fn value(reply: &Reply) -> Value {
-    let text = |bytes: &Bytes| match str::from_utf8(bytes) {
-        Ok(text) => Value::from(text),
-        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
-    };
-    match reply {
-        Reply::Error(error) => json!({ "error": String::from_utf8_lossy(error) }),
-        Reply::Integer(number) => Value::from(*number),
-        Reply::Null | Reply::NullArray => Value::Null,
-        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => items.iter().map(value).collect(),
-        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
-            pairs.iter().map(|(key, item)| json!([value(key), value(item)])).collect()
+struct Json<'a>(&'a Reply);
+
+impl Serialize for Json<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Reply::Error(error) => serializer.collect_map([("error", String::from_utf8_lossy(error))]),
+            Reply::Integer(number) => serializer.serialize_i64(*number),
+            Reply::Null | Reply::NullArray => serializer.serialize_unit(),
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
+                serializer.collect_seq(items.iter().map(Json))
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
+                serializer.collect_seq(pairs.iter().map(|(key, item)| (Json(key), Json(item))))
+            }
+            Reply::Bool(flag) => serializer.serialize_bool(*flag),
+            Reply::Double(number) => serializer.serialize_str(&double_text(*number)),
+            Reply::Status(bytes)
+            | Reply::Bulk(bytes)
+            | Reply::DoubleText(bytes)
+            | Reply::BigNumber(bytes)
+            | Reply::Verbatim { text: bytes, .. } => match str::from_utf8(bytes) {
+                Ok(text) => serializer.serialize_str(text),
+                Err(_) => serializer.collect_map([("base64", STANDARD.encode(bytes))]),
+            },
+            Reply::Kept(kept) => Json(kept.reply()).serialize(serializer),
         }
-        Reply::Bool(flag) => Value::from(*flag),
-        Reply::Double(number) => Value::from(double_text(*number)),
-        Reply::Status(bytes)
-        | Reply::Bulk(bytes)
-        | Reply::DoubleText(bytes)
-        | Reply::BigNumber(bytes)
-        | Reply::Verbatim { text: bytes, .. } => text(bytes),
-        Reply::Kept(kept) => value(kept.reply()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::value;
+    use super::Json;
     use quorate_resp::Reply;
 
     #[test]
     fn replies_as_json() {
-        let check = |reply: Reply, expect: &str| assert_eq!(value(&reply).to_string(), expect);
+        let check =
+            |reply: Reply, expect: &str| assert_eq!(serde_json::to_string(&Json(&reply)).unwrap(), expect);
         check(Reply::OK, r#""OK""#);
         check(Reply::Null, "null");
         check(Reply::Integer(-1), "-1");

@@ -4,13 +4,13 @@
 //! the guarantees that the keyspace declares for Redis clients. With the header `quorate-session`, they hold for the
 //! client's session on all nodes.
 
-use super::redis_command::{self, as_json, failed, with_token};
+use super::redis_command::{self, as_json, bounded_json, failed, with_token};
 use super::{body_of, commands, siblings};
 use crate::request_body::RequestBody;
 use crate::server::Server;
 use http::{Method, Request, StatusCode};
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Response, json_error, json_response};
+use quorate_http::{Query, Response, json_error};
 use quorate_node::declaration::{Data, Declarations, Level, SELECT_END};
 use quorate_redis_server::{Quorum, Session};
 use quorate_resp::Reply;
@@ -72,7 +72,7 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
         match session.run(&server.options.memory, words, database).await {
             Reply::Error(text) => failed(&text),
             Reply::Null => json_error(StatusCode::NOT_FOUND, "no such key"),
-            reply => json_response(StatusCode::OK, &as_json(&reply)),
+            reply => bounded_json(server, StatusCode::OK, &as_json(&reply)),
         }
     };
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);

@@ -9,11 +9,54 @@ use crate::staleness;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, StatusCode};
-use quorate_http::{Response, json_error};
+use quorate_http::{JSON, Response, json_error, response};
 use quorate_redis_server::Session;
 use quorate_resp::Reply;
+use serde::Serialize;
 use serde_json::{Value, json};
+use std::io;
 use std::time::SystemTime;
+
+/// A longer body is built only if the node has memory for it,
+const SHORT_LEN_BYTES: usize = 256 << 10;
+/// and never if it is longer than this.
+const BODY_LEN_MAX_BYTES: usize = 256 << 20;
+
+/// Counts what is written, up to [`BODY_LEN_MAX_BYTES`].
+struct Counter(usize);
+
+impl io::Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        if self.0 <= BODY_LEN_MAX_BYTES { Ok(bytes.len()) } else { Err(io::ErrorKind::FileTooLarge.into()) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A response with the results of executed commands. JSON can be six times as long as a value, so its length is
+/// counted before the memory is used.
+pub(super) fn bounded_json(server: &Server, status: StatusCode, results: &impl Serialize) -> Response {
+    let mut counter = Counter(1);
+    let is_counted = serde_json::to_writer(&mut counter, results).is_ok();
+    let build = || {
+        let mut body = Vec::with_capacity(counter.0);
+        serde_json::to_writer(&mut body, results).expect("it was written before");
+        body.push(b'\n');
+        response(status, JSON, body)
+    };
+    let built = match counter.0 {
+        ..SHORT_LEN_BYTES => Some(build()),
+        len_bytes => is_counted.then(|| server.options.memory.with_reserved(len_bytes, build)).flatten(),
+    };
+    built.unwrap_or_else(|| {
+        let text = "the request was executed, but its response needs too much memory as JSON: request less at a time, \
+                    or use a Redis client";
+        json_error(StatusCode::INSUFFICIENT_STORAGE, text)
+    })
+}
 
 /// The page with a token for everything that the session has seen, if the client asks for one.
 pub(super) async fn with_token(

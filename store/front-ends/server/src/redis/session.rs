@@ -6,8 +6,9 @@ use super::seen::SeenKeyspaces;
 use super::spread::{self, Databases, RankHistograms, ScatterGather};
 use crate::session::Seen;
 use futures_util::future::join_all;
-use quorate_driver::{Keyspace, RedisOptions, RequestFailure, SeenUpdates};
+use quorate_driver::{Keyspace, RedisOptions, ReplyRoom, RequestFailure, SeenUpdates};
 use quorate_kv::{Auth, By};
+use quorate_node::RedisResponse;
 use quorate_node::declaration::Level;
 use quorate_redis_data::pubsub::Topic;
 use quorate_redis_data::{Command, Request, Response, Shortage, Spread, Watched};
@@ -161,9 +162,9 @@ impl RedisSession {
     ) -> Result<Response, CommandFailure> {
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
-        let mut rest = commands.into_iter().peekable();
+        let (mut rest, mut room) = (commands.into_iter().peekable(), None::<ReplyRoom>);
         while let Some(first) = rest.next() {
-            if let Err(refusal) = self.admit(rules, &first) {
+            if let Some(refusal) = self.admit(rules, &first).err().or_else(|| room.as_ref()?.refusal()) {
                 replies.push(refusal);
                 continue;
             }
@@ -177,7 +178,11 @@ impl RedisSession {
             let (piece_len, leaderboards) = (piece.len(), spread::leaderboards(&piece));
             match self.execute_in(home, Request::Commands(piece)).await {
                 Ok(Response::Replies(mut some)) => {
-                    self.continue_elsewhere(&leaderboards, &mut some).await;
+                    if rest.peek().is_some() || !leaderboards.is_empty() {
+                        let room = room.get_or_insert_with(|| self.store.rules.reply_room());
+                        some.iter_mut().for_each(|reply| room.keep(reply));
+                        self.continue_elsewhere(&leaderboards, &mut some, room).await;
+                    }
                     let are_all = some.len() == piece_len;
                     replies.extend(some);
                     if !are_all {
@@ -197,7 +202,12 @@ impl RedisSession {
 
     /// Sends the commands for leaderboards with pieces to all of these, and changes their replies. `commands` have
     /// their positions in `replies`.
-    async fn continue_elsewhere(&mut self, commands: &[(usize, Command)], replies: &mut [Reply]) {
+    async fn continue_elsewhere(
+        &mut self,
+        commands: &[(usize, Command)],
+        replies: &mut [Reply],
+        room: &ReplyRoom,
+    ) {
         for (position, command) in commands {
             let Some(reply) = replies.get_mut(*position) else { return };
             let is_new = *reply == Reply::OK;
@@ -206,15 +216,17 @@ impl RedisSession {
             else {
                 continue;
             };
-            *reply = match self.store.check_pieces(&spread, command) {
-                Err(refusal) => refusal,
-                Ok(()) => {
+            let is_full = || room.refusal().filter(|_| command.spec().is_read());
+            *reply = match self.store.check_pieces(&spread, command).err().or_else(is_full) {
+                Some(refusal) => refusal,
+                None => {
                     // The other commands are done, whatever happens to this one.
                     let answer =
                         ScatterGather { databases: &mut *self, spread, command, is_new }.answer().await;
                     answer.unwrap_or_else(|failure| failure.reply())
                 }
             };
+            room.keep(reply);
         }
     }
 
@@ -263,6 +275,7 @@ impl Databases for RedisSession {
         }
         let updates = homes.iter().map(|home| self.seen.updates(*home, level(*home)).cloned());
         let updates: Vec<Option<SeenUpdates>> = updates.collect();
+        let room = &self.store.rules.reply_room();
         let pending = commands.into_iter().zip(&homes).zip(updates).map(|((command, home), mut updates)| {
             let (keyspace, seen) = (&self.store.keyspaces[*home], self.seen.position(*home));
             let request = Request::Commands(vec![command]);
@@ -270,7 +283,10 @@ impl Databases for RedisSession {
                 let updates_seen = updates.as_mut();
                 let options =
                     RedisOptions { seen, max_staleness, updates: updates_seen, ..RedisOptions::default() };
-                let answer = keyspace.execute_redis(request, options).await;
+                let mut answer = keyspace.execute_redis(request, options).await;
+                if let Ok(RedisResponse { body: Response::Replies(replies), .. }) = &mut answer {
+                    replies.iter_mut().for_each(|reply| room.keep(reply));
+                }
                 (answer, updates)
             }
         });

@@ -2,15 +2,19 @@
 //! leader, they can belong to a session.
 
 use super::RedisOptions;
+use super::ReplyRoom;
 use crate::keyspace::{Keyspace, RequestOptions};
 use futures_util::future::{join_all, try_join_all};
 use quorate_membership::ClusterVersion;
 use quorate_node::{Division, Optimistic, Parts, Progress, Quorum, RedisResponse};
-use quorate_redis_data::{Command, Group, MissingKeys, Request, Response, Watched};
+use quorate_redis_data::{Command, Group, MissingKeys, ProcessMemory, Request, Response, Watched};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Once;
+
+/// The memory for the replies to commands that arrived together, if the node has enough.
+const REPLIES_MAX_BYTES: usize = 768 << 20;
 
 /// What a session has seen of a keyspace without a leader: for each part, the updates that other nodes may lack.
 pub type SeenUpdates = BTreeMap<usize, VersionVector>;
@@ -20,6 +24,13 @@ impl Keyspace {
     #[must_use]
     pub fn is_divided(&self) -> bool {
         self.declaration().is_divided()
+    }
+
+    /// The memory that this node has for the replies to commands that arrived together.
+    #[must_use]
+    pub fn reply_room(&self) -> ReplyRoom {
+        let process = self.node.config.memory_meter.as_ref().and_then(|meter| meter.last_measured());
+        ReplyRoom::new(process.map_or(usize::MAX, ProcessMemory::replies_max_bytes).min(REPLIES_MAX_BYTES))
     }
 
     fn parts(&self) -> Parts {
@@ -44,6 +55,7 @@ impl Keyspace {
     ) -> Vec<Result<Reply, RequestFailure>> {
         let (begun_at, parts) = (self.node.clock.now(), self.parts());
         let (mut outcomes, mut apart) = (Vec::with_capacity(commands.len()), Vec::new());
+        let room = &self.reply_room();
         for command in commands {
             let flushes = parts.are_flushed(&command) && self.version() >= ClusterVersion::ATOMIC_FLUSH;
             if !flushes && !parts.are_spanned(&command) {
@@ -52,10 +64,15 @@ impl Keyspace {
             }
             // Those before and after it may use the same keys.
             let before = std::mem::take(&mut apart);
-            outcomes.extend(self.execute_apart(before, quorum, session.as_deref_mut()).await);
-            outcomes.push(self.execute_across(command).await);
+            outcomes.extend(self.execute_apart(before, (quorum, room), session.as_deref_mut()).await);
+            let mut outcome = match room.refusal() {
+                Some(refusal) => Ok(refusal),
+                None => self.execute_across(command).await,
+            };
+            outcome.iter_mut().for_each(|reply| room.keep(reply));
+            outcomes.push(outcome);
         }
-        outcomes.extend(self.execute_apart(apart, quorum, session).await);
+        outcomes.extend(self.execute_apart(apart, (quorum, room), session).await);
         let answered = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         self.count(begun_at, answered, true);
         self.count(begun_at, outcomes.len() - answered, false);
@@ -68,7 +85,7 @@ impl Keyspace {
             // If a part did not respond, the others would stay locked until the deadline.
             let count = Command::parse(vec![Bytes::from_static(b"DBSIZE")], command.database());
             let count = vec![count.expect("the command exists")];
-            self.execute_apart(count, Quorum::default(), None).await.swap_remove(0)?;
+            self.execute_apart(count, (Quorum::default(), &self.reply_room()), None).await.swap_remove(0)?;
         }
         let request = Request::Commands(vec![command]);
         let response = if let Some(begun) = self.begin_optimistic(&request) {
@@ -170,14 +187,14 @@ impl Keyspace {
     async fn execute_apart(
         &self,
         commands: Vec<Command>,
-        quorum: Quorum,
+        limits: (Quorum, &ReplyRoom),
         mut session: Option<&mut SeenUpdates>,
     ) -> Vec<Result<Reply, RequestFailure>> {
         let mut division = Division::new(commands, self.parts());
         let execute = |(position, commands)| {
             let mut seen = seen_in(session.as_deref(), position);
             async move {
-                let outcomes = self.part(position).execute_in_order(commands, quorum, &mut seen).await;
+                let outcomes = self.part(position).execute_in_order(commands, limits, &mut seen).await;
                 (position, outcomes, seen)
             }
         };
@@ -248,14 +265,19 @@ impl Keyspace {
     async fn execute_in_order(
         &self,
         commands: Vec<Command>,
-        quorum: Quorum,
+        (quorum, room): (Quorum, &ReplyRoom),
         seen: &mut Option<VersionVector>,
     ) -> Vec<Result<Reply, RequestFailure>> {
         let (count, mut rest) = (commands.len(), commands);
         let (mut outcomes, mut has_missed_keys) = (Vec::with_capacity(count), false);
         while outcomes.len() < count {
+            if let Some(refusal) = room.refusal() {
+                outcomes.resize(count, Ok(refusal));
+                break;
+            }
+            let done = outcomes.len();
             // After a long reply, the rest is left for another request.
-            let may_stop = rest.iter().skip(1).any(|command| command.spec().may_answer_at_length());
+            let may_stop = rest.iter().skip(1).any(|command| command.spec().may_be_costly());
             let may_miss_keys = self.may_miss_keys(&rest);
             let sent = if has_missed_keys {
                 // The next ones may be refused as well.
@@ -287,6 +309,7 @@ impl Keyspace {
                 Ok(_) => unreachable!("commands have replies"),
                 Err(failure) => outcomes.resize(count, Err(failure)),
             }
+            outcomes[done..].iter_mut().flatten().for_each(|reply| room.keep(reply));
         }
         outcomes
     }

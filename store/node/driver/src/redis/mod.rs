@@ -6,6 +6,7 @@
 mod blocking;
 mod cut;
 mod divided;
+mod reply_room;
 
 use crate::apply_thread::ApplyJob;
 use crate::inbox::Event;
@@ -29,6 +30,7 @@ use tokio::sync::oneshot;
 
 pub use cut::{CutError, PartCut};
 pub use divided::SeenUpdates;
+pub use reply_room::ReplyRoom;
 
 /// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
 #[derive(Default)]

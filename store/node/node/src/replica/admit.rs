@@ -1,22 +1,15 @@
 //! Which requests and updates a replica accepts.
 
-use quorate_crdt::{DecodedUpdate, MergedData};
+use quorate_crdt::{DecodedUpdate, MergedData, UPDATE_LEN_MAX_BYTES, update_len_bytes};
 use quorate_leaderless::{Body, Message};
 use quorate_redis_data::{Command, Request};
 use quorate_resp::Reply;
 use quorate_types::Dot;
 use std::collections::BTreeMap;
 
-/// The maximum size of the update of a request. It must fit into one message, which can have up to 64 MiB.
-const REQUEST_LEN_MAX_BYTES: usize = 48 << 20;
-/// The approximate size of an argument in the update, in addition to its own bytes.
-const ARGUMENT_LEN_BYTES: usize = 64;
-
 /// The reason why none of these commands can be executed, if there is one.
 pub fn refusal(commands: &[Command], is_transaction: bool, level: &str) -> Option<Reply> {
-    let arguments = commands.iter().flat_map(Command::arguments);
-    let len_bytes = arguments.map(|argument| argument.len() + ARGUMENT_LEN_BYTES).sum::<usize>();
-    if len_bytes > REQUEST_LEN_MAX_BYTES {
+    if commands.iter().map(update_len_bytes).sum::<usize>() > UPDATE_LEN_MAX_BYTES {
         let text = "ERR too much at once for a keyspace without a leader: send fewer or smaller values";
         return Some(Reply::error(text));
     }

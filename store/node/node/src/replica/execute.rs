@@ -8,7 +8,7 @@ use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
 use quorate_redis_data::pubsub::Audience;
-use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_data::{Command, MemoryMeter, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
 use std::collections::BTreeMap;
@@ -115,9 +115,10 @@ impl Replica {
         self.publish(out);
     }
 
-    /// Sets the receivers of notifications about changed keys. Without them, there are no notifications.
-    pub fn set_audience(&mut self, audience: Arc<dyn Audience>) {
+    /// Sets the receivers of notifications about changed keys, and what measures the memory for large requests.
+    pub fn set_up(&mut self, audience: Arc<dyn Audience>, meter: Option<Arc<dyn MemoryMeter>>) {
         self.data.set_audience(audience);
+        self.data.set_memory_meter(meter);
     }
 
     /// Sends the notifications about changed keys. As in Redis, a subscriber can get them before the change is durable.
@@ -172,7 +173,9 @@ impl Replica {
         is_transaction: bool,
         batch: &mut Batch,
     ) -> (Response, Option<u64>) {
-        if let Some(refusal) = admit::refusal(commands, is_transaction, self.level) {
+        let over_budget = || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
+        let refusal = admit::refusal(commands, is_transaction, self.level);
+        if let Some(refusal) = refusal.or_else(|| is_transaction.then(over_budget).flatten()) {
             return (Response::Replies(vec![refusal; if is_transaction { 1 } else { commands.len() }]), None);
         }
         let mut len = commands.len().max(1);

@@ -34,6 +34,9 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, Failure> {
     }
 }
 
+/// The work to print a position and a distance.
+const PRINT_STEPS: usize = 100;
+
 /// The length of a unit in meters.
 fn unit(word: &Bytes) -> Result<Number, Failure> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
@@ -94,6 +97,8 @@ pub(crate) fn geodist(view: &View<'_>) -> Answer {
 /// What `reply` makes of each member's position.
 fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Reply) -> Answer {
     let set = view.sorted_set(view.argument(1))?;
+    view.budget().allocate_elements(2 * view.count())?;
+    view.budget().spend(view.count() * PRINT_STEPS)?;
     let one = |member: &Bytes| {
         let position = set.and_then(|set| member_position(set, member));
         position.map_or_else(|| missing.clone(), reply)

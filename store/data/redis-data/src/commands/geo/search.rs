@@ -1,17 +1,20 @@
 //! Members within a distance: `GEOSEARCH`, and `GEORADIUS` with its variants.
 
 use super::cell::{Position, Shape};
-use super::{Number, distance_reply, member_position, number, position, position_reply, unit};
+use super::{Number, PRINT_STEPS, distance_reply, member_position, number, position, position_reply, unit};
 use crate::argument::{integer, is};
 use crate::commands::sorted_set;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
+use crate::request_budget::RequestBudget;
 use crate::spec::Answer;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
 
+/// The work to calculate the distance of a member.
+const DISTANCE_STEPS: usize = 15;
 const NO_MEMBER: Failure = Failure::fixed("ERR could not decode requested zset member");
 
 /// The command that is being parsed.
@@ -179,9 +182,9 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn found(&self) -> Vec<Found> {
+    fn found(&self, budget: &RequestBudget) -> Result<Vec<Found>, Failure> {
         let (Some(set), Some(center), Some(shape)) = (self.set, self.center, self.shape) else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
         let enough = self.count.filter(|_| self.takes_any).unwrap_or(usize::MAX);
         let rank = |score: u64| {
@@ -192,12 +195,13 @@ impl<'a> Query<'a> {
             .score_ranges(center)
             .into_iter()
             .flat_map(|scores| set.range(rank(scores.start)..rank(scores.end)));
-        let inside = members.filter_map(|(member, score)| {
+        let inside = budget.metered(members, |_| DISTANCE_STEPS).filter_map(|(member, score)| {
             let position = Position::of_score(score.get() as u64);
             let distance = shape.distance(center, position)?;
-            Some(Found { member: Bytes::copy_from_slice(member), score, position, distance })
+            Some(Found { member: budget.copy(member).ok()?, score, position, distance })
         });
-        let mut found: Vec<Found> = inside.take(enough).collect();
+        let mut found = budget.collect(inside.take(enough))?;
+        budget.sort(found.len(), 0)?;
         // Without an order, the nearest members are meant.
         let is_descending = self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false));
         if let Some(is_descending) = is_descending {
@@ -207,13 +211,19 @@ impl<'a> Query<'a> {
             });
         }
         found.truncate(self.count.unwrap_or(usize::MAX));
-        found
+        Ok(found)
     }
 
-    fn reply(&self) -> Reply {
+    fn reply(&self, budget: &RequestBudget) -> Answer {
+        let (found, has_parts) =
+            (self.found(budget)?, self.has_distance || self.has_hash || self.has_position);
+        if has_parts {
+            budget.allocate_elements(6 * found.len())?;
+            budget.spend(PRINT_STEPS * found.len())?;
+        }
         let one = |found: Found| {
             let member = Reply::Bulk(found.member);
-            if !(self.has_distance || self.has_hash || self.has_position) {
+            if !has_parts {
                 return member;
             }
             let mut parts = vec![member];
@@ -222,18 +232,19 @@ impl<'a> Query<'a> {
             parts.extend(self.has_position.then(|| position_reply(found.position)));
             Reply::Array(parts)
         };
-        Reply::Array(self.found().into_iter().map(one).collect())
+        Ok(Reply::Array(found.into_iter().map(one).collect()))
     }
 
     /// The members with the scores that are stored.
-    fn scores(&self) -> Vec<(Bytes, Score)> {
+    fn scores(&self, budget: &RequestBudget) -> Result<Vec<(Bytes, Score)>, Failure> {
         let score = |found: Found| {
             let distance = Score::new(found.distance / self.meters).filter(|_| self.stores_distance);
             (found.member, distance.unwrap_or(found.score))
         };
-        let mut scores: Vec<_> = self.found().into_iter().map(score).collect();
+        let mut scores: Vec<_> = self.found(budget)?.into_iter().map(score).collect();
+        budget.sort(scores.len(), scores.iter().map(|(member, _)| member.len()).sum())?;
         scores.sort_by(|(one, first), (other, second)| (first, one).cmp(&(second, other)));
-        scores
+        Ok(scores)
     }
 }
 
@@ -266,22 +277,22 @@ fn radius<'a>(view: &View<'a>, by_member: bool, may_store: bool) -> Result<Query
 }
 
 pub(crate) fn geosearch(view: &View<'_>) -> Answer {
-    search(view, 1, false).map(|query| query.reply())
+    search(view, 1, false)?.reply(view.budget())
 }
 
 pub(crate) fn geosearchstore(edit: &mut Edit<'_>) -> Answer {
-    let scores = search(&edit.view(), 2, true)?.scores();
+    let scores = search(&edit.view(), 2, true)?.scores(edit.budget())?;
     sorted_set::store(edit, edit.argument(1), scores).map(Reply::count)
 }
 
 pub(crate) fn radius_with_store(edit: &mut Edit<'_>, by_member: bool) -> Answer {
     let view = edit.view();
     let query = radius(&view, by_member, true)?;
-    let Some(key) = query.store.cloned() else { return Ok(query.reply()) };
-    let scores = query.scores();
+    let Some(key) = query.store.cloned() else { return query.reply(view.budget()) };
+    let scores = query.scores(view.budget())?;
     sorted_set::store(edit, &key, scores).map(Reply::count)
 }
 
 pub(crate) fn radius_ro(view: &View<'_>, by_member: bool) -> Answer {
-    radius(view, by_member, false).map(|query| query.reply())
+    radius(view, by_member, false)?.reply(view.budget())
 }

@@ -9,6 +9,8 @@ use crate::failure::Failure;
 use crate::spec::{Answer, Spec};
 use bytes::Bytes;
 use quorate_resp::Reply;
+use std::collections::BTreeMap;
+use std::ptr;
 
 /// Executes a read that found another type than a sorted set.
 pub(crate) fn read(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> Answer) -> Answer {
@@ -52,7 +54,7 @@ fn add(edit: &mut Edit<'_>) -> Answer {
 
 /// The arguments, with each leaderboard's name replaced by the key of its current season.
 fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
-    let mut seasons = Vec::new();
+    let mut seasons = BTreeMap::new();
     for name in spec.keys(view.arguments) {
         let Some(rules) = rules(view, name)? else { continue };
         if rules.pieces != Pieces::One {
@@ -63,12 +65,12 @@ fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
                 "ERR this leaderboard breaks ties by time, which sorted sets do not support: use LB commands",
             ));
         }
-        seasons.push((name, scores_key(name, rules.period.season(view.calendar(), 0)?)?));
+        seasons.insert(ptr::from_ref(name), scores_key(name, rules.period.season(view.calendar(), 0)?)?);
     }
     if seasons.is_empty() {
         return Err(Failure::WRONG_TYPE);
     }
     // A member can be equal to the name, so the positions are compared.
-    let key = |argument| seasons.iter().find(|(name, _)| std::ptr::eq(*name, argument)).map(|(_, key)| key);
+    let key = |argument| seasons.get(&ptr::from_ref(argument));
     Ok(view.arguments.iter().map(|argument| key(argument).unwrap_or(argument).clone()).collect())
 }

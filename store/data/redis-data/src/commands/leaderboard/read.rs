@@ -84,7 +84,7 @@ pub(crate) fn top(view: &View<'_>) -> Answer {
     let options = Options::parse(&view.arguments[3..], true)?;
     let count = rows_wanted(view.argument(2))?;
     let standing = Standing::open(view, view.argument(1), options.back)?;
-    Ok(standing.top(options.skipped, count))
+    standing.top(options.skipped, count)
 }
 
 /// `LB.AROUND`: a player with the players before and after it.
@@ -93,7 +93,7 @@ pub(crate) fn around(view: &View<'_>) -> Answer {
     let standing = open(view, 4)?;
     let Some(ahead) = standing.ahead_of(view.argument(2)) else { return Ok(Reply::NullArray) };
     let first = ahead.saturating_sub(count);
-    Ok(Reply::Array(standing.rows(first, ahead - first + 1 + count)))
+    standing.rows(first, ahead - first + 1 + count).map(Reply::Array)
 }
 
 /// `LB.AHEAD`: how many players would be ahead of a new player with this score, and the number of players.
@@ -120,13 +120,13 @@ pub(crate) fn steps(view: &View<'_>) -> Answer {
     let players = standing.players();
     let count = count.min(players);
     let score = |step: usize| {
-        let mut rows = standing.rows(step * players / count, 1);
-        match rows.pop() {
+        Ok(match standing.rows(step * players / count, 1)?.pop() {
             Some(Reply::Array(mut row)) => row.swap_remove(2),
             _ => Reply::Null,
-        }
+        })
     };
-    Ok(Reply::Array(vec![Reply::count(players), Reply::Array((0..count).map(score).collect())]))
+    let scores = (0..count).map(score).collect::<Result<_, Failure>>()?;
+    Ok(Reply::Array(vec![Reply::count(players), Reply::Array(scores)]))
 }
 
 /// `LB.INFO`: the rules, and the season.

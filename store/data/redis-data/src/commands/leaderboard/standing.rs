@@ -9,6 +9,8 @@ use super::spread;
 use crate::context::View;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
+use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
+use crate::spec::Answer;
 use crate::value::{Hash, RankQuery, SortedSet, Value};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -23,11 +25,14 @@ const TIMES: &str = ":times";
 const FORMS: [u8; 2] = [2, 3];
 /// The length of the time prefix.
 const MOMENT_LEN_BYTES: usize = 8;
+const NAME_LEN_MAX_BYTES: usize = 1024;
 
 /// The rules under `key`, if it is a leaderboard.
 pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failure> {
     let Some(Value::Hash(hash)) = view.entry(key).map(|entry| &entry.value) else { return Ok(None) };
     let Some(text) = hash.get(RULES_FIELD) else { return Ok(None) };
+    check_name(key)?;
+    view.budget().note_steps(text.len() as u64);
     let rules = Rules::parse(text.split(|byte| *byte == b' '))?;
     if rules.pieces == Pieces::One && view.dataset.scope().may_scatter(key) {
         return Err(Failure::fixed(
@@ -36,6 +41,12 @@ pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failur
         ));
     }
     Ok(Some(rules))
+}
+
+/// Fails if `name` is too long for a leaderboard. Each season has keys that contain it.
+pub(super) fn check_name(name: &[u8]) -> Result<(), Failure> {
+    let refusal = Failure::fixed("ERR the name of a leaderboard can have at most 1024 bytes");
+    if name.len() <= NAME_LEN_MAX_BYTES { Ok(()) } else { Err(refusal) }
 }
 
 /// Whether a hash with this field and value is a leaderboard.
@@ -93,6 +104,7 @@ pub(super) struct Standing<'a> {
     pub(super) key: Bytes,
     pub(super) scores: Option<&'a SortedSet>,
     times: Option<&'a Hash>,
+    budget: &'a RequestBudget,
 }
 
 impl<'a> Standing<'a> {
@@ -105,7 +117,7 @@ impl<'a> Standing<'a> {
         let season = rules.period.season(view.calendar(), back)?;
         let key = scores_key(name, season)?;
         let times = if rules.ties == Ties::Time { view.hash(&times_key(&key))? } else { None };
-        Ok(Standing { scores: view.sorted_set(&key)?, rules, season, key, times })
+        Ok(Standing { scores: view.sorted_set(&key)?, rules, season, key, times, budget: view.budget() })
     }
 
     /// How many players have a score.
@@ -155,22 +167,24 @@ impl<'a> Standing<'a> {
     }
 
     /// The same as [`Standing::rows`], with a cache for frequent requests.
-    pub(super) fn top(&self, skipped: usize, count: usize) -> Reply {
-        let Some(scores) = self.scores else { return Reply::Array(Vec::new()) };
+    pub(super) fn top(&self, skipped: usize, count: usize) -> Answer {
+        let Some(scores) = self.scores else { return Ok(Reply::Array(Vec::new())) };
         let (start, end) = (skipped.min(scores.len()), skipped.saturating_add(count).min(scores.len()));
         let from_end = self.rules.best == Best::Highest;
         let form = FORMS[usize::from(self.rules.ties == Ties::Time)];
         let ranks = if from_end { scores.len() - end..scores.len() - start } else { start..end };
         scores.reply_to(ranks, RankQuery { skipped, count, from_end, form }, |_| {
-            Reply::Array(self.rows(skipped, count))
+            self.rows(skipped, count).map(Reply::Array)
         })
     }
 
     /// Up to `count` players after the first `skipped`: rank, player and score of each.
-    pub(super) fn rows(&self, skipped: usize, count: usize) -> Vec<Reply> {
-        let Some(scores) = self.scores else { return Vec::new() };
+    pub(super) fn rows(&self, skipped: usize, count: usize) -> Result<Vec<Reply>, Failure> {
+        let Some(scores) = self.scores else { return Ok(Vec::new()) };
         let (skipped, len) = (skipped.min(scores.len()), scores.len());
         let count = count.min(len - skipped);
+        self.budget.spend(4 * LOOKUP_STEPS)?;
+        self.budget.allocate_elements(3 * count)?;
         let row = |(rank, (stored, score)): (usize, (&[u8], Score))| {
             let player = if self.rules.ties == Ties::Time {
                 // Other commands may have written anything to this key.
@@ -178,8 +192,8 @@ impl<'a> Standing<'a> {
             } else {
                 stored
             };
-            let player = Reply::Bulk(Bytes::copy_from_slice(player));
-            Reply::Array(vec![Reply::count(rank), player, Reply::Double(score.get())])
+            let player = Reply::Bulk(self.budget.copy(player)?);
+            Ok(Reply::Array(vec![Reply::count(rank), player, Reply::Double(score.get())]))
         };
         let ranks = skipped + 1..;
         match self.rules.best {

@@ -3,7 +3,7 @@
 use super::rules::{Pieces, Rules, Ties};
 use super::season::Period;
 use super::spread;
-use super::standing::{RULES_FIELD, Standing, declared, moment, rules, scores_key, times_key};
+use super::standing::{RULES_FIELD, Standing, check_name, declared, moment, rules, scores_key, times_key};
 use crate::argument::is;
 use crate::commands::sorted_set::{FULL, has_room};
 use crate::context::{Edit, View};
@@ -19,6 +19,8 @@ use quorate_resp::{Reply, double_text, parse_double};
 use rustc_hash::FxBuildHasher;
 
 const MS: i64 = 1000;
+/// The work to build the keys of a season, and to find them.
+const SEASON_STEPS: u64 = 100;
 /// How long `LB.ADD name ONCE id` recognizes a repetition: a day.
 const ONCE_MS: i64 = 24 * 60 * 60 * MS;
 /// The error if `ONCE` has the id of other scores.
@@ -44,6 +46,7 @@ type Turns<'a> = IndexMap<&'a Bytes, Turn, FxBuildHasher>;
 /// `LB.CREATE`. Repeating it with the same rules has no effect. Only `KEEP` can be changed.
 pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
     let name = edit.argument(1).clone();
+    check_name(&name)?;
     let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
     if matches!(&wanted.pieces, Pieces::Databases(numbers) if numbers.contains(&edit.database)) {
         return Err(Failure::fixed("ERR OVER must not include the leaderboard's own database"));
@@ -91,6 +94,7 @@ fn check_free(view: &View<'_>, keys: Vec<Bytes>) -> Result<(), Failure> {
 /// The keys that the leaderboard `name` may use for scores.
 fn season_keys(view: &View<'_>, name: &[u8], rules: &Rules) -> Vec<Bytes> {
     let past = if rules.period == Period::Ever { 0 } else { i64::from(rules.keep) };
+    view.budget().note_steps((past as u64 + 1) * SEASON_STEPS);
     let seasons = (0..=past).filter_map(|back| rules.period.season(view.calendar(), back).ok());
     let keys = seasons.filter_map(|season| scores_key(name, season).ok());
     let times = |key: &Bytes| (rules.ties == Ties::Time).then(|| times_key(key));

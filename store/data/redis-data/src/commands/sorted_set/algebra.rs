@@ -6,6 +6,7 @@ use crate::argument::{at_least, integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_score;
+use crate::request_budget::RequestBudget;
 use crate::spec::Answer;
 use crate::value::{Set, SortedSet, Value};
 use bytes::Bytes;
@@ -95,6 +96,7 @@ pub(crate) enum Operation {
 
 /// The arguments from the number of keys on.
 struct Combination<'a> {
+    budget: &'a RequestBudget,
     sources: Vec<(Source<'a>, Score)>,
     aggregate: Aggregate,
     with_scores: bool,
@@ -126,8 +128,8 @@ impl<'a> Combination<'a> {
         let (keys, mut rest) = arguments[1..].split_at(number);
         let sources = keys.iter().map(|key| Ok((Source::of(view, key)?, whole(1))));
         let sources = sources.collect::<Result<Vec<_>, Failure>>()?;
-        let mut found =
-            Combination { sources, aggregate: Aggregate::Sum, with_scores: false, limit: usize::MAX };
+        let (budget, limit) = (view.budget(), usize::MAX);
+        let mut found = Combination { budget, sources, aggregate: Aggregate::Sum, with_scores: false, limit };
         let takes_weights = operation != Operation::Diff && usage != Use::Count;
         while let [word, behind @ ..] = rest {
             rest = match behind {
@@ -166,13 +168,14 @@ impl<'a> Combination<'a> {
         Ok(())
     }
 
-    /// Members that are in all inputs.
+    /// Members that are in all inputs, as far as the request has steps.
     fn common(&self) -> Members<'_> {
         let ((smallest, weight), others) = self.sources.split_first().expect("there is a key");
-        Box::new(smallest.members().filter_map(move |(member, score)| {
+        Box::new(self.budget.metered(smallest.members(), |_| 2).filter_map(move |(member, score)| {
             let first = score.times(*weight).unwrap_or(whole(0));
             let add = |sum, (source, weight): &(Source<'_>, Score)| {
-                Some(self.aggregate.combine(sum, source.score(&member)?.times(*weight)))
+                let score = self.budget.may_look_up(&member).then(|| source.score(&member))??;
+                Some(self.aggregate.combine(sum, score.times(*weight)))
             };
             let score = others.iter().try_fold(first, add)?;
             Some((member, score))
@@ -180,36 +183,40 @@ impl<'a> Combination<'a> {
     }
 
     /// Members that are in any input.
-    fn any(&self) -> Members<'_> {
+    fn any(&self) -> Result<Members<'_>, Failure> {
         let mut all: IndexMap<_, Score, FxBuildHasher> = IndexMap::default();
         for (source, weight) in &self.sources {
-            for (member, score) in source.members() {
+            for (member, score) in source.members().take_while(|(member, _)| self.budget.may_look_up(member))
+            {
                 let score = score.times(*weight).unwrap_or(whole(0));
                 let combine = |sum: &mut Score| *sum = self.aggregate.combine(*sum, Some(score));
+                let count = all.len();
                 all.entry(member).and_modify(combine).or_insert(score);
+                self.budget.allocate_elements(all.len() - count)?;
             }
         }
-        Box::new(all.into_iter())
+        Ok(Box::new(all.into_iter()))
     }
 
     /// Members that are only in the first input.
     fn rest(&self) -> Members<'_> {
         let ((first, _), others) = self.sources.split_first().expect("there is a key");
-        let is_in_none =
-            |(member, _): &(Cow<'_, [u8]>, _)| !others.iter().any(|(other, _)| other.score(member).is_some());
-        Box::new(first.members().filter(is_in_none))
+        let is_in_none = move |(member, _): &(Cow<'_, [u8]>, _)| {
+            others.iter().all(|(other, _)| self.budget.may_look_up(member) && other.score(member).is_none())
+        };
+        Box::new(self.budget.metered(first.members(), |_| 2).filter(is_in_none))
     }
 
     /// The result, sorted.
-    fn members(&self, operation: Operation) -> Vec<(Bytes, Score)> {
-        let members = match operation {
+    fn members(&self, operation: Operation) -> Result<Vec<(Bytes, Score)>, Failure> {
+        let mut members = self.budget.collect(match operation {
             Operation::Inter => self.common(),
-            Operation::Union => self.any(),
+            Operation::Union => self.any()?,
             Operation::Diff => self.rest(),
-        };
-        let mut members: Vec<_> = members.collect();
+        })?;
+        self.budget.sort(members.len(), members.iter().map(|(member, _)| member.len()).sum())?;
         members.sort_unstable_by(|(one, ones), (other, others)| (ones, one).cmp(&(others, other)));
-        copied(members.into_iter()).collect()
+        copied(self.budget, members.into_iter()).map(Vec::from_iter)
     }
 }
 
@@ -224,16 +231,17 @@ fn aggregate(word: &Bytes) -> Result<Aggregate, Failure> {
 
 pub(crate) fn read(view: &View<'_>, operation: Operation) -> Answer {
     let found = Combination::parse(view, &view.arguments[1..], operation, Use::Read)?;
-    Ok(listed(found.members(operation).into_iter(), found.with_scores))
+    Ok(listed(found.members(operation)?.into_iter(), found.with_scores))
 }
 
 pub(crate) fn keep(edit: &mut Edit<'_>, operation: Operation) -> Answer {
     let found = Combination::parse(&edit.view(), &edit.arguments[2..], operation, Use::Store)?;
-    let members = found.members(operation);
+    let members = found.members(operation)?;
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 
 pub(crate) fn zintercard(view: &View<'_>) -> Answer {
     let found = Combination::parse(view, &view.arguments[1..], Operation::Inter, Use::Count)?;
-    Ok(Reply::count(found.common().take(found.limit).count()))
+    let count = found.common().take(found.limit).count();
+    view.budget().check().map(|()| Reply::count(count))
 }

@@ -15,6 +15,7 @@ pub(crate) use update::{has_room, zadd, zincrby, zrem};
 use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
+use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
 use crate::value::SortedSet;
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -26,23 +27,30 @@ pub(crate) const FULL: Failure = Failure::fixed("ERR the sorted set is full");
 
 /// Most members are not longer than this.
 const LIKELY_LEN_BYTES: usize = 16;
+/// The memory for such a member with its score, while it is copied into a reply.
+const MEMBER_LEN_BYTES: usize = 112;
 
 fn score_reply(score: Score) -> Reply {
     Reply::Double(score.get())
 }
 
 /// Copies members with their scores into a single buffer.
-fn copied<M: Deref<Target = [u8]>>(
-    members: impl Iterator<Item = (M, Score)>,
-) -> impl Iterator<Item = (Bytes, Score)> {
+fn copied<M: Deref<Target = [u8]>, I: Iterator<Item = (M, Score)>>(
+    budget: &RequestBudget,
+    members: I,
+) -> Result<impl Iterator<Item = (Bytes, Score)> + use<M, I>, Failure> {
     let (least, _) = members.size_hint();
+    budget.allocate(least * MEMBER_LEN_BYTES)?;
     let (mut all, mut ends) = (Vec::with_capacity(least * LIKELY_LEN_BYTES), Vec::with_capacity(least));
     for (member, score) in members {
+        if member.len() > LIKELY_LEN_BYTES || ends.len() >= least {
+            budget.allocate(member.len() + if ends.len() < least { 0 } else { MEMBER_LEN_BYTES })?;
+        }
         all.extend_from_slice(&member);
         ends.push((all.len(), score));
     }
     let (all, mut start) = (Bytes::from(all), 0);
-    ends.into_iter().map(move |(end, score)| (all.slice(std::mem::replace(&mut start, end)..end), score))
+    Ok(ends.into_iter().map(move |(end, score)| (all.slice(std::mem::replace(&mut start, end)..end), score)))
 }
 
 /// Converts members to a reply, optionally with their scores.
@@ -68,7 +76,12 @@ pub(crate) fn store(edit: &mut Edit<'_>, key: &Bytes, scores: Vec<(Bytes, Score)
 /// Removes the members with these ranks.
 fn remove(edit: &mut Edit<'_>, key: &Bytes, ranks: Range<usize>) -> Result<(), Failure> {
     let Some(set) = edit.view().sorted_set(key)?.filter(|_| !ranks.is_empty()) else { return Ok(()) };
-    let member = |rank| copied(set.range(rank..rank + 1)).next().expect("ranks that are there have members");
+    let member = |rank| {
+        let (member, score) = set.range(rank..rank + 1).next().expect("ranks that are there have members");
+        (Bytes::copy_from_slice(member), score)
+    };
+    // Removing is always allowed.
+    edit.budget().note_steps((LOOKUP_STEPS * ranks.len()) as u64);
     let (key, first) = (key.clone(), member(ranks.start));
     edit.make(if ranks.len() == 1 {
         Change::RemoveScores { key, members: vec![first.0] }

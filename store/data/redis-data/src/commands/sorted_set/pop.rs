@@ -22,8 +22,12 @@ fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<
         End::Left => 0..count,
         End::Right => set.len() - count..set.len(),
     };
-    let members = set.range(ranks.clone());
-    let taken = if end == End::Left { copied(members).collect() } else { copied(members.rev()).collect() };
+    // The undo log gets a copy, too.
+    edit.budget().allocate_elements(2 * count)?;
+    let mut taken: Vec<_> = copied(edit.budget(), set.range(ranks.clone()))?.collect();
+    if end == End::Right {
+        taken.reverse();
+    }
     remove(edit, key, ranks)?;
     Ok(taken)
 }

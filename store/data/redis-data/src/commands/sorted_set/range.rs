@@ -167,23 +167,24 @@ pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> A
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
     let build = |ranks| {
         let members = set.range(ranks);
-        if wanted.from_end {
-            listed(copied(members.rev()), wanted.with_scores)
+        Ok(if wanted.from_end {
+            listed(copied(view.budget(), members.rev())?, wanted.with_scores)
         } else {
-            listed(copied(members), wanted.with_scores)
-        }
+            listed(copied(view.budget(), members)?, wanted.with_scores)
+        })
     };
     let ranks = wanted.ranks(set);
-    Ok(match wanted.query() {
+    match wanted.query() {
         Some(query) => set.reply_to(ranks, query, build),
         None => build(ranks),
-    })
+    }
 }
 
 pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> Answer {
     let wanted = Wanted::parse(&edit.arguments[3..], Given { by: None, from_end: None, stores: true })?;
     let set = edit.view().sorted_set(edit.argument(2))?;
-    let members = set.map_or(Vec::new(), |set| copied(set.range(wanted.ranks(set))).collect());
+    let members = set.map(|set| copied(edit.budget(), set.range(wanted.ranks(set))).map(Vec::from_iter));
+    let members = members.transpose()?.unwrap_or_default();
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 

@@ -7,11 +7,7 @@ use crate::context::View;
 use crate::failure::Failure;
 use crate::spec::Answer;
 use crate::value::SortedSet;
-use bytes::Bytes;
 use quorate_resp::Reply;
-
-/// The maximum size of random members with repetition, because they are copied.
-const REPEATED_LEN_MAX_BYTES: usize = 64 << 20;
 
 pub(crate) fn zcard(view: &View<'_>) -> Answer {
     Ok(Reply::count(view.sorted_set(view.argument(1))?.map_or(0, SortedSet::len)))
@@ -45,8 +41,8 @@ pub(crate) fn zrandmember(view: &View<'_>) -> Answer {
     if view.count() == 2 {
         let Some(set) = view.sorted_set(key)? else { return Ok(Reply::Null) };
         let rank = view.rng().below(set.len() as u64) as usize;
-        let drawn = set.range(rank..rank + 1).next().map(|(member, _)| Bytes::copy_from_slice(member));
-        return Ok(drawn.into());
+        let drawn = set.range(rank..rank + 1).next().map(|(member, _)| view.budget().copy(member));
+        return Ok(drawn.transpose()?.into());
     }
     let wanted = negatable(view.argument(2))?;
     let with_scores = view.count() == 4 && is(view.argument(3), "withscores");
@@ -57,11 +53,7 @@ pub(crate) fn zrandmember(view: &View<'_>) -> Answer {
         return Err(Failure::OUT_OF_RANGE);
     }
     let Some(set) = view.sorted_set(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(&mut view.rng(), wanted, set.len())?;
-    let drawn = places.into_iter().filter_map(|rank| set.range(rank..rank + 1).next());
-    let drawn: Vec<_> = drawn.collect();
-    if wanted < 0 && drawn.iter().map(|(member, _)| member.len()).sum::<usize>() > REPEATED_LEN_MAX_BYTES {
-        return Err(Failure::OUT_OF_RANGE);
-    }
-    Ok(listed(copied(drawn.into_iter()), with_scores))
+    let places = places(view, wanted, set.len())?;
+    let member = |rank| set.range(rank..rank + 1).next().expect("ranks that are there have members");
+    Ok(listed(copied(view.budget(), places.into_iter().map(member))?, with_scores))
 }

@@ -1,7 +1,7 @@
 //! Commands that add entries to streams, or remove them.
 
 use super::arguments::{NewId, id, ids, new_id};
-use super::shown_id;
+use super::{FIND_STEPS, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::effect::Change;
@@ -159,6 +159,7 @@ pub(crate) fn xdel(edit: &mut Edit<'_>) -> Answer {
         return Ok(Reply::Integer(0));
     }
     let ids = ids(&edit.arguments[2..])?;
+    edit.budget().spend(FIND_STEPS * ids.len())?;
     Ok(Reply::count(edit.make(Change::Stream { key, change: StreamChange::Delete { ids } }).count))
 }
 
@@ -193,6 +194,7 @@ pub(crate) fn xsetid(edit: &mut Edit<'_>) -> Answer {
     let view = edit.view();
     let stream = view.stream(&key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let old = stream.counters();
+    view.budget().spend(FIND_STEPS)?;
     if stream.last().is_some_and(|entry| last < entry.id) {
         return Err(Failure::fixed(
             "ERR The ID specified in XSETID is smaller than the target stream top item",

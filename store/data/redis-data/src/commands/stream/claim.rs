@@ -1,10 +1,11 @@
 //! Commands that give pending entries to another consumer.
 
 use super::arguments::{id, start};
-use super::{change_group, naming, no_group, shown, shown_id};
+use super::{change_group, charge_delivery, naming, no_group, shown, shown_id};
 use crate::argument::{at_least, integer, is};
 use crate::context::Edit;
 use crate::failure::Failure;
+use crate::request_budget::RequestBudget;
 use crate::spec::Answer;
 use crate::value::{GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
@@ -22,6 +23,7 @@ type Delivery = (StreamId, i64, u64);
 
 /// Entries that change hands.
 struct Claims<'a> {
+    budget: &'a RequestBudget,
     stream: &'a Stream,
     only_ids: bool,
     entries: Vec<Delivery>,
@@ -31,15 +33,16 @@ struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
-    fn new(stream: &'a Stream, only_ids: bool) -> Claims<'a> {
-        Claims { stream, only_ids, entries: Vec::new(), gone: Vec::new(), replies: Vec::new() }
+    fn new(budget: &'a RequestBudget, stream: &'a Stream, only_ids: bool) -> Claims<'a> {
+        Claims { budget, stream, only_ids, entries: Vec::new(), gone: Vec::new(), replies: Vec::new() }
     }
 
     /// Claims an entry. `deliveries` is how often it was delivered before, or is to count as delivered.
-    fn claim(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) {
+    fn claim(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> Result<(), Failure> {
         let entry = self.stream.get(id).expect("only existing entries are claimed");
-        self.replies.push(if self.only_ids { shown_id(id) } else { shown(entry) });
+        self.replies.push(if self.only_ids { shown_id(id) } else { shown(self.budget, entry)? });
         self.entries.push((id, delivered_ms, deliveries));
+        Ok(())
     }
 
     /// The changes, and the replies.
@@ -141,9 +144,10 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> Answer {
     let options = Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms())?;
     let old = group.position();
     let position = (options.last > old.last).then_some(GroupPosition { last: options.last, ..old });
-    let mut claims = Claims::new(stream, options.only_ids);
+    let mut claims = Claims::new(edit.budget(), stream, options.only_ids);
     let mut claimed = std::collections::BTreeMap::new();
     for id in ids {
+        charge_delivery(edit.budget(), edit.argument(3))?;
         // An id can be there twice.
         let known = claimed
             .get(&id)
@@ -165,7 +169,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> Answer {
         let deliveries = options.deliveries.unwrap_or(deliveries + more);
         let delivered_ms = options.delivered_ms.unwrap_or(now_ms);
         claimed.insert(id, (delivered_ms, deliveries));
-        claims.claim(id, delivered_ms, deliveries);
+        claims.claim(id, delivered_ms, deliveries)?;
     }
     let (entries, gone, replies) = claims.end();
     apply(edit, position, old, entries, gone);
@@ -190,7 +194,7 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> Answer {
     }
     let (stream, group) = found(edit)?;
     let (now_ms, old) = (edit.now.0, group.position());
-    let mut claims = Claims::new(stream, only_ids);
+    let mut claims = Claims::new(edit.budget(), stream, only_ids);
     let mut pending = group.pending_from(first);
     let mut seen = 0;
     while seen < count.saturating_mul(SEEN_FOR_EACH)
@@ -198,10 +202,11 @@ pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> Answer {
         && let Some(PendingEntry { id, delivered_ms, deliveries, .. }) = pending.next()
     {
         seen += 1;
+        charge_delivery(edit.budget(), edit.argument(3))?;
         if stream.get(*id).is_none() {
             claims.gone.push(*id);
         } else if least_ms == 0 || now_ms.saturating_sub(*delivered_ms) >= least_ms {
-            claims.claim(*id, now_ms, deliveries + u64::from(!only_ids));
+            claims.claim(*id, now_ms, deliveries + u64::from(!only_ids))?;
         }
     }
     let next = pending.next().map_or(StreamId::MIN, |entry| entry.id);

@@ -7,6 +7,7 @@ use crate::argument::{integer, is, printed};
 use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
+use crate::request_budget::STEP_LEN_BYTES;
 use crate::spec::Answer;
 use crate::value::{GroupChange, GroupPosition, Stream, StreamChange, StreamCounters, StreamGroup, StreamId};
 use bytes::Bytes;
@@ -132,6 +133,9 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> Answer {
         }
         _ => {
             let consumer = edit.argument(4).clone();
+            // Its entries are among those of all consumers.
+            let pending = known.map_or(0, StreamGroup::pending_len);
+            edit.budget().read(pending.saturating_mul(STEP_LEN_BYTES + consumer.len()))?;
             Ok(Reply::count(change_group(edit, &key, &group, GroupChange::RemoveConsumer { consumer })))
         }
     }

@@ -1,7 +1,7 @@
 //! `XINFO`: what there is to know about a stream, its groups and their consumers.
 
 use super::group::{subcommand, unknown_options};
-use super::{naming, shown, shown_id};
+use super::{all_shown, naming, pending_from, shown, shown_id};
 use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
@@ -15,6 +15,9 @@ const SUBCOMMANDS: [(&str, usize, usize); 4] =
     [("consumers", 2, 2), ("groups", 1, 1), ("help", 0, 0), ("stream", 1, usize::MAX)];
 /// How many entries `FULL` shows of each kind.
 const COUNT_DEFAULT: usize = 10;
+/// About how many elements describe a group, and a consumer or a pending entry.
+const GROUP_ELEMENTS: usize = 16;
+const CONSUMER_ELEMENTS: usize = 10;
 
 fn map<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).to_vec())
@@ -33,14 +36,17 @@ pub(crate) fn xinfo(view: &View<'_>) -> Answer {
     let stream = view.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     match name {
         "consumers" => consumers(view, key, stream),
-        "groups" => Ok(Reply::Array(stream.groups().map(|group| about_group(stream, group)).collect())),
+        "groups" => {
+            view.budget().allocate_elements(GROUP_ELEMENTS * stream.groups().len())?;
+            Ok(Reply::Array(stream.groups().map(|group| about_group(stream, group)).collect()))
+        }
         _ => match &view.arguments[3..] {
-            [] => Ok(about(stream)),
-            [word] if is(word, "full") => Ok(everything(view, stream, COUNT_DEFAULT)),
+            [] => about(view, stream),
+            [word] if is(word, "full") => everything(view, stream, COUNT_DEFAULT),
             [word, option, count] if is(word, "full") && is(option, "count") => {
                 let count = integer(count)?;
                 let count = usize::try_from(count).unwrap_or(COUNT_DEFAULT);
-                Ok(everything(view, stream, if count == 0 { usize::MAX } else { count }))
+                everything(view, stream, if count == 0 { usize::MAX } else { count })
             }
             _ => Err(unknown_options(view.arguments)),
         },
@@ -52,6 +58,7 @@ fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> Answer {
     let group = stream.group(name);
     let group = group
         .ok_or_else(|| naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [name, key]))?;
+    view.budget().allocate_elements(CONSUMER_ELEMENTS * group.consumers().len())?;
     let shown = group.consumers().map(|(name, consumer)| {
         map([
             ("name", Reply::Bulk(name.clone())),
@@ -92,23 +99,24 @@ fn head(stream: &Stream) -> Vec<(Reply, Reply)> {
     fields
 }
 
-fn about(stream: &Stream) -> Reply {
+fn about(view: &View<'_>, stream: &Stream) -> Answer {
     let mut fields = head(stream);
     fields.push((Reply::text("groups"), Reply::count(stream.groups().len())));
     for (name, entry) in [("first-entry", stream.first()), ("last-entry", stream.last())] {
-        fields.push((Reply::text(name), entry.map_or(Reply::Null, shown)));
+        fields.push((Reply::text(name), entry.map_or(Ok(Reply::Null), |entry| shown(view.budget(), entry))?));
     }
-    Reply::Map(fields)
+    Ok(Reply::Map(fields))
 }
 
 /// Up to `count` entries, and as many pending ones of each group and each consumer.
-fn everything(view: &View<'_>, stream: &Stream, count: usize) -> Reply {
+fn everything(view: &View<'_>, stream: &Stream, count: usize) -> Answer {
     let mut fields = head(stream);
-    let entries = stream.iter_from(StreamId::MIN).take(count).map(shown).collect();
-    let groups = stream.groups().map(|group| all_of_group(view, stream, group, count)).collect();
+    let entries = all_shown(view.budget(), stream.iter_from(StreamId::MIN).take(count))?;
+    let groups = stream.groups().map(|group| all_of_group(view, stream, group, count));
+    let groups = groups.collect::<Result<_, _>>()?;
     fields.push((Reply::text("entries"), Reply::Array(entries)));
     fields.push((Reply::text("groups"), Reply::Array(groups)));
-    Reply::Map(fields)
+    Ok(Reply::Map(fields))
 }
 
 fn all_of_group(
@@ -116,7 +124,14 @@ fn all_of_group(
     stream: &Stream,
     (name, group): (&Bytes, &StreamGroup),
     count: usize,
-) -> Reply {
+) -> Answer {
+    let (pending, consumers) = (group.pending_len(), group.consumers().len());
+    let shown = pending.min(count.saturating_mul(1 + consumers));
+    view.budget()
+        .allocate_elements(GROUP_ELEMENTS + CONSUMER_ELEMENTS * (consumers + shown) + pending / 4)?;
+    let names = pending_from(view.budget(), group, StreamId::MIN).map(|entry| entry.consumer.len()).sum();
+    view.budget().sort(pending, names)?;
+    let mut by_consumer = group.pending_by_consumer();
     let unix_ms = |at_ms: i64| Reply::Integer(at_ms.saturating_add(view.dataset.ahead_ms()));
     let delivery =
         |entry: &PendingEntry| [unix_ms(entry.delivered_ms), Reply::Integer(entry.deliveries as i64)];
@@ -125,7 +140,7 @@ fn all_of_group(
         Reply::Array(who.into_iter().chain(delivery(entry)).collect())
     });
     let consumers = group.consumers().map(|(name, consumer)| {
-        let theirs = group.pending_from(StreamId::MIN).filter(|entry| entry.consumer == *name).take(count);
+        let theirs = by_consumer.remove(name).unwrap_or_default().into_iter().take(count);
         let pending = theirs
             .map(|entry| Reply::Array([shown_id(entry.id)].into_iter().chain(delivery(entry)).collect()));
         map([
@@ -136,7 +151,7 @@ fn all_of_group(
         ])
     });
     let position = group.position();
-    map([
+    Ok(map([
         ("name", Reply::Bulk(name.clone())),
         ("last-delivered-id", shown_id(position.last)),
         ("entries-read", number(position.read.map(|read| read as i64))),
@@ -144,7 +159,7 @@ fn all_of_group(
         ("pel-count", Reply::count(group.pending_len())),
         ("pending", Reply::Array(pending.collect())),
         ("consumers", Reply::Array(consumers.collect())),
-    ])
+    ]))
 }
 
 const HELP: [&str; 9] = [

@@ -21,19 +21,52 @@ use crate::argument::printed;
 use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
-use crate::value::{GroupChange, StreamChange, StreamEntry, StreamId};
+use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, STEP_LEN_BYTES};
+use crate::spec::Answer;
+use crate::value::{GroupChange, PendingEntry, StreamChange, StreamEntry, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
+
+/// The work to find an entry by its id,
+const FIND_STEPS: usize = 100;
+/// and to put it into a reply.
+const ENTRY_STEPS: usize = 20;
 
 fn shown_id(id: StreamId) -> Reply {
     Reply::Bulk(id.to_string().into())
 }
 
 /// An entry's id and its fields.
-fn shown(entry: StreamEntry<'_>) -> Reply {
+fn shown(budget: &RequestBudget, entry: StreamEntry<'_>) -> Answer {
+    let len_bytes = entry.pairs().map(|(name, value)| 2 * ELEMENT_LEN_BYTES + name.len() + value.len());
+    budget.allocate(4 * ELEMENT_LEN_BYTES + len_bytes.sum::<usize>())?;
+    budget.spend(ENTRY_STEPS)?;
     let text = |text| Reply::Bulk(Bytes::copy_from_slice(text));
     let fields = entry.pairs().flat_map(|(name, value)| [text(name), text(value)]).collect();
-    Reply::Array(vec![shown_id(entry.id), Reply::Array(fields)])
+    Ok(Reply::Array(vec![shown_id(entry.id), Reply::Array(fields)]))
+}
+
+fn all_shown<'a>(
+    budget: &RequestBudget,
+    entries: impl Iterator<Item = StreamEntry<'a>>,
+) -> Result<Vec<Reply>, Failure> {
+    budget.spend(FIND_STEPS)?;
+    entries.map(|entry| shown(budget, entry)).collect()
+}
+
+/// Charges the delivery of an entry to a consumer. Its name is part of the entry's digest and row.
+fn charge_delivery(budget: &RequestBudget, consumer: &[u8]) -> Result<(), Failure> {
+    budget.allocate(4 * ELEMENT_LEN_BYTES + consumer.len())?;
+    budget.spend(FIND_STEPS)
+}
+
+/// The pending entries from `first` on, as far as the request has steps to compare their consumers.
+fn pending_from<'a>(
+    budget: &'a RequestBudget,
+    group: &'a StreamGroup,
+    first: StreamId,
+) -> impl Iterator<Item = &'a PendingEntry> {
+    budget.metered(group.pending_from(first), |entry| 1 + entry.consumer.len() / STEP_LEN_BYTES)
 }
 
 /// Changes a group of a stream. Returns how many entries that concerns.

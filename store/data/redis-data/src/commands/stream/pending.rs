@@ -1,7 +1,7 @@
 //! Commands for entries that consumers have not acknowledged.
 
 use super::arguments::{end, ids, start};
-use super::{change_group, no_group, shown_id};
+use super::{change_group, no_group, pending_from, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
@@ -53,12 +53,15 @@ pub(crate) fn xpending(view: &View<'_>) -> Answer {
     let (key, name) = (view.argument(1), view.argument(2));
     let group = view.stream(key)?.and_then(|stream| stream.group(name));
     let group = group.ok_or_else(|| no_group(key, name))?;
-    let Some((idle_ms, first, last, count, consumer)) = range else { return Ok(summary(group)) };
+    let Some((idle_ms, first, last, count, consumer)) = range else {
+        view.budget().allocate_elements(4 * group.consumers().len())?;
+        return Ok(summary(group));
+    };
     let idle = |entry: &PendingEntry| view.now.0.saturating_sub(entry.delivered_ms);
-    let entries = group.pending_from(first).take_while(|entry| entry.id <= last);
+    let entries = pending_from(view.budget(), group, first).take_while(|entry| entry.id <= last);
     let entries = entries.filter(|entry| consumer.is_none_or(|name| *name == entry.consumer));
     let entries = entries.filter(|entry| idle_ms == 0 || idle(entry) >= idle_ms);
-    let shown = entries.take(count).map(|entry| {
+    let shown = entries.take(count).take_while(|_| view.budget().allocate_elements(5).is_ok()).map(|entry| {
         Reply::Array(vec![
             shown_id(entry.id),
             Reply::Bulk(entry.consumer.clone()),
@@ -66,5 +69,5 @@ pub(crate) fn xpending(view: &View<'_>) -> Answer {
             Reply::Integer(entry.deliveries as i64),
         ])
     });
-    Ok(Reply::Array(shown.collect()))
+    view.budget().collect(shown).map(Reply::Array)
 }

@@ -2,12 +2,12 @@
 
 use super::arguments::{end, id, start};
 use super::read_arguments::{LAST, ReadArguments};
-use super::{change_group, naming, shown, shown_id};
+use super::{all_shown, change_group, charge_delivery, naming, pending_from, shown, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::spec::{Answer, Tried};
-use crate::value::{GroupChange, Stream, StreamEntry, StreamGroup, StreamId};
+use crate::value::{GroupChange, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -22,22 +22,20 @@ fn range(view: &View<'_>, from: usize, to: usize) -> Result<Option<(StreamId, St
     Ok((count != Some(0)).then_some((first, last, count.unwrap_or(usize::MAX))))
 }
 
-fn all<'a>(entries: impl Iterator<Item = StreamEntry<'a>>) -> Reply {
-    Reply::Array(entries.map(shown).collect())
-}
-
 pub(crate) fn xrange(view: &View<'_>) -> Answer {
     let range = range(view, 2, 3)?;
     let Some(stream) = view.stream(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let Some((first, last, count)) = range else { return Ok(Reply::NullArray) };
-    Ok(all(stream.iter_from(first).take_while(|entry| entry.id <= last).take(count)))
+    let entries = stream.iter_from(first).take_while(|entry| entry.id <= last).take(count);
+    all_shown(view.budget(), entries).map(Reply::Array)
 }
 
 pub(crate) fn xrevrange(view: &View<'_>) -> Answer {
     let range = range(view, 3, 2)?;
     let Some(stream) = view.stream(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let Some((first, last, count)) = range else { return Ok(Reply::NullArray) };
-    Ok(all(stream.iter_back_from(last).take_while(|entry| entry.id >= first).take(count)))
+    let entries = stream.iter_back_from(last).take_while(|entry| entry.id >= first).take(count);
+    all_shown(view.budget(), entries).map(Reply::Array)
 }
 
 pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
@@ -58,13 +56,13 @@ pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
         };
         streams.push((key, stream, after));
     }
-    let read = |(key, stream, after): (&Bytes, Option<&Stream>, StreamId)| {
-        let entries = stream?.iter_from(after.next()?).take(wanted.count.unwrap_or(usize::MAX));
-        let mut entries = entries.map(shown).peekable();
-        entries.peek()?;
-        Some((Reply::Bulk(key.clone()), Reply::Array(entries.collect())))
-    };
-    let found: Vec<(Reply, Reply)> = streams.into_iter().filter_map(read).collect();
+    let mut found = Vec::new();
+    for (key, stream, after) in streams {
+        let Some((stream, first)) = stream.zip(after.next()) else { continue };
+        let entries =
+            all_shown(view.budget(), stream.iter_from(first).take(wanted.count.unwrap_or(usize::MAX)))?;
+        found.extend((!entries.is_empty()).then(|| (Reply::Bulk(key.clone()), Reply::Array(entries))));
+    }
     Ok(tried(found, &wanted))
 }
 
@@ -105,6 +103,7 @@ pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
     let [group, consumer] = arguments.group.ok_or(Failure::SYNTAX)?;
     let mut wanted = Vec::with_capacity(arguments.keys.len());
     for (key, text) in arguments.keys.iter().zip(arguments.ids) {
+        edit.budget().allocate(group.len() + consumer.len())?;
         if edit.view().stream(key)?.and_then(|stream| stream.group(group)).is_none() {
             let parts =
                 ["NOGROUP No such key '", "' or consumer group '", "' in XREADGROUP with GROUP option"];
@@ -112,15 +111,22 @@ pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
         }
         wanted.push((key, wanted_id(text)?));
     }
-    let mut found = Vec::new();
-    for (key, wanted) in wanted {
-        let read = match wanted {
-            Wanted::New => read_new(edit, key, group, consumer, &arguments)?,
-            Wanted::Pending(after) => Some(read_pending(edit, key, group, consumer, after, arguments.count)?),
-        };
-        found.extend(read.map(|entries| (Reply::Bulk(key.clone()), entries)));
-    }
-    Ok(tried(found, &arguments))
+    let is_single = wanted.len() == 1;
+    let read_all = |edit: &mut Edit<'_>| {
+        let mut found = Vec::new();
+        for (key, wanted) in wanted {
+            let read = match wanted {
+                Wanted::New => read_new(edit, key, group, consumer, &arguments)?,
+                Wanted::Pending(after) => {
+                    Some(read_pending(edit, key, group, consumer, after, arguments.count)?)
+                }
+            };
+            found.extend(read.map(|entries| (Reply::Bulk(key.clone()), entries)));
+        }
+        Ok(tried(found, &arguments))
+    };
+    // The budget can end at a later stream.
+    if is_single { read_all(edit) } else { edit.atomically(read_all) }
 }
 
 /// Delivers new entries to a consumer of an existing group. `None` if there are none.
@@ -137,8 +143,9 @@ fn read_new(
     let Some(first) = old.last.next() else { return Ok(None) };
     let (mut ids, mut replies) = (Vec::new(), Vec::new());
     for entry in stream.iter_from(first).take(arguments.count.unwrap_or(usize::MAX)) {
+        charge_delivery(view.budget(), consumer)?;
         ids.push(entry.id);
-        replies.push(shown(entry));
+        replies.push(shown(view.budget(), entry)?);
     }
     if ids.is_empty() {
         return Ok(None);
@@ -167,16 +174,18 @@ fn read_pending(
     let (view, now_ms) = (edit.view(), edit.now.0);
     let stream = view.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let known = stream.group(group).ok_or(Failure::NO_SUCH_KEY)?;
-    let pending = after.next().into_iter().flat_map(|first| known.pending_from(first));
+    let pending = after.next().into_iter().flat_map(|first| pending_from(view.budget(), known, first));
     let (mut entries, mut replies) = (Vec::new(), Vec::new());
     for entry in pending.filter(|entry| entry.consumer == *consumer).take(count.unwrap_or(usize::MAX)) {
+        charge_delivery(view.budget(), consumer)?;
         if let Some(there) = stream.get(entry.id) {
             entries.push((entry.id, now_ms, entry.deliveries + 1));
-            replies.push(shown(there));
+            replies.push(shown(view.budget(), there)?);
         } else {
             replies.push(Reply::Array(vec![shown_id(entry.id), Reply::NullArray]));
         }
     }
+    view.budget().check()?;
     let (consumer, position) = (consumer.clone(), known.position());
     change_group(edit, key, group, GroupChange::Deliver { consumer, now_ms, position, entries });
     Ok(Reply::Array(replies))

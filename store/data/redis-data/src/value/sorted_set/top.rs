@@ -86,12 +86,13 @@ mod tests {
         let end = (query.skipped + query.count).min(set.len());
         let start = query.skipped.min(end);
         let ranks = if query.from_end { set.len() - end..set.len() - start } else { start..end };
-        set.reply_to(ranks, query, |ranks| {
+        let reply = set.reply_to(ranks, query, |ranks| {
             let member = |(member, score): (&[u8], Score)| {
                 Reply::Array(vec![Reply::Bulk(member.to_vec().into()), Reply::Double(score.get())])
             };
-            Reply::Array(set.range(ranks).map(member).collect())
-        })
+            Ok::<_, ()>(Reply::Array(set.range(ranks).map(member).collect()))
+        });
+        reply.unwrap()
     }
 
     /// Most changes are below the top, some are in it, and a copy has no cached reply.

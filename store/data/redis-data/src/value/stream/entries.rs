@@ -12,6 +12,7 @@
 use super::StreamId;
 use super::blocks::Block;
 use super::packed_len::{self, TOGETHER_MAX_BYTES};
+use crate::reads::note_read;
 use crate::value::digest;
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};
@@ -180,6 +181,7 @@ impl Entries {
     }
 
     fn parse<'a>(&'a self, mut rest: &'a [u8]) -> Option<StreamEntry<'a>> {
+        note_read();
         let (ms, number, count) = (take_number(&mut rest)?, take_number(&mut rest)?, take_number(&mut rest)?);
         let number = if ms == 0 { self.first.number.checked_add(number)? } else { number };
         let id = StreamId { ms: self.first.ms.checked_add(ms)?, number };

@@ -92,6 +92,14 @@ impl StreamGroup {
         self.pending.iter_from(start)
     }
 
+    /// The pending entries of each consumer that has any.
+    pub(crate) fn pending_by_consumer(&self) -> BTreeMap<&Bytes, Vec<&PendingEntry>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        self.pending_from(StreamId::MIN)
+            .for_each(|entry| all.entry(&entry.consumer).or_default().push(entry));
+        all
+    }
+
     #[must_use]
     pub fn pending(&self, id: StreamId) -> Option<&PendingEntry> {
         self.pending.get(id)

@@ -8,6 +8,7 @@
 
 use super::StreamId;
 use super::blocks::{Block, Blocks, Named};
+use crate::reads::note_read;
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
@@ -92,7 +93,7 @@ impl PendingEntries {
     pub fn iter_from(&self, start: StreamId) -> impl Iterator<Item = &PendingEntry> {
         let (at, place) = self.find(start).unwrap_or((self.blocks.len(), Ok(0)));
         let (Ok(place) | Err(place)) = place;
-        self.blocks.iter_from(at).flat_map(|block| &block.0).skip(place)
+        self.blocks.iter_from(at).flat_map(|block| &block.0).skip(place).inspect(|_| note_read())
     }
 
     pub fn last(&self) -> Option<&PendingEntry> {

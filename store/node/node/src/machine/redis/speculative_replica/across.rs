@@ -52,6 +52,8 @@ struct Attempt {
     request: Option<RedisRequest>,
     /// When the client stops waiting. It is never decided later.
     deadline: Time,
+    /// What is left for the replies of all parts.
+    room: Room,
     /// What this part does.
     own: Step,
     /// The other parts that were not asked yet.
@@ -184,10 +186,10 @@ impl SpeculativeReplica {
     ) {
         let reply = match &request.body {
             Request::Part(PartRequest::Prepare { id, watched, commands, .. }) => {
-                let (room, at) = (Room::new(request.origin), batch.at);
+                let (mut room, at) = (Room::new(request.origin, &self.dataset), batch.at);
                 let SpeculativeReplica { dataset, waiters, rng, .. } = self;
                 let mut execution = Execution { dataset, waiters, rng, batch };
-                let reply = execution.run_transaction(Some(*id), watched, commands, &room);
+                let reply = execution.run_transaction(Some(*id), watched, commands, &mut room);
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, at));
                 batch.kind = self.across.kind;
@@ -225,6 +227,7 @@ impl SpeculativeReplica {
         let id = self.across.next_id(term);
         let (origin, deadline) = (request.origin, request.deadline);
         let attempt = Attempt {
+            room: Room::new(origin, &self.dataset),
             id,
             request: Some(request),
             deadline,
@@ -295,9 +298,9 @@ impl SpeculativeReplica {
         let attempt = self.across.attempts.remove(&request.origin).expect("its own step was found");
         let before = Point::of(&self.dataset, batch);
         let SpeculativeReplica { dataset, waiters, rng, .. } = self;
-        let (Step { watched, commands }, room) = (&attempt.own, Room::new(request.origin));
+        let (Step { watched, commands }, mut room) = (&attempt.own, attempt.room);
         let mut execution = Execution { dataset, waiters, rng, batch };
-        let reply = execution.run_transaction(None, watched, commands, &room);
+        let reply = execution.run_transaction(None, watched, commands, &mut room);
         let own = match reply {
             Reply::Array(own) if failed_command(&request.body, &own).is_none() => own,
             reply => {
@@ -413,7 +416,12 @@ impl SpeculativeReplica {
             !attempt.waits || attempt.promised.keys().all(|other| *other < part),
             "who waits for a lock has locked only keys in lower parts"
         );
+        let too_long = reply.as_ref().ok().and_then(|reply| attempt.room.take(reply, &self.dataset).err());
         match reply {
+            Ok(Reply::Array(_)) if too_long.is_some() => {
+                attempt.refusal = too_long.map(|refusal| Refusal::Final(Ok(refusal)));
+                attempt.promised.insert(part, Vec::new());
+            }
             Ok(Reply::Array(replies)) => {
                 let failed =
                     attempt.request.as_ref().and_then(|request| failed_command(&request.body, &replies));

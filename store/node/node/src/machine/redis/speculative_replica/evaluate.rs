@@ -17,6 +17,8 @@ use std::time::Duration;
 const EFFECTS_PER_ENTRY: usize = 8_192;
 /// or this many bytes of requests.
 const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
+/// After this much work for one entry, the replica first handles its other inputs: about ten milliseconds.
+pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
 /// How many expired keys one entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 1_000;
 /// While there are keys with a time to live, an entry is proposed at least this often, so that the next leader knows
@@ -123,10 +125,11 @@ impl SpeculativeReplica {
         }
         let admits = self.evict(&mut batch);
         self.dataset.notify(None, &batch.effects);
-        let (mut len_bytes, mut read_ahead) = (0, 0);
+        let (mut len_bytes, mut read_ahead, steps) = (0, 0, self.dataset.steps());
         while admits
             && batch.effects.len() < EFFECTS_PER_ENTRY
             && len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES
+            && self.dataset.steps() - steps < STEPS_PER_TURN
             && !(len_bytes > 0 && (self.queue.is_split() || self.has_long_rows()))
             && let Some(request) = self.queue.pop()
         {
@@ -146,6 +149,25 @@ impl SpeculativeReplica {
             }
         }
         self.queue.end_entry();
+        let steps = self.dataset.steps() - steps;
+        if steps >= STEPS_PER_TURN {
+            self.queue.pause_until(now + Duration::from_nanos(1));
+        }
+        self.end_entry(now, term, (batch, steps), out);
+    }
+
+    /// Proposes the effects of a batch that has needed these steps, and holds its responses.
+    fn end_entry(
+        &mut self,
+        now: Time,
+        term: Term,
+        (mut batch, steps): (Batch, u64),
+        out: &mut Vec<MachineEffect>,
+    ) {
+        if self.dataset.is_entry_full() {
+            return self.split(batch, out);
+        }
+        let Batch { at, before, .. } = batch;
         self.forget_decisions(&mut batch);
         let round = if !batch.effects.is_empty() || batch.kind != EntryKind::Plain || self.is_time_due(now) {
             let count = batch.effects.len();
@@ -170,6 +192,7 @@ impl SpeculativeReplica {
         };
         let until = Condition { after: self.in_flight.newest(), round };
         self.held.hold(batch.responses, self.dataset.take_published(), until, Some(term));
+        self.held.note_steps(steps);
     }
 
     /// Prefetches the data that `first` and the requests behind it need, as many as belong together. Returns how many

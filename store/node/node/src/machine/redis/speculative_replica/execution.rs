@@ -53,14 +53,14 @@ impl Execution<'_> {
     /// # Errors
     /// The origin of a request that cannot wait, because too many clients do. It has changed nothing.
     pub fn execute(&mut self, now: Time, request: RedisRequest) -> Result<(), Origin> {
-        let mut room = Room::new(request.origin);
+        let mut room = Room::new(request.origin, self.dataset);
         let response = match &request.body {
             Request::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for it.
                 let may_wait = request.may_wait() && request.deadline > now;
                 let mut replies = Vec::with_capacity(commands.len());
                 for (at, command) in commands.iter().enumerate() {
-                    if at > 0 && !room.is_left_for(command) {
+                    if at > 0 && !room.is_left_for(command, self.dataset) {
                         break;
                     }
                     if at > 0 && at % TOGETHER == 0 {
@@ -80,7 +80,7 @@ impl Execution<'_> {
             }
             Request::Watch(keys) => Response::Watching(self.watch(keys)),
             Request::Transaction { watched, commands } => {
-                Response::Replies(vec![self.run_transaction(None, watched, commands, &room)])
+                Response::Replies(vec![self.run_transaction(None, watched, commands, &mut room)])
             }
             Request::PutBack { command, reply } => {
                 marks::TAKEN_PUT_BACK.reach();
@@ -90,7 +90,7 @@ impl Execution<'_> {
                 };
                 Response::Replies(vec![reply])
             }
-            Request::Optimistic(request) => self.run_optimistic(request, &room),
+            Request::Optimistic(request) => self.run_optimistic(request, &mut room),
             Request::Across(_) | Request::Part(_) | Request::Cut(_) | Request::Shrink(_) => {
                 unreachable!("other modules execute them")
             }
@@ -107,7 +107,7 @@ impl Execution<'_> {
         let (at, seed) = (self.batch.at, self.rng.next_u64());
         if command.spec().is_read() {
             let reply = self.dataset.read(at, seed, command);
-            return Some(if room.take(&reply) { reply } else { room.refusal() });
+            return Some(room.take(&reply, self.dataset).err().unwrap_or(reply));
         }
         if command.spec().may_take_memory() && self.dataset.is_full() {
             return Some(Shortage::Memory.refusal());
@@ -127,7 +127,7 @@ impl Execution<'_> {
         if let Outcome::Reply(reply) = &evaluated.outcome {
             // A script can also return this error by itself.
             let missing = MissingKeys::is(reply).then(MissingKeys::reply);
-            if let Some(refusal) = missing.or_else(|| (!room.take(reply)).then(|| room.refusal())) {
+            if let Some(refusal) = missing.or_else(|| room.take(reply, self.dataset).err()) {
                 self.dataset.retract(before);
                 return Some(refusal);
             }
@@ -154,7 +154,7 @@ impl Execution<'_> {
     }
 
     /// Executes a step that changes nothing.
-    fn run_optimistic(&mut self, request: &OptimisticRequest, room: &Room) -> Response {
+    fn run_optimistic(&mut self, request: &OptimisticRequest, room: &mut Room) -> Response {
         let refusal = match request {
             OptimisticRequest::Read { watched, keys, len_max_bytes } => {
                 match self.dataset.read_states(keys, *len_max_bytes) {
@@ -190,7 +190,7 @@ impl Execution<'_> {
         promised: Option<TransactionId>,
         watched: &[Watched],
         commands: &[Command],
-        room: &Room,
+        room: &mut Room,
     ) -> Reply {
         // Versions of another leader cannot be compared: the keys may have changed since.
         let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
@@ -217,6 +217,12 @@ impl Execution<'_> {
         {
             self.dataset.retract(before);
             return MissingKeys::reply();
+        }
+        if let Outcome::Reply(reply) = &evaluated.outcome
+            && let Err(refusal) = room.take(reply, self.dataset)
+        {
+            self.dataset.retract(before);
+            return refusal;
         }
         match self.take_effects(evaluated) {
             Outcome::Reply(reply) => reply,

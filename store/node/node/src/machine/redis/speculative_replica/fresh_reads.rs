@@ -14,6 +14,7 @@
 //! Source: Raft dissertation §6.4 (read index, followers).
 
 use super::SpeculativeReplica;
+use super::evaluate::STEPS_PER_TURN;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::local_reads::LocalReads;
@@ -224,23 +225,34 @@ impl SpeculativeReplica {
         let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
         let (blocked, requests): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|request| self.reads_locked_key(request, at));
+        let (steps, mut done) = (self.dataset.steps(), 0);
         for requests in requests.chunks(TOGETHER) {
             self.dataset.read_ahead(requests.iter().flat_map(RedisRequest::commands).take(TOGETHER));
             for request in requests {
+                if self.dataset.steps() - steps >= STEPS_PER_TURN {
+                    break;
+                }
+                done += 1;
                 if let Some(used) = &mut self.fresh_reads.used_keys {
                     request.commands().iter().for_each(|command| used.note(now, command));
                 }
-                let (mut room, mut replies) = (Room::new(request.origin), Vec::new());
+                let (mut room, mut replies) = (Room::new(request.origin, &self.dataset), Vec::new());
                 for command in request.commands() {
-                    if !replies.is_empty() && !room.is_left_for(command) {
+                    if !replies.is_empty() && !room.is_left_for(command, &self.dataset) {
                         break;
                     }
                     let reply = self.dataset.read(at, self.rng.next_u64(), command);
-                    replies.push(if room.take(&reply) { reply } else { room.refusal() });
+                    replies.push(room.take(&reply, &self.dataset).err().unwrap_or(reply));
                 }
                 let body = Response::Replies(replies);
                 self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
             }
+        }
+        if done < requests.len() {
+            // The clients get the replies so far first.
+            self.counted.local_reads -= (requests.len() - done) as u64;
+            self.queue.put_first(requests.into_iter().skip(done));
+            self.queue.pause_until(now + Duration::from_nanos(1));
         }
         blocked
     }

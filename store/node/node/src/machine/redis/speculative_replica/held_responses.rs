@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 
 /// How many responses can wait at a time. While there are more, nothing is executed.
 const COUNT_MAX: usize = 65_536;
+/// The same for the work of their requests. It stands for at most 64 MiB of replies and new data.
+const STEPS_MAX: u64 = 2 << 20;
 
 /// What must happen before something leaves.
 #[derive(Clone, Copy)]
@@ -40,6 +42,8 @@ pub(super) struct HeldResponse {
     /// The term in which this node executed the request.
     pub term: Option<Term>,
     until: Condition,
+    /// The work of all earlier batches.
+    steps_before: u64,
 }
 
 #[derive(Default)]
@@ -47,6 +51,8 @@ pub(super) struct HeldResponses {
     responses: VecDeque<HeldResponse>,
     /// What commands have published.
     messages: VecDeque<(Vec<Message>, Condition)>,
+    /// The work of all batches so far.
+    steps: u64,
 }
 
 impl HeldResponses {
@@ -59,7 +65,13 @@ impl HeldResponses {
     }
 
     pub fn has_room(&self) -> bool {
-        self.responses.len() < COUNT_MAX
+        let steps = self.responses.front().map_or(0, |oldest| self.steps - oldest.steps_before);
+        self.responses.len() < COUNT_MAX && steps < STEPS_MAX
+    }
+
+    /// Counts the work for the responses that were added last.
+    pub fn note_steps(&mut self, steps: u64) {
+        self.steps += steps;
     }
 
     /// Adds the responses to requests that were executed together in `term`, and what they have published.
@@ -73,7 +85,8 @@ impl HeldResponses {
         if !messages.is_empty() {
             self.messages.push_back((messages, until));
         }
-        let held = |(request, response)| HeldResponse { request, response, term, until };
+        let steps_before = self.steps;
+        let held = |(request, response)| HeldResponse { request, response, term, until, steps_before };
         self.responses.extend(responses.into_iter().map(held));
     }
 

@@ -8,6 +8,7 @@ use super::steps::Step;
 use super::{Across, Refusal, Subject};
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
+use crate::machine::redis::room::Room;
 use crate::machine::redis::speculative_replica::SpeculativeReplica;
 use crate::marks;
 use crate::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
@@ -24,6 +25,8 @@ pub(super) struct Reading {
     id: TransactionId,
     pub request: RedisRequest,
     tries: u8,
+    /// What is left for the replies of all parts.
+    room: Room,
     /// What each part reads. In the second round with the versions of its keys.
     steps: BTreeMap<usize, Step>,
     knows_versions: bool,
@@ -73,6 +76,7 @@ impl SpeculativeReplica {
         let mut knows_versions = false;
         bug!(ReadOnce, knows_versions = true);
         let reading = Reading {
+            room: Room::new(request.origin, &self.dataset),
             id: self.across.next_id(Term(0)),
             request,
             tries,
@@ -112,7 +116,10 @@ impl SpeculativeReplica {
             Ok(Response::Watching(watched)) => {
                 reading.steps.entry(part).or_default().watched = watched;
             }
-            Ok(Response::Replies(mut replies)) => match replies.pop() {
+            Ok(Response::Replies(mut replies)) => match replies
+                .pop()
+                .map(|reply| reading.room.take(&reply, &self.dataset).err().unwrap_or(reply))
+            {
                 Some(Reply::Array(replies)) => drop(reading.replies.insert(part, replies)),
                 Some(Reply::NullArray) => _ = reading.refusal.get_or_insert(Refusal::Locked),
                 reply => {
