@@ -21,8 +21,10 @@ pub(crate) struct Transaction {
     /// The database of the next command, after queued `SELECT` commands.
     pub(crate) database: u16,
     pub(crate) queued: Vec<Queued>,
-    /// The memory of all commands.
-    pub(crate) len_bytes: usize,
+    /// The size of all arguments,
+    len_bytes: usize,
+    /// and the memory of the commands beside it.
+    other_bytes: usize,
     /// How many commands have copies of their arguments.
     detached: usize,
     /// Whether a command was rejected. `EXEC` then does nothing.
@@ -31,7 +33,11 @@ pub(crate) struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(database: u16) -> Transaction {
-        Transaction { database, queued: Vec::new(), len_bytes: 0, detached: 0, is_aborted: false }
+        Transaction { database, queued: Vec::new(), len_bytes: 0, other_bytes: 0, detached: 0, is_aborted: false }
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.len_bytes + self.other_bytes
     }
 
     /// Queues a command; false if there are too many, or if their arguments are longer than `max_len_bytes`.
@@ -40,8 +46,8 @@ impl Transaction {
             Queued::Data(command) => command.arguments(),
             Queued::ServerCommand(_, arguments) => arguments,
         };
-        self.len_bytes +=
-            size_of::<Queued>() + arguments.iter().map(|one| size_of::<Bytes>() + one.len()).sum::<usize>();
+        self.len_bytes += arguments.iter().map(Bytes::len).sum::<usize>();
+        self.other_bytes += size_of::<Queued>() + size_of_val(arguments);
         let is_taken = self.queued.len() < QUEUED_MAX && self.len_bytes <= max_len_bytes;
         if is_taken {
             self.queued.push(queued);

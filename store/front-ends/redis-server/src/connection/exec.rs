@@ -36,7 +36,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             transaction.database = database;
         }
         let is_taken = transaction.push(queued, self.state.port.config.limits.request_len_max_bytes);
-        self.wire.keep_beside(transaction.len_bytes);
+        self.wire.keep_beside(transaction.memory_bytes());
         self.note_queued();
         self.push_reply(&if is_taken {
             Reply::Status(Bytes::from_static(b"QUEUED"))

@@ -125,7 +125,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Some(transaction) = &mut self.transaction {
             transaction.detach();
         }
-        self.wire.keep_beside(self.transaction.as_ref().map_or(0, |transaction| transaction.len_bytes));
+        self.wire.keep_beside(self.transaction.as_ref().map_or(0, Transaction::memory_bytes));
         self.state.connected().set_idle(true);
         if self.state.connected().is_ending() {
             return Ok(false);
