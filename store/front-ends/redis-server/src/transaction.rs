@@ -33,7 +33,14 @@ pub(crate) struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(database: u16) -> Transaction {
-        Transaction { database, queued: Vec::new(), len_bytes: 0, other_bytes: 0, detached: 0, is_aborted: false }
+        Transaction {
+            database,
+            queued: Vec::new(),
+            len_bytes: 0,
+            other_bytes: 0,
+            detached: 0,
+            is_aborted: false,
+        }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

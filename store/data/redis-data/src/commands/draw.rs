@@ -9,6 +9,7 @@ use crate::spec::Answer;
 use crate::value::Set;
 use bytes::Bytes;
 use quorate_resp::Reply;
+use quorate_types::Rng;
 use std::collections::BTreeSet;
 
 /// The maximum number of elements with repetition, which bounds the size of the reply.
@@ -24,7 +25,8 @@ pub(super) fn places(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usiz
         charge(view, wanted as usize)?;
         return Ok((0..wanted).map(|_| rng.below(len as u64) as usize).collect());
     }
-    distinct(view, usize::try_from(wanted).unwrap_or(usize::MAX), len)
+    let count = usize::try_from(wanted).unwrap_or(usize::MAX).min(len);
+    charge(view, count).map(|()| distinct(&mut rng, count, len))
 }
 
 /// Charges the positions of `count` elements, and their places in the reply.
@@ -34,12 +36,11 @@ fn charge(view: &View<'_>, count: usize) -> Result<(), Failure> {
 }
 
 /// Up to `count` different random positions below `len`, all equally likely.
-fn distinct(view: &View<'_>, count: usize, len: usize) -> Result<Vec<usize>, Failure> {
-    charge(view, count.min(len))?;
+fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
     if count >= len {
-        return Ok((0..len).collect());
+        return (0..len).collect();
     }
-    let (mut drawn, mut rng) = (BTreeSet::new(), view.rng());
+    let mut drawn = BTreeSet::new();
     // Floyd's algorithm: a position that is already drawn is replaced by the newest one, which cannot have been drawn
     // yet.
     for newest in len - count..len {
@@ -48,7 +49,7 @@ fn distinct(view: &View<'_>, count: usize, len: usize) -> Result<Vec<usize>, Fai
             drawn.insert(newest);
         }
     }
-    Ok(drawn.into_iter().collect())
+    drawn.into_iter().collect()
 }
 
 pub(crate) fn hrandfield(view: &View<'_>) -> Answer {
@@ -101,7 +102,11 @@ pub(crate) fn spop(edit: &mut Edit<'_>) -> Answer {
     }
     let wanted = edit.arguments.get(2).map(|text| count(text)).transpose()?;
     let set = edit.view().set(&key)?;
-    let places = distinct(&edit.view(), wanted.unwrap_or(1), set.map_or(0, Set::len))?;
+    let places = places(
+        &edit.view(),
+        i64::try_from(wanted.unwrap_or(1)).unwrap_or(i64::MAX),
+        set.map_or(0, Set::len),
+    )?;
     edit.budget().allocate_elements(3 * places.len())?;
     let members: Vec<Bytes> = places.into_iter().filter_map(|place| set?.at(place)).collect();
     edit.check_logged(members.iter())?;

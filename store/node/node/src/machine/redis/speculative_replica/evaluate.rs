@@ -150,7 +150,7 @@ impl SpeculativeReplica {
         }
         self.queue.end_entry();
         let steps = self.dataset.steps() - steps;
-        if steps >= STEPS_PER_TURN {
+        if steps >= STEPS_PER_TURN && !self.queue.is_empty() {
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
         self.end_entry(now, term, (batch, steps), out);
@@ -530,6 +530,21 @@ mod tests {
         let mut replies = leader.request(now, 3, &[b"RPUSH", b"l", b"x"]);
         replies.sort_by_key(|(client, _)| *client);
         assert_eq!(replies, [(1, element), (3, Reply::Integer(1))]);
+    }
+
+    #[test]
+    fn a_costly_command_postpones_the_rest_of_its_pipeline_and_ends_the_turn() {
+        let (mut leader, now) = (Leader::new(), Time::from_millis(1));
+        leader.request(now, 1, &[b"SADD", b"s", b"x"]);
+        let costly = || command(&[b"SRANDMEMBER", b"s", b"-50000"]);
+        for client in [1, 2] {
+            leader.send(now, Origin::Here(client), Request::Commands(vec![costly(), costly()]));
+        }
+        let clients =
+            |replies: Vec<(u64, Reply)>| Vec::from_iter(replies.into_iter().map(|(client, _)| client));
+        assert_eq!(clients(leader.work(now)), [1]);
+        let next = leader.replica.next_deadline().unwrap();
+        assert_eq!(clients(leader.work(next)), [2]);
     }
 
     #[derive(Debug)]
