@@ -1,11 +1,16 @@
 //! Recognizes whether a repeated request is the same one.
 
+use quorate_http::parsed_len_bytes;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::fmt::Write;
 
+/// A body that needs more memory as JSON is hashed as it is.
+const PARSED_LEN_MAX_BYTES: usize = 8 << 20;
+
 /// A hash of a request. `parts` are, for example, its method and its path. Whitespace and the order of fields in a JSON
-/// body make no difference. Leave out what changes between attempts, such as authorization and tracing.
+/// body make no difference, unless it has about ten thousand objects or more. Leave out what changes between
+/// attempts, such as authorization and tracing.
 #[must_use]
 pub fn fingerprint(parts: &[&str], body: &[u8]) -> String {
     let mut hash = Sha256::new();
@@ -13,12 +18,13 @@ pub fn fingerprint(parts: &[&str], body: &[u8]) -> String {
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
     }
-    match serde_json::from_slice::<Value>(body) {
-        Ok(mut body) => {
+    let fits = parsed_len_bytes(body) <= PARSED_LEN_MAX_BYTES;
+    match fits.then(|| serde_json::from_slice::<Value>(body).ok()).flatten() {
+        Some(mut body) => {
             body.sort_all_objects();
             hash.update(body.to_string());
         }
-        Err(_) => hash.update(body),
+        None => hash.update(body),
     }
     let mut text = String::new();
     for byte in hash.finalize() {

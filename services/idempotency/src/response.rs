@@ -4,10 +4,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, StatusCode};
 use http_body_util::Full;
+use quorate_http::parsed_len_bytes;
 use quorate_types::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+
+/// A saved body that needs more memory as JSON is returned as text.
+const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
 
 /// A response that is sent again to everybody who repeats the request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -54,7 +58,8 @@ impl Response {
     /// The response as the service has reported it.
     pub(crate) fn to_json(&self) -> Value {
         let mut value = json!(self);
-        if let Some(body) = serde_json::from_str(&self.body).ok().filter(|_: &Value| self.is_json) {
+        let is_json = self.is_json && parsed_len_bytes(self.body.as_bytes()) <= PARSED_LEN_MAX_BYTES;
+        if let Some(body) = is_json.then(|| serde_json::from_str::<Value>(&self.body).ok()).flatten() {
             value["body"] = body;
             value.as_object_mut().expect("a response has fields").remove("is_json");
         }

@@ -97,7 +97,8 @@ pub enum Freshness {
 
 /// A store for records.
 pub trait Ledger: Send + Sync + 'static {
-    /// Reads up to `limit` keys that start with `prefix` and come after `after`.
+    /// Reads up to `limit` keys that start with `prefix` and come after `after`. It can return fewer if they are large,
+    /// so only an empty page is the end.
     fn scan(
         &self,
         prefix: &str,

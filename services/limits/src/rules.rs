@@ -4,11 +4,14 @@
 //! the field names of Envoy's rate limit service.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How many rules a domain can have, and how deep the tree can be.
 const RULES_MAX: usize = 10_000;
 const DEPTH_MAX: usize = 16;
+/// The longest key with its value. No request with a longer one could be counted.
+const PAIR_LEN_MAX_BYTES: usize = 1 << 10;
 /// A node borrows up to this part of the limit at a time.
 const BLOCKS: u32 = 50;
 
@@ -131,9 +134,8 @@ impl Rules {
         } else {
             toml::from_str(text).map_err(|error| syntax(&error))?
         };
-        let mut count = 0;
-        check(&rules.descriptors, "", 0, &mut count)?;
-        if count > RULES_MAX { Err(RulesError::TooMany) } else { Ok(rules) }
+        check(&rules.descriptors, "", 0, &mut 0)?;
+        Ok(rules)
     }
 
     /// The limit for a request, if there is one. A rule with the value is preferred to one with the longest beginning,
@@ -163,15 +165,20 @@ fn longest<'a>(rules: &'a [Descriptor], key: &str, value: &str) -> Option<&'a De
 
 fn check(rules: &[Descriptor], path: &str, depth: usize, count: &mut usize) -> Result<(), RulesError> {
     *count += rules.len();
-    for (at, rule) in rules.iter().enumerate() {
+    if *count > RULES_MAX {
+        return Err(RulesError::TooMany);
+    }
+    let mut known = BTreeSet::new();
+    for rule in rules {
         let path = format!("{path}/{}={}", rule.key, rule.value.as_deref().unwrap_or("*"));
-        let is_same = |other: &Descriptor| other.key == rule.key && other.value == rule.value;
         let limit = rule.rate_limit.as_ref();
         let problem = if rule.key.is_empty() {
             Some("the key is empty")
         } else if depth >= DEPTH_MAX {
             Some("the rules are nested too deeply")
-        } else if rules[..at].iter().any(is_same) {
+        } else if rule.key.len() + rule.value.as_ref().map_or(0, String::len) > PAIR_LEN_MAX_BYTES {
+            Some("the key and the value are longer than 1024 bytes")
+        } else if !known.insert((&rule.key, &rule.value)) {
             Some("this rule exists twice")
         } else if limit.is_some_and(|limit| limit.requests_per_unit == 0 || limit.burst == Some(0)) {
             Some("a limit must be at least 1")

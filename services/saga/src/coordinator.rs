@@ -5,6 +5,7 @@
 //! ready while a commit is under way are saved together by the next one.
 
 mod live;
+mod memory;
 mod messages;
 #[cfg(test)]
 mod overload;
@@ -20,6 +21,7 @@ use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
 use crate::record::{Driver, Saga, Status};
 use crate::step::Operation;
 use live::{Live, Phase, unix_ms};
+use memory::Memory;
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
 use serde_json::Value;
@@ -28,10 +30,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use versions::Versions;
 
+pub use memory::SAGAS_MAX;
 pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
 
-/// How many sagas a node drives at once. Further ones are rejected.
-pub const SAGAS_MAX: usize = 20_000;
 /// How long to wait after the store has refused a record.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// See the module.
@@ -41,6 +42,7 @@ pub struct Coordinator {
     definitions: Versions,
     sagas: BTreeMap<String, Live>,
     wake_ups: BTreeSet<(Time, String)>,
+    memory: Memory,
     saves: Saves,
     services: Services,
     /// The leases for the records of ended sagas.
@@ -59,6 +61,7 @@ impl Coordinator {
             definitions: Versions::default(),
             sagas: BTreeMap::new(),
             wake_ups: BTreeSet::new(),
+            memory: Memory::default(),
             saves: Saves::default(),
             services: Services::new(seed),
             retention: BTreeMap::new(),
@@ -137,7 +140,7 @@ impl Coordinator {
             Input::Loaded { id, found } => self.on_loaded(now, &id, found, out),
         }
         self.wake(now, out);
-        self.commit(out);
+        out.extend(self.saves.begin(&self.sagas, &self.retention).map(Effect::Commit));
     }
 
     fn driver(&self, now: Time) -> Driver {
@@ -162,14 +165,11 @@ impl Coordinator {
             None => Refusal::UnknownDefinition,
             _ if !is_valid_id(&id) => Refusal::InvalidId,
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
-            _ if self.sagas.len() >= SAGAS_MAX => Refusal::Overloaded,
             Some((version, definition)) => {
                 let saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
-                match Live::begin(saga, definition, request) {
-                    Ok(live) => {
-                        self.sagas.insert(id.clone(), live);
-                        return self.save(now, &id, out);
-                    }
+                let begun = Live::begin(saga, definition, request);
+                match begun.and_then(|live| self.memory.add(live, &mut self.sagas, true)) {
+                    Ok(()) => return self.save(now, &id, out),
                     Err(refusal) => refusal,
                 }
             }
@@ -190,7 +190,6 @@ impl Coordinator {
             _ if saga.has_ended() => return Err(Refusal::Ended),
             // The service may be working on it at this moment.
             Some(live) if live.is_busy_for(order) => return Err(Refusal::Busy),
-            None if self.sagas.len() >= SAGAS_MAX => return Err(Refusal::Overloaded),
             _ => {}
         }
         let definition = self.definitions.of(&saga).ok_or(Refusal::UnknownDefinition)?;
@@ -220,23 +219,22 @@ impl Coordinator {
         }
         live.on_order(order, now)?;
         live.requests.push(request);
-        self.sagas.insert(id.clone(), live);
+        self.memory.add(live, &mut self.sagas, order.has_values())?;
         self.save(now, &id, out);
         Ok(())
     }
 
     /// Takes over a saga, unless it is unknown how to continue it, or there are too many.
     fn on_orphan(&mut self, now: Time, mut saga: Saga, revision: i64, out: &mut Vec<Effect>) {
-        let Some(definition) = self.definitions.of(&saga).filter(|_| self.sagas.len() < SAGAS_MAX) else {
-            return;
-        };
+        let Some(definition) = self.definitions.of(&saga) else { return };
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {
             return;
         }
         saga.take_over(self.driver(now));
-        let id = saga.id.clone();
-        self.sagas.insert(id.clone(), Live::new(saga, revision, definition));
-        self.save(now, &id, out);
+        let (id, live) = (saga.id.clone(), Live::new(saga, revision, definition));
+        if self.memory.add(live, &mut self.sagas, false).is_ok() {
+            self.save(now, &id, out);
+        }
     }
 
     /// An operator may have moved a saga to another node. While its calls fail, nothing else tells this one.
@@ -478,10 +476,6 @@ impl Coordinator {
                 out.extend(live.call(0).ok().map(Effect::Call));
             }
         });
-    }
-
-    fn commit(&mut self, out: &mut Vec<Effect>) {
-        out.extend(self.saves.begin(&self.sagas, &self.retention).map(Effect::Commit));
     }
 
     /// Checks what must hold after every step.

@@ -14,6 +14,8 @@ const OTHER_REASONS: &str = "(other reasons)";
 /// Stands for what differs between the reasons of a group. In [`Filter::because`], it stands for a value of
 /// the saga.
 const ANY: &str = "…";
+/// How many values of a saga are searched in its reason.
+const VALUES_MAX: usize = 256;
 /// What a reason ends with, if a service has responded.
 const STATUS: &str = "HTTP status";
 
@@ -81,8 +83,8 @@ fn general(saga: &Saga, why: &str) -> String {
     results.chain([&saga.input]).for_each(|value| add_texts(value, &mut own));
     // A value can be a part of another one.
     own.sort_unstable_by_key(|value| Reverse(value.len()));
-    own.iter().filter(|value| value.len() > 1).fold(text.to_owned(), |text, value| without(&text, value))
-        + status
+    let own = own.iter().filter(|value| (2..=text.len()).contains(&value.len())).take(VALUES_MAX);
+    own.fold(text.to_owned(), |text, value| without(&text, value)) + status
 }
 
 fn add_texts(value: &Value, texts: &mut Vec<String>) {

@@ -5,6 +5,7 @@
 
 use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::signal::{NoSignal, Signal};
+use crate::sizes::memory_len_bytes;
 use crate::step::{HalfDone, Operation, StepRecord, StepState, undone_by_hand};
 use crate::template::{SAGA_ID, Scope, root_of, walk};
 use quorate_types::bug;
@@ -88,6 +89,16 @@ pub struct Driver {
     /// Since when it has driven this saga.
     #[serde(default)]
     pub since_ms: u64,
+}
+
+impl Driver {
+    /// See [`Saga::may_be_orphan`].
+    pub(crate) fn may_be_gone(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
+        match self.epoch == own {
+            true => now_ms.saturating_sub(self.since_ms) > FORGOTTEN_AFTER_MS,
+            false => !drivers.contains(&self.epoch),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -208,10 +219,15 @@ impl Saga {
     /// those that it has driven for long. Sagas that it still knows are not orphans.
     #[must_use]
     pub fn may_be_orphan(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
-        self.driver().is_none_or(|driver| match driver.epoch == own {
-            true => now_ms.saturating_sub(driver.since_ms) > FORGOTTEN_AFTER_MS,
-            false => !drivers.contains(&driver.epoch),
-        })
+        self.driver().is_none_or(|driver| driver.may_be_gone(drivers, own, now_ms))
+    }
+
+    /// About how much memory its inputs, results and notes need.
+    pub(crate) fn memory_len_bytes(&self) -> usize {
+        let values = self.steps.iter().map(|step| &step.result).chain([&self.input]).chain(&self.first_input);
+        let signals = self.signals.values().map(Signal::memory_len_bytes);
+        let notes = self.notes.iter().map(|note| note.text.len());
+        values.map(memory_len_bytes).chain(signals).chain(notes).sum()
     }
 
     pub(crate) fn take_over(&mut self, driver: Driver) {

@@ -1,5 +1,6 @@
 //! Signals: what a step that calls nobody waits for.
 
+use crate::sizes::memory_len_bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -22,4 +23,14 @@ pub enum NoSignal {
     TooLate,
     #[error("a step that cannot be undone comes before this one, so a signal cannot refuse it")]
     PastPivot,
+}
+
+impl Signal {
+    /// About how much memory it needs.
+    pub(crate) fn memory_len_bytes(&self) -> usize {
+        match self {
+            Signal::Done(result) => memory_len_bytes(result),
+            Signal::Refused(why) => why.len(),
+        }
+    }
 }

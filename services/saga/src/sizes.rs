@@ -5,6 +5,12 @@ use std::io::{self, Write};
 
 /// The longest input, as JSON.
 pub(crate) const INPUT_LEN_MAX_BYTES: usize = 256 << 10;
+/// The maximum memory of an input, and of a URL or body after its placeholders were replaced.
+pub(crate) const VALUE_LEN_MAX_BYTES: usize = 4 << 20;
+/// The memory of an object with one field.
+const OBJECT_LEN_BYTES: usize = 640;
+/// The memory of a value in a list or object.
+pub(crate) const ITEM_LEN_BYTES: usize = 32;
 /// The longest reason that an operator can give. Those of services are shortened.
 pub(crate) const TEXT_LEN_MAX_BYTES: usize = 1 << 10;
 
@@ -26,6 +32,18 @@ impl Write for Limited {
 /// becomes `1000000000000000.0`.
 pub(crate) fn is_longer(value: &Value, len_max_bytes: usize) -> bool {
     serde_json::to_writer(Limited(len_max_bytes), value).is_err()
+}
+
+/// About how much memory a value needs. That can be a hundred times its length as JSON.
+pub(crate) fn memory_len_bytes(value: &Value) -> usize {
+    let field = |(name, value): (&String, &Value)| ITEM_LEN_BYTES + name.len() + memory_len_bytes(value);
+    ITEM_LEN_BYTES
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(memory_len_bytes).sum(),
+            Value::Object(fields) => OBJECT_LEN_BYTES + fields.iter().map(field).sum::<usize>(),
+            Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        }
 }
 
 /// The text, or its beginning.

@@ -1,5 +1,6 @@
 //! Placeholders in URLs and request bodies: `{input.order}`, or `{reserve.id}` for the result of an earlier step.
 
+use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
 use serde_json::Value;
 use std::fmt::Write;
 
@@ -89,11 +90,27 @@ fn collect<'a>(values: impl Iterator<Item = &'a Value>) -> Result<Vec<&'a str>, 
     Ok(all.concat())
 }
 
+/// The memory of the values for `paths`. Those without a value do not count. `None` if it is too much.
+pub(crate) fn filled_len_bytes(paths: &[&str], scope: &impl Scope) -> Option<usize> {
+    let mut values = paths.iter().filter_map(|path| scope.find(path));
+    values.try_fold(0, |sum, value| {
+        Some(sum + memory_len_bytes(value)).filter(|sum| *sum <= VALUE_LEN_MAX_BYTES)
+    })
+}
+
+/// A short template can repeat a long value thousands of times.
+fn check_len(paths: Result<Vec<&str>, Unclosed>, scope: &impl Scope) -> Result<(), String> {
+    let too_much =
+        || format!("the values for the placeholders need more than {} MiB", VALUE_LEN_MAX_BYTES >> 20);
+    filled_len_bytes(&paths.unwrap_or_default(), scope).map(drop).ok_or_else(too_much)
+}
+
 /// Replaces the placeholders in a URL, with escapes.
 ///
 /// # Errors
-/// What has no value.
+/// What has no value, or that the values are too large.
 pub(crate) fn url(text: &str, scope: &impl Scope) -> Result<String, String> {
+    check_len(paths(text), scope)?;
     let mut url = String::new();
     for part in parts(text).unwrap_or_default() {
         match part {
@@ -111,8 +128,13 @@ pub(crate) fn url(text: &str, scope: &impl Scope) -> Result<String, String> {
 /// Replaces the placeholders in a text.
 ///
 /// # Errors
-/// What has no value.
+/// What has no value, or that the values are too large.
 pub(crate) fn text(text: &str, scope: &impl Scope) -> Result<String, String> {
+    check_len(paths(text), scope)?;
+    filled_text(text, scope)
+}
+
+fn filled_text(text: &str, scope: &impl Scope) -> Result<String, String> {
     let part = |part: &Part<'_>| match part {
         Part::Text(text) => Ok((*text).to_owned()),
         Part::Path(path) => plain(path, scope),
@@ -123,16 +145,21 @@ pub(crate) fn text(text: &str, scope: &impl Scope) -> Result<String, String> {
 /// Replaces the placeholders in a JSON value. A text that is only a placeholder becomes the value itself, of any type.
 ///
 /// # Errors
-/// What has no value.
+/// What has no value, or that the values are too large.
 pub(crate) fn value(template: &Value, scope: &impl Scope) -> Result<Value, String> {
+    check_len(paths_of_value(template), scope)?;
+    filled(template, scope)
+}
+
+fn filled(template: &Value, scope: &impl Scope) -> Result<Value, String> {
     Ok(match template {
         Value::String(text) => match parts(text).unwrap_or_default().as_slice() {
             [Part::Path(path)] => found(path, scope)?.clone(),
-            _ => Value::String(self::text(text, scope)?),
+            _ => Value::String(filled_text(text, scope)?),
         },
-        Value::Array(items) => items.iter().map(|item| value(item, scope)).collect::<Result<_, _>>()?,
+        Value::Array(items) => items.iter().map(|item| filled(item, scope)).collect::<Result<_, _>>()?,
         Value::Object(fields) => {
-            let field = |(name, field)| Ok((String::clone(name), value(field, scope)?));
+            let field = |(name, field)| Ok((String::clone(name), filled(field, scope)?));
             Value::Object(fields.iter().map(field).collect::<Result<_, String>>()?)
         }
         other => other.clone(),
@@ -208,6 +235,16 @@ mod tests {
         assert_eq!(url("http://a/{a.id}/{b.id}/{input.x.y}", &scope), Ok("http://a/7/true/true".to_owned()));
         assert_eq!(url("http://a/{b.id}/{a.name}", &scope), Err("{a.name} has no value".to_owned()));
         assert!(url("http://a/{a.list}", &scope).is_err());
+    }
+
+    #[test]
+    fn a_value_is_not_repeated_without_a_limit() {
+        let scope = All(json!({"input": "x".repeat(100_000)}));
+        let too_much = "the values for the placeholders need more than 4 MiB";
+        assert!(value(&json!(vec!["{input}"; 40]), &scope).is_ok());
+        assert_eq!(value(&json!(vec!["{input}"; 42]), &scope).expect_err("too large"), too_much);
+        assert_eq!(url(&"{input}".repeat(42), &scope).expect_err("too large"), too_much);
+        assert_eq!(super::text(&"{input}".repeat(42), &scope).expect_err("too large"), too_much);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use quorate_proto::ratelimit::rate_limit_response::{Code, DescriptorStatus, Rate
 pub const PATH: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 /// How many descriptors a request can have.
 const DESCRIPTORS_MAX: usize = 64;
+/// How many pairs a descriptor can have. No rule has that many.
+const ENTRIES_MAX: usize = 32;
 
 /// What to check: for each descriptor, its pairs, and how much the request counts.
 ///
@@ -18,6 +20,9 @@ const DESCRIPTORS_MAX: usize = 64;
 pub fn descriptors(request: pb::RateLimitRequest) -> Result<Vec<(Vec<Entry>, u32)>, String> {
     if request.domain.is_empty() || request.descriptors.len() > DESCRIPTORS_MAX {
         return Err(format!("a request needs a domain, and has at most {DESCRIPTORS_MAX} descriptors"));
+    }
+    if request.descriptors.iter().any(|descriptor| descriptor.entries.len() > ENTRIES_MAX) {
+        return Err(format!("a descriptor has at most {ENTRIES_MAX} entries"));
     }
     let common = request.hits_addend;
     let descriptor = |descriptor: pb::RateLimitDescriptor| {

@@ -1,5 +1,6 @@
 //! A saga that this node drives: its record, and what is under way for it.
 
+use super::messages::check_input;
 use super::siblings::Siblings;
 use super::{Effect, Order, Refusal, ServiceCall};
 use crate::answer::{Answer, Meaning, Unknown, meaning};
@@ -7,7 +8,7 @@ use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::{Saga, Status};
 use crate::signal::Signal;
-use crate::sizes::{INPUT_LEN_MAX_BYTES, is_longer, shortened};
+use crate::sizes::shortened;
 use crate::step::{Operation, StepRecord, StepState};
 use crate::template;
 use quorate_ledger::{Commit, Condition, Write};
@@ -118,9 +119,7 @@ impl Live {
     /// # Errors
     /// If its input is invalid.
     pub(super) fn begin(mut saga: Saga, definition: Arc<Definition>, request: u64) -> Result<Live, Refusal> {
-        if is_longer(&saga.input, INPUT_LEN_MAX_BYTES) {
-            return Err(Refusal::TooLong { what: "input", max: INPUT_LEN_MAX_BYTES });
-        }
+        check_input(&saga.input)?;
         definition.check_value(0, INPUT, &saga.input).map_err(Refusal::NoValue)?;
         let locks = definition.locks().iter().map(|lock| template::text(lock, &saga.values()));
         let locks: BTreeSet<String> = locks.collect::<Result<_, _>>().map_err(|_| Refusal::NoLock)?;

@@ -4,7 +4,9 @@ use crate::answer::Answer;
 use crate::definition::Definition;
 use crate::record::Saga;
 use crate::signal::{NoSignal, Signal};
-use crate::sizes::{INPUT_LEN_MAX_BYTES, TEXT_LEN_MAX_BYTES, is_longer};
+use crate::sizes::{
+    INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer, memory_len_bytes,
+};
 use crate::step::{HalfDone, Operation};
 use quorate_ledger::Commit;
 use serde_json::Value;
@@ -100,6 +102,10 @@ pub enum Refusal {
     HalfDone(#[from] HalfDone),
     #[error(transparent)]
     NoSignal(#[from] NoSignal),
+    #[error("the saga and its requests need too much memory: use an input with fewer objects and values")]
+    TooLarge,
+    #[error("all definitions together would need too much memory: delete versions that no saga uses")]
+    TooManyDefinitions,
     #[error("the {what} is longer than {max} bytes as JSON")]
     TooLong { what: &'static str, max: usize },
     /// The reason is that of the store.
@@ -178,9 +184,36 @@ impl Order {
             Order::Edit { input, .. } if is_longer(input, INPUT_LEN_MAX_BYTES) => {
                 too_long("input", INPUT_LEN_MAX_BYTES)
             }
+            _ if self.memory_len_bytes() > VALUE_LEN_MAX_BYTES => Err(Refusal::TooLarge),
             _ => Ok(()),
         }
     }
+
+    /// Whether it changes the values for placeholders, or the placeholders.
+    pub(super) fn has_values(&self) -> bool {
+        matches!(self, Order::Edit { .. } | Order::Done { .. } | Order::Signal { .. } | Order::Upgrade)
+    }
+
+    /// About how much memory it needs.
+    pub(crate) fn memory_len_bytes(&self) -> usize {
+        let texts = |texts: &[String]| texts.iter().map(|text| ITEM_LEN_BYTES + text.len()).sum::<usize>();
+        match self {
+            Order::Cancel { reason } => reason.len(),
+            Order::Done { step, reason, result } => step.len() + reason.len() + memory_len_bytes(result),
+            Order::NotDone { step, reason, undone } => step.len() + reason.len() + texts(undone),
+            Order::Edit { reason, input } => reason.len() + memory_len_bytes(input),
+            Order::Signal { signal, .. } => signal.memory_len_bytes(),
+            Order::Upgrade | Order::Retry | Order::Pause | Order::Resume => 0,
+        }
+    }
+}
+
+/// Checks the size of a new saga's input.
+pub(super) fn check_input(input: &Value) -> Result<(), Refusal> {
+    if is_longer(input, INPUT_LEN_MAX_BYTES) {
+        return Err(Refusal::TooLong { what: "input", max: INPUT_LEN_MAX_BYTES });
+    }
+    if memory_len_bytes(input) > VALUE_LEN_MAX_BYTES { Err(Refusal::TooLarge) } else { Ok(()) }
 }
 
 /// A request to a service.

@@ -307,7 +307,9 @@ fn failed(error: &SagaError) -> Response {
         SagaError::Refused(Refusal::UnknownDefinition) => StatusCode::NOT_FOUND,
         SagaError::Refused(Refusal::InvalidId | Refusal::NoLock | Refusal::NoValue(_))
         | SagaError::UnknownPage => StatusCode::BAD_REQUEST,
-        SagaError::Refused(Refusal::TooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
+        SagaError::Refused(Refusal::TooLong { .. } | Refusal::TooLarge | Refusal::TooManyDefinitions) => {
+            StatusCode::PAYLOAD_TOO_LARGE
+        }
         SagaError::Refused(Refusal::Store(_)) => StatusCode::INTERNAL_SERVER_ERROR,
         SagaError::Refused(Refusal::Exists) => StatusCode::UNPROCESSABLE_ENTITY,
         SagaError::Refused(

@@ -18,6 +18,8 @@ const ROUNDS_MAX: u32 = 16;
 const PAGE_LEN: usize = 500;
 /// How many instances a list contains.
 const LIST_LEN: usize = 100;
+/// It has fewer if their records have this size.
+const LIST_LEN_MAX_BYTES: usize = 1 << 20;
 
 pub(crate) struct Choreographies {
     leases: Leases,
@@ -142,8 +144,9 @@ async fn list(ledger: &impl Ledger, name: &str, only_late: bool) -> Result<Respo
         return Ok(json_error(StatusCode::NOT_FOUND, "there is no such choreography"));
     };
     let (prefix, now_ms) = (format!("{INSTANCES}{name}/"), now_ms());
-    let (mut found, mut after) = (Vec::new(), String::new());
-    while found.len() < LIST_LEN {
+    let (mut found, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
+    'pages: loop {
+        tokio::task::yield_now().await;
         let page = ledger.scan(&prefix, &after, PAGE_LEN, Freshness::Local).await?;
         let Some(last) = page.last() else { break };
         after.clone_from(&last.key);
@@ -152,10 +155,13 @@ async fn list(ledger: &impl Ledger, name: &str, only_late: bool) -> Result<Respo
             let missing = instance.missing(&choreography, now_ms);
             if missing.iter().any(|event| event.is_late || !only_late) {
                 found.push(view(&entry.key[prefix.len()..], &instance, &missing));
+                len_bytes += entry.value.len();
+            }
+            if found.len() == LIST_LEN || len_bytes > LIST_LEN_MAX_BYTES {
+                break 'pages;
             }
         }
     }
-    found.truncate(LIST_LEN);
     Ok(json_response(StatusCode::OK, &json!({ "instances": found })))
 }
 

@@ -72,8 +72,8 @@ pub(crate) struct Pending {
 enum Event {
     Input(Input),
     Upkeep(Upkeep),
-    /// The definitions for a [`Request::Refresh`].
-    Definitions(Vec<(Definition, u32)>, oneshot::Sender<()>),
+    /// The definitions for those who sent [`Request::Refresh`] before they were read.
+    Definitions(Vec<(Definition, u32)>, Vec<oneshot::Sender<()>>),
     /// A lease for the records of ended sagas that are kept for this time.
     Retention(Duration, Result<i64, LedgerError>),
 }
@@ -113,6 +113,8 @@ struct Driver<L> {
     round: u32,
     idle_rounds: u32,
     is_upkeep_running: bool,
+    /// While the definitions are being read, who waits for the next read. One at a time limits their memory.
+    refreshing: Option<Vec<oneshot::Sender<()>>>,
     /// When to replace the leases for ended sagas.
     retention_due: Instant,
 }
@@ -200,6 +202,7 @@ impl<L: Ledger> Engine<L> {
             round: 0,
             idle_rounds: 0,
             is_upkeep_running: false,
+            refreshing: None,
             retention_due: Instant::now() + RETENTION_RENEWAL,
         };
         for (definition, version) in sweep::definitions(&*self.ledger, Freshness::Linearizable).await? {
@@ -261,14 +264,20 @@ impl<L: Ledger> Driver<L> {
                     let _ = driven.send(saga.clone());
                 }
             }
-            Request::Refresh(done) => {
-                let ledger = self.ledger.clone();
-                self.tasks.spawn(async move {
-                    let read = sweep::definitions(&*ledger, Freshness::Linearizable).await;
-                    Event::Definitions(read.unwrap_or_default(), done)
-                });
-            }
+            Request::Refresh(done) => match &mut self.refreshing {
+                Some(waiting) => waiting.push(done),
+                None => self.refresh(vec![done]),
+            },
         }
+    }
+
+    fn refresh(&mut self, waiting: Vec<oneshot::Sender<()>>) {
+        self.refreshing = Some(Vec::new());
+        let ledger = self.ledger.clone();
+        self.tasks.spawn(async move {
+            let read = sweep::definitions(&*ledger, Freshness::Linearizable).await;
+            Event::Definitions(read.unwrap_or_default(), waiting)
+        });
     }
 
     fn step(&mut self, input: Input) {
@@ -320,10 +329,15 @@ impl<L: Ledger> Driver<L> {
                 tracing::debug!(%error, "no new lease for ended sagas yet");
                 self.retention_due = Instant::now();
             }
-            Event::Definitions(definitions, done) => {
+            Event::Definitions(definitions, waiting) => {
                 self.learn(definitions);
-                // Whoever asked may have left.
-                let _ = done.send(());
+                for done in waiting {
+                    // Whoever asked may have left.
+                    let _ = done.send(());
+                }
+                if let Some(next) = self.refreshing.take().filter(|next| !next.is_empty()) {
+                    self.refresh(next);
+                }
             }
             Event::Upkeep(upkeep) => {
                 self.is_upkeep_running = false;

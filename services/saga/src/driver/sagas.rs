@@ -4,7 +4,9 @@ use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
 use crate::driver::engine::{Engine, Pending, Request, Saved, find};
+use crate::driver::sweep::{each_definition, record_of};
 use crate::{DEFINITIONS, Definition, Filter, Order, Refusal, Saga, Summary, definition_key};
+use quorate_http::parsed_len_bytes;
 use quorate_ledger::{Commit, Committed, Condition, Freshness, Ledger, LedgerError, Write};
 use quorate_types::Bytes;
 use serde_json::Value;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 use tokio::runtime::Builder;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -29,9 +31,12 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE_LEN: usize = 500;
 /// and for one part of a list. So a request ends soon, however many sagas there are.
 const READ_MAX: usize = 20_000;
+/// A part also ends when its records have this size.
+const READ_LEN_MAX_BYTES: usize = 16 << 20;
 /// How often to try again when several clients define a saga at once.
 const DEFINE_ATTEMPTS: u32 = 8;
-const VERSIONS_MAX: usize = 10_000;
+/// The memory for the records and orders that one request changes at the same time.
+const OPERATED_LEN_MAX_BYTES: usize = 8 << 20;
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
 pub struct Sagas<L> {
@@ -142,11 +147,19 @@ impl<L: Ledger> Sagas<L> {
         let value = Bytes::from(serde_json::to_vec(definition).expect("a definition is plain data"));
         let prefix = format!("{DEFINITIONS}{}/", definition.name());
         for _ in 0..DEFINE_ATTEMPTS {
-            let versions = self.ledger.scan(&prefix, "", VERSIONS_MAX, Freshness::Linearizable).await?;
             let version = |key: &str| key.rsplit('/').next().and_then(|text| text.parse().ok()).unwrap_or(0);
-            let newest = versions.last().map_or(0, |entry| version(&entry.key));
-            if versions.last().is_some_and(|entry| entry.value == value) {
+            let (mut newest, mut is_same) = (0, false);
+            let left_len_bytes = each_definition(&*self.ledger, Freshness::Linearizable, |entry| {
+                if entry.key.starts_with(&prefix) {
+                    (newest, is_same) = (version(&entry.key), entry.value == value);
+                }
+            })
+            .await?;
+            if is_same {
                 return Ok(newest);
+            }
+            if parsed_len_bytes(&value) > left_len_bytes || newest == u32::MAX {
+                return Err(Refusal::TooManyDefinitions.into());
             }
             let key = definition_key(definition.name(), newest + 1);
             let conditions = vec![Condition { key: key.clone(), revision: 0 }];
@@ -258,7 +271,7 @@ impl<L: Ledger> Sagas<L> {
     /// [`SagaError::Ledger`].
     pub async fn get(&self, id: &str) -> Result<Option<Saga>, SagaError> {
         let entry = find(&*self.ledger, id).await?;
-        Ok(entry.and_then(|entry| serde_json::from_slice(&entry.value).ok()))
+        Ok(entry.as_ref().and_then(record_of))
     }
 
     /// The current record of a saga, and whether its attempts are exact: that is so if this node drives it.
@@ -267,7 +280,7 @@ impl<L: Ledger> Sagas<L> {
     /// [`SagaError::Ledger`].
     pub async fn look(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
         let Some(entry) = find(&*self.ledger, id).await? else { return Ok(None) };
-        let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(None) };
+        let Some(mut saga) = record_of(&entry) else { return Ok(None) };
         let (driven, answer) = oneshot::channel();
         let request = Request::Look { id: id.to_owned(), revision: entry.revision, driven };
         if saga.has_ended() || self.requests.send(request).await.is_err() {
@@ -292,7 +305,7 @@ impl<L: Ledger> Sagas<L> {
         let deadline = Instant::now() + ORDER_TIMEOUT;
         loop {
             let Some(entry) = find(&*self.ledger, id).await? else { return Ok(false) };
-            let Ok(saga) = serde_json::from_slice(&entry.value) else { return Ok(false) };
+            let Some(saga) = record_of(&entry) else { return Ok(false) };
             if !filter.selects(&saga) {
                 return Ok(false);
             }
@@ -317,12 +330,17 @@ impl<L: Ledger> Sagas<L> {
         page: &Page,
         order: &Order,
     ) -> Result<Changed, SagaError> {
-        let found = self.list(filter, page, |saga| saga.id).await?;
+        let found = self.list(filter, page, |saga| (saga.memory_len_bytes(), saga.id)).await?;
         let mut changed = Changed { next: found.next, ..Changed::default() };
         let (shared, mut orders) = (Arc::new((filter.clone(), order.clone())), JoinSet::new());
-        for id in found.items {
+        let (memory, order_len_bytes) =
+            (Arc::new(Semaphore::new(OPERATED_LEN_MAX_BYTES)), order.memory_len_bytes());
+        for (len_bytes, id) in found.items {
             let (sagas, shared) = (self.clone(), shared.clone());
+            let len_bytes = (len_bytes + order_len_bytes).min(OPERATED_LEN_MAX_BYTES) as u32;
+            let room = memory.clone().acquire_many_owned(len_bytes).await;
             orders.spawn(async move {
+                let _room = room;
                 let result = sagas.operate(&id, &shared.0, &shared.1).await;
                 (id, result)
             });
@@ -347,7 +365,7 @@ impl<L: Ledger> Sagas<L> {
         page: &Page,
         mut item: impl FnMut(Saga) -> T,
     ) -> Result<Found<T>, SagaError> {
-        let (mut items, mut read) = (Vec::new(), 0);
+        let (mut items, mut read, mut read_len_bytes) = (Vec::new(), 0, 0);
         let mut prefixes = filter.prefixes();
         while let [first, rest @ ..] = prefixes
             && !page.after.is_empty()
@@ -367,11 +385,12 @@ impl<L: Ledger> Sagas<L> {
                     break;
                 }
                 for entry in entries {
-                    let saga = serde_json::from_slice(&entry.value).ok().filter(|saga| filter.selects(saga));
-                    if read == READ_MAX || (saga.is_some() && items.len() == page.limit) {
+                    let saga = record_of(&entry).filter(|saga| filter.selects(saga));
+                    let is_long = read == READ_MAX || read_len_bytes > READ_LEN_MAX_BYTES;
+                    if is_long || (saga.is_some() && items.len() == page.limit) {
                         return Ok(Found { items, next: Some(last) });
                     }
-                    read += 1;
+                    (read, read_len_bytes) = (read + 1, read_len_bytes + entry.value.len());
                     items.extend(saga.map(&mut item));
                     last = entry.key;
                 }

@@ -1,13 +1,21 @@
 //! Finds sagas whose driver has stopped.
 
 use crate::driver::choreographies::now_ms;
+use crate::keys::running_key;
+use crate::record::Driver;
 use crate::{DEFINITIONS, DRIVERS, Definition, RUNNING, Saga};
+use quorate_http::{parsed_document_len_bytes, parsed_len_bytes};
 use quorate_ledger::{Entry, Freshness, Ledger, LedgerError};
 use std::collections::BTreeSet;
+use tokio::task::yield_now;
 
 const PAGE_LEN: usize = 500;
-/// How many definitions, with all their versions, a node reads.
-const DEFINITIONS_MAX: usize = 10_000;
+/// The memory for all definitions, with all their versions.
+const DEFINITIONS_LEN_MAX_BYTES: usize = 64 << 20;
+/// The memory for the sagas that one sweep takes over,
+const ORPHANS_LEN_MAX_BYTES: usize = 128 << 20;
+/// and for one record.
+const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
 /// Whether any saga is running. This only reads the node's own data.
 pub(crate) async fn is_needed(ledger: &impl Ledger) -> bool {
@@ -29,37 +37,72 @@ pub(crate) struct Found {
 }
 
 pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, LedgerError> {
-    let mut running: Vec<(Saga, i64)> = Vec::new();
+    let mut running: Vec<Running> = Vec::new();
     let mut after = String::new();
     loop {
         let page = ledger.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
         let Some(last) = page.last() else { break };
         after.clone_from(&last.key);
-        running.extend(page.iter().filter_map(read));
+        running.extend(page.iter().filter_map(Running::of));
+        yield_now().await;
     }
     // These are read last: whoever drives a saga that was read registered before.
     let drivers = drivers(ledger).await?;
-    let is_driven = |saga: &Saga| saga.driver().is_some_and(|driver| driver.epoch == epoch);
-    let driven =
-        running.iter().filter(|(saga, _)| is_driven(saga)).map(|(saga, _)| saga.id.clone()).collect();
+    let is_driven = |saga: &Running| saga.driver.as_ref().is_some_and(|driver| driver.epoch == epoch);
+    let driven = running.iter().filter(|saga| is_driven(saga)).map(|saga| saga.id.clone()).collect();
     let Some(rank) = drivers.iter().position(|driver| *driver == epoch) else {
         return Ok(Found { orphans: Vec::new(), driven });
     };
-    running.retain(|(saga, _)| {
+    running.retain(|saga| {
         let is_mine = is_driven(saga) || share(&saga.id, drivers.len()) == rank;
-        is_mine && saga.may_be_orphan(&drivers, epoch, now_ms())
+        is_mine && saga.driver.as_ref().is_none_or(|driver| driver.may_be_gone(&drivers, epoch, now_ms()))
     });
-    Ok(Found { orphans: running, driven })
+    Ok(Found { orphans: records(ledger, running).await?, driven })
 }
 
-fn read(entry: &Entry) -> Option<(Saga, i64)> {
-    match serde_json::from_slice(&entry.value) {
-        Ok(saga) => Some((saga, entry.revision)),
-        Err(error) => {
-            tracing::warn!(key = entry.key, %error, "cannot read the record of a saga");
-            None
+/// What is kept of a running saga during a sweep. All records together can be larger than the memory.
+struct Running {
+    id: String,
+    revision: i64,
+    driver: Option<Driver>,
+}
+
+impl Running {
+    fn of(entry: &Entry) -> Option<Running> {
+        let Some(saga) = record_of(entry).filter(|saga| running_key(&saga.id) == entry.key) else {
+            tracing::warn!(key = entry.key, "cannot read the record of a saga");
+            return None;
+        };
+        let driver = saga.driver().map(|driver| Driver { node: String::new(), ..*driver });
+        Some(Running { id: saga.id, revision: entry.revision, driver })
+    }
+}
+
+/// The records of these sagas, unless they have changed. Later sweeps get those that do not fit.
+async fn records(ledger: &impl Ledger, sagas: Vec<Running>) -> Result<Vec<(Saga, i64)>, LedgerError> {
+    let mut wanted: BTreeSet<(String, i64)> =
+        sagas.iter().map(|saga| (running_key(&saga.id), saga.revision)).collect();
+    let (mut records, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
+    while !wanted.is_empty() {
+        let page = ledger.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
+        let Some(last) = page.last() else { break };
+        after.clone_from(&last.key);
+        for entry in page.iter().filter(|entry| wanted.remove(&(entry.key.clone(), entry.revision))) {
+            let Some(saga) = record_of(entry) else { continue };
+            let needed = saga.memory_len_bytes() + entry.value.len();
+            if len_bytes + needed <= ORPHANS_LEN_MAX_BYTES {
+                len_bytes += needed;
+                records.push((saga, entry.revision));
+            }
         }
     }
+    Ok(records)
+}
+
+/// The saga in an entry. Anybody who may write its key can store any text there.
+pub(crate) fn record_of(entry: &Entry) -> Option<Saga> {
+    let fits = parsed_len_bytes(&entry.value) <= RECORD_LEN_MAX_BYTES;
+    fits.then(|| serde_json::from_slice(&entry.value).ok())?
 }
 
 /// Which of the drivers takes a saga. All versions of this program must agree.
@@ -73,7 +116,6 @@ pub(crate) async fn definitions(
     ledger: &impl Ledger,
     freshness: Freshness,
 ) -> Result<Vec<(Definition, u32)>, LedgerError> {
-    let entries = ledger.scan(DEFINITIONS, "", DEFINITIONS_MAX, freshness).await?;
     let read = |entry: &Entry| {
         let version = entry.key.rsplit('/').next()?.parse().ok()?;
         let text = str::from_utf8(&entry.value).ok()?;
@@ -82,5 +124,29 @@ pub(crate) async fn definitions(
             .inspect_err(|error| tracing::warn!(key = entry.key, %error, "cannot read a definition"));
         Some((definition.ok()?, version))
     };
-    Ok(entries.iter().filter_map(read).collect())
+    let mut definitions = Vec::new();
+    each_definition(ledger, freshness, |entry| definitions.extend(read(entry))).await?;
+    Ok(definitions)
+}
+
+/// Visits the stored definitions, as far as a node has memory for them. Returns how much of it is left.
+pub(crate) async fn each_definition(
+    ledger: &impl Ledger,
+    freshness: Freshness,
+    mut visit: impl FnMut(&Entry),
+) -> Result<usize, LedgerError> {
+    let (mut after, mut left_len_bytes) = (String::new(), DEFINITIONS_LEN_MAX_BYTES);
+    loop {
+        let page = ledger.scan(DEFINITIONS, &after, PAGE_LEN, freshness).await?;
+        let Some(last) = page.last() else { return Ok(left_len_bytes) };
+        after.clone_from(&last.key);
+        for entry in &page {
+            if let Some(left) = left_len_bytes.checked_sub(parsed_document_len_bytes(&entry.value)) {
+                left_len_bytes = left;
+                visit(entry);
+            } else {
+                tracing::warn!(key = entry.key, "cannot read a definition: all together are too large");
+            }
+        }
+    }
 }

@@ -22,6 +22,8 @@ pub use batch::{Batch, Change};
 pub use divided::DividedTables;
 pub use files::{FileSet, Goal, Record, Records, SortedFile, WriteFile};
 pub use lagging::LaggingEngine;
+#[cfg(debug_assertions)]
+pub use memory::read_steps;
 pub use memory::{MemoryEngine, MemoryTables, is_empty};
 pub use overlay::{Overlay, changed};
 pub use part_engine::PartEngine;

@@ -100,9 +100,39 @@ impl Maps {
     }
 }
 
+#[cfg(debug_assertions)]
+static READ_STEPS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+
+/// How much this process has read from tables in memory: one step for each row, and one for each 256 bytes. Tests
+/// measure work with it.
+#[cfg(debug_assertions)]
+#[must_use]
+pub fn read_steps() -> u64 {
+    READ_STEPS.load(std::sync::atomic::Ordering::Relaxed)
+}
+
+/// The steps of one read.
+#[derive(Default)]
+struct ReadSteps(u64);
+
+impl ReadSteps {
+    fn count<'a>(&mut self, row: &'a Packed) -> &'a Packed {
+        self.0 += 1 + row.bytes.len() as u64 / 256;
+        row
+    }
+}
+
+#[cfg(debug_assertions)]
+impl Drop for ReadSteps {
+    fn drop(&mut self) {
+        READ_STEPS.fetch_add(self.0, std::sync::atomic::Ordering::Relaxed);
+    }
+}
+
 impl Read for Maps {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        Ok(self.tables.get(&table).and_then(|rows| rows.get(key)).map(Packed::value))
+        let mut steps = ReadSteps::default();
+        Ok(self.tables.get(&table).and_then(|rows| rows.get(key)).map(|row| steps.count(row).value()))
     }
 
     fn range(&self, table: TableId, (from, to): Bounds<'_>, direction: Direction) -> Rows<'_> {
@@ -110,10 +140,10 @@ impl Read for Maps {
         if is_empty((from, to)) {
             return Box::new(std::iter::empty());
         }
-        let rows = rows.range::<_, [u8]>((from, to));
+        let (rows, mut steps) = (rows.range::<_, [u8]>((from, to)), ReadSteps::default());
         match direction {
-            Direction::Forward => Box::new(rows.map(|row| Ok(row.row()))),
-            Direction::Backward => Box::new(rows.rev().map(|row| Ok(row.row()))),
+            Direction::Forward => Box::new(rows.map(move |row| Ok(steps.count(row).row()))),
+            Direction::Backward => Box::new(rows.rev().map(move |row| Ok(steps.count(row).row()))),
         }
     }
 }

@@ -41,8 +41,9 @@ pub(crate) fn authorize<'a>(
     };
     if auth.is_enabled() {
         let rows = rows.read();
-        let mut keys_of = |id| lease::keys(&rows, id).collect::<Result<_, _>>().map_err(ReadError::from);
-        auth.decide(envelope.by.as_ref(), &needs(&envelope.command), &mut keys_of)?;
+        auth.decide::<ReadError>(envelope.by.as_ref(), &needs(&envelope.command), &|id, check| {
+            Ok(lease::all_keys(&rows, id, check)?)
+        })?;
     }
     Ok(user)
 }

@@ -92,7 +92,8 @@ mod tests {
         for (page, first) in (0..KEYS).step_by(PAGE_KEYS).enumerate() {
             let rows = Counting(&**view.rows(), Cell::new(0));
             let state = StoreState { rows: &rows, bookmarks: Some(&bookmarks[page % nodes]), ..view.state() };
-            let found = range::range(&state, &request, state.at(revision, false).unwrap()).unwrap();
+            let meter = crate::meter::Meter::new(crate::Cost::ANY);
+            let found = range::range(&state, &request, state.at(revision, false).unwrap(), &meter).unwrap();
             let pairs = found.kvs.iter().map(|pair| (pair.key.clone(), pair.version));
             assert!(pairs.eq((first..first + PAGE_KEYS).map(|number| (key(number), 2))), "page {page}");
             assert_eq!(found.count, (KEYS - first) as i64);

@@ -1,11 +1,17 @@
+use crate::meter::Meter;
 use crate::request::{Compare, CompareResult, CompareTarget, KeyValue};
 use crate::state::{At, StoreState};
 use quorate_table::TableError;
 use std::cmp::Ordering;
 
 /// Whether the current state satisfies all of `compares`.
-pub(crate) fn all_hold(state: &StoreState<'_>, compares: &[Compare]) -> Result<bool, TableError> {
+pub(crate) fn all_hold(
+    state: &StoreState<'_>,
+    compares: &[Compare],
+    meter: &Meter,
+) -> Result<bool, TableError> {
     for compare in compares {
+        meter.begin();
         if !holds(state, compare)? {
             return Ok(false);
         }

@@ -8,15 +8,17 @@
 //! │ 1: kind │ 8 B LE: time ns │ 1: parts │ 25 B: [trace] │ varint: origin, 8 B LE: number  │ [by] │ session │ command: `codec`   │
 //! └─────────┴─────────────────┴──────────┴───────────────┴─────────────────────────────────┴──────┴─────────┴────────────────────┘
 //!
-//! parts    1 trace   2 by a user   4 by a node   8 session: only these parts follow
+//! parts    1 trace   2 by a user   4 by a node   8 session   16 reserved: only these parts follow
 //! by       name | revision of the access rules; nothing for a node
 //! session  session id | number | acknowledged
+//! reserved after the session: response bytes | written bytes | steps
 //! ```
 //!
 //! Only the leader knows the cluster time. So a command is proposed with the time 0, and [`stamp`] sets the time at its
 //! fixed position when the leader adds the command to its log.
 
 use crate::auth::By;
+use crate::meter::Cost;
 use crate::request::{Command, Operation};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::layout::some;
@@ -34,6 +36,7 @@ const HAS_TRACE: u8 = 1;
 const BY_USER: u8 = 2;
 const BY_NODE: u8 = 4;
 const IN_SESSION: u8 = 8;
+const HAS_RESERVED: u8 = 16;
 
 /// Space for everything except keys and values.
 const HEAD_LEN_BYTES: usize = 64;
@@ -52,6 +55,8 @@ pub struct Envelope {
     pub by: Option<By>,
     /// Ensures that the write is executed only once, even if the client repeats it.
     pub session: Option<SessionWrite>,
+    /// What the node that proposed the command has reserved for it. A command that needs more is rejected.
+    pub reserved: Option<Cost>,
     pub command: Command,
 }
 
@@ -69,7 +74,7 @@ impl From<Command> for Envelope {
     /// A command without a source.
     fn from(command: Command) -> Self {
         let id = ProposalId::default();
-        Envelope { id, trace: None, cluster_time_ns: 0, by: None, session: None, command }
+        Envelope { id, trace: None, cluster_time_ns: 0, by: None, session: None, reserved: None, command }
     }
 }
 
@@ -92,7 +97,8 @@ impl Envelope {
             None => 0,
         };
         let trace = if self.trace.is_some() { HAS_TRACE } else { 0 };
-        out.put_u8(by | trace | if self.session.is_some() { IN_SESSION } else { 0 });
+        let reserved = if self.reserved.is_some() { HAS_RESERVED } else { 0 };
+        out.put_u8(by | trace | reserved | if self.session.is_some() { IN_SESSION } else { 0 });
         if let Some(trace) = self.trace {
             out.extend_from_slice(&trace.to_bytes());
         }
@@ -103,6 +109,7 @@ impl Envelope {
             out.put_varint(*auth_revision);
         }
         some::encode(&self.session, &mut out);
+        some::encode(&self.reserved, &mut out);
         self.command.encode(&mut out);
         Bytes::from(out)
     }
@@ -118,7 +125,7 @@ impl Envelope {
         }
         let cluster_time_ns = u64::from_le_bytes(reader.array()?);
         let parts = reader.u8()?;
-        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION) {
+        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_RESERVED) {
             return Err(DecodeError::Invalid { field: "parts" });
         }
         let trace = if parts & HAS_TRACE != 0 {
@@ -136,13 +143,15 @@ impl Envelope {
             _ => return Err(DecodeError::Invalid { field: "parts" }),
         };
         let session = if parts & IN_SESSION != 0 { some::decode(&mut reader)? } else { None };
+        let reserved = if parts & HAS_RESERVED != 0 { some::decode(&mut reader)? } else { None };
         let command = reader.read()?;
         reader.finish()?;
-        Ok(Envelope { id, trace, cluster_time_ns, by, session, command })
+        Ok(Envelope { id, trace, cluster_time_ns, by, session, reserved, command })
     }
 }
 
 layout! { struct SessionWrite { session, sequence, acknowledged } }
+layout! { struct Cost { response_len_bytes, written_len_bytes, steps } }
 
 /// The approximate size of the keys and values in frequent commands. A wrong value only costs an allocation.
 fn payload_len_bytes(command: &Command) -> usize {

@@ -59,6 +59,10 @@ impl KeyRange {
         }
     }
 
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.key.len() + self.end.len()
+    }
+
     /// The bounds of the range in a table that is sorted by user key.
     pub(crate) fn bounds(&self) -> Bounds<'_> {
         let from = Bound::Included(&self.key[..]);

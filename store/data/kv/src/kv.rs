@@ -12,12 +12,14 @@ use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
 use crate::meta::{self, FORMAT, MetaError};
+use crate::meter::{Cost, Meter};
 use crate::request::{Command, Outcome, Refusal};
 use crate::session::{self, Admission};
 use crate::session_rows::{SESSIONS_MAX, SessionIndex};
 use crate::state::ReadError;
 use crate::store::Store;
 use crate::timeline::{TIMELINE_KEY, Timeline};
+use crate::txn_apply::Execution;
 use crate::validate::validate;
 use crate::view::{Indexes, View};
 use crate::{members, row};
@@ -134,6 +136,24 @@ impl Kv {
         term: Term,
         envelope: Option<&Envelope>,
     ) -> Result<Applied, TableError> {
+        self.apply_for(true, index, term, envelope)
+    }
+
+    /// Like [`Kv::apply`]. Unless a client of this node waits for the entry, its ranges are not read, and its outcome
+    /// can be [`Outcome::Done`]. The state is the same in both cases.
+    ///
+    /// # Errors
+    /// [`TableError`]; the machine must be dropped.
+    ///
+    /// # Panics
+    /// Like [`Kv::apply`].
+    pub fn apply_for(
+        &mut self,
+        is_awaited: bool,
+        index: LogIndex,
+        term: Term,
+        envelope: Option<&Envelope>,
+    ) -> Result<Applied, TableError> {
         let meta = &mut self.store.meta;
         bug!(ApplyTwiceAfterRestart, (meta.applied, meta.term) = (index.previous(), term));
         assert_eq!(index, meta.applied.next(), "entries are applied one after the other");
@@ -147,7 +167,7 @@ impl Kv {
         if let Some(timeline) = self.indexes.timeline.advance(before, meta.cluster_time_ns) {
             self.store.rows.put_unhashed(row::META, Bytes::from_static(TIMELINE_KEY), timeline);
         }
-        match self.apply_envelope(envelope) {
+        match self.apply_envelope(envelope, is_awaited) {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
             Err(ReadError::Refused(refusal)) => {
                 Ok(Applied { outcome: Err(refusal), revision: self.revision() })
@@ -157,34 +177,46 @@ impl Kv {
     }
 
     /// Checks permissions and executes the command. Also returns the revision for the response.
-    fn apply_envelope(&mut self, envelope: &Envelope) -> Result<(Outcome, Revision), ReadError> {
+    fn apply_envelope(
+        &mut self,
+        envelope: &Envelope,
+        is_awaited: bool,
+    ) -> Result<(Outcome, Revision), ReadError> {
         let user = authorize(&self.indexes.auth, &self.store.rows, envelope)?;
+        let meter = Meter::of_entry(envelope.reserved.unwrap_or(Cost::ANY));
+        let execution = &Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
         let Some(write) = envelope.session else {
-            return Ok((self.apply_command(&envelope.command, user)?, self.revision()));
+            return Ok((self.apply_command(&envelope.command, user, execution)?, self.revision()));
         };
         match session::admit(&self.store, write, &envelope.command, user)? {
             Admission::Repeated(outcome, revision) => Ok((outcome, revision)),
             Admission::New(session) => {
-                let outcome = self.apply_command(&envelope.command, user)?;
-                self.sessions.record(&mut self.store, write, &session, &outcome)?;
+                let outcome = self.apply_command(&envelope.command, user, execution)?;
+                let kept = if execution.may_be_kept() { &outcome } else { &Outcome::DoneBefore };
+                self.sessions.record(&mut self.store, write, &session, kept)?;
                 Ok((outcome, self.revision()))
             }
         }
     }
 
-    fn apply_command(&mut self, command: &Command, user: &str) -> Result<Outcome, ReadError> {
+    fn apply_command(
+        &mut self,
+        command: &Command,
+        user: &str,
+        execution: &Execution,
+    ) -> Result<Outcome, ReadError> {
         let Kv { store, options, sessions, indexes: Indexes { leases, alarms, members, .. }, .. } = self;
         validate(command)?;
         alarms.admit(command)?;
         match command {
-            Command::Put(request) => store.apply_put(request),
-            Command::Delete(request) => store.apply_delete(request),
-            Command::Txn(request) => Ok(Outcome::Txn(store.apply_txn(request)?)),
+            Command::Put(request) => store.apply_put(request, execution),
+            Command::Delete(request) => store.apply_delete(request, execution),
+            Command::Txn(request) => store.apply_txn(request, execution),
             Command::Compact { revision } => store.compact(*revision),
             Command::LeaseGrant { id, ttl_s } => {
                 leases.grant(store, *id, options.lease_ttl_min_s.max(*ttl_s).max(1))
             }
-            Command::LeaseRevoke { id } => leases.revoke(store, *id),
+            Command::LeaseRevoke { id } => leases.revoke(store, *id, &execution.meter),
             Command::LeaseRenew { ids } => leases.renew(store, ids),
             Command::LeaseExpire { leases: due, term } => leases.expire(store, due, *term),
             Command::Tick => Ok(Outcome::Done),
@@ -271,10 +303,10 @@ impl Kv {
         self.store.rows.spare_len_bytes()
     }
 
-    /// The size of the rows that the next commit will write, with which the caller can limit a batch.
+    /// The size of the rows and events of the next commit, with which the caller can limit a batch.
     #[must_use]
     pub fn pending_len_bytes(&self) -> usize {
-        self.store.rows.changes_len_bytes()
+        self.store.pending_len_bytes()
     }
 
     /// The last value of [`Kv::set_configuration`]; empty if there is none.

@@ -41,6 +41,10 @@ impl LeaseIndex {
         rows.replace(row::LEASES, key, from.as_deref(), to.map(row::lease_row));
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.by_expiry.len()
+    }
+
     /// Expiry, id and renewal number of each lease, starting with the next one to expire.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, LeaseId, u64)> + '_ {
         self.by_expiry.iter().map(|((expiry_ns, id), renewal)| (*expiry_ns, *id, *renewal))
@@ -53,11 +57,34 @@ pub(crate) fn find(rows: &dyn Read, id: LeaseId) -> Result<Option<Lease>, TableE
 
 /// The keys of lease `id`, in order.
 pub(crate) fn keys(rows: &dyn Read, id: LeaseId) -> impl Iterator<Item = Result<Bytes, TableError>> + '_ {
-    let from = row::lease_key(id);
+    keys_from(rows, id, &[])
+}
+
+/// The keys of lease `id` from `first` on, in order.
+pub(crate) fn keys_from<'a>(
+    rows: &'a dyn Read,
+    id: LeaseId,
+    first: &[u8],
+) -> impl Iterator<Item = Result<Bytes, TableError>> + use<'a> {
+    let from = row::lease_member_key(id, first);
     let to = (id.0 as u64).checked_add(1).map(u64::to_be_bytes);
     let to = to.as_ref().map_or(Bound::Unbounded, |to| Bound::Excluded(&to[..]));
     rows.range(row::LEASE_KEYS, (Bound::Included(&from), to), Direction::Forward)
         .map(|item| Ok(item?.0.slice(8..)))
+}
+
+/// Whether all keys of lease `id` pass `check`.
+pub(crate) fn all_keys(
+    rows: &dyn Read,
+    id: LeaseId,
+    check: &dyn Fn(&[u8]) -> bool,
+) -> Result<bool, TableError> {
+    for key in keys(rows, id) {
+        if !check(&key?) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The leases that keys refer to but that do not exist, in order.

@@ -4,16 +4,26 @@
 //! leader continues it. So a change of the leader does not reduce the remaining time. A leader that finds an expired
 //! lease proposes to end it, with its own term and the renewal number of the lease. The entry has no effect if there is
 //! a newer term or if the lease was renewed in the meantime.
+//!
+//! A revocation can be refused for its size, but an expiry cannot. So a lease with more than [`EXPIRED_LEN_MAX_BYTES`]
+//! of keys expires in several entries. From the first one on, its time to live is 0, and it cannot be renewed.
 
-use crate::lease::{LeaseIndex, NS_PER_S, find, keys};
+use crate::lease::{LeaseIndex, NS_PER_S, find, keys_from};
 use crate::marks;
+use crate::measure::Measure;
+use crate::meter::{Meter, REPEATED_LEN_MAX_BYTES, change_len_bytes};
 use crate::request::{Outcome, Refusal};
-use crate::row::{self, Lease, Stored};
+use crate::row::{self, Lease};
 use crate::state::ReadError;
 use crate::store::Store;
 use quorate_table::TableError;
-use quorate_types::LeaseId;
 use quorate_types::bug;
+use quorate_types::{Bytes, LeaseId};
+
+/// The memory for the keys of one lease that expire at once.
+const EXPIRED_LEN_MAX_BYTES: u64 = 256 << 20;
+/// How many keys of a lease are read at a time.
+const KEYS_AT_ONCE: usize = 256;
 
 impl LeaseIndex {
     pub(crate) fn grant(&mut self, store: &mut Store, id: LeaseId, ttl_s: i64) -> Result<Outcome, ReadError> {
@@ -30,16 +40,24 @@ impl LeaseIndex {
         self.set(&mut store.rows, id, None, Some(lease));
     }
 
-    pub(crate) fn revoke(&mut self, store: &mut Store, id: LeaseId) -> Result<Outcome, ReadError> {
+    pub(crate) fn revoke(
+        &mut self,
+        store: &mut Store,
+        id: LeaseId,
+        meter: &Meter,
+    ) -> Result<Outcome, ReadError> {
         let lease = find(&store.rows.read(), id)?.ok_or(Refusal::LeaseNotFound)?;
-        self.end(store, id, lease)?;
+        store.read(store.meta.revision, |state| {
+            meter.read(state, |state| Ok(Measure::new(state, meter).revoke(id)?))
+        })?;
+        self.end(store, id, lease, u64::MAX)?;
         Ok(Outcome::LeaseRevoked)
     }
 
     pub(crate) fn renew(&mut self, store: &mut Store, ids: &[LeaseId]) -> Result<Outcome, ReadError> {
         let mut ttls_s = Vec::with_capacity(ids.len());
         for id in ids {
-            let lease = find(&store.rows.read(), *id)?;
+            let lease = find(&store.rows.read(), *id)?.filter(|lease| lease.ttl_s > 0);
             if let Some(lease) = lease {
                 let expiry_ns = expiry_after(store, lease.ttl_s);
                 let renewed = Lease { expiry_ns, renewal: lease.renewal + 1, ..lease };
@@ -59,13 +77,18 @@ impl LeaseIndex {
         if store.meta.term.0 != term {
             return Ok(Outcome::Done);
         }
+        let mut len_bytes = 0;
         for (id, renewal) in leases {
+            if len_bytes > REPEATED_LEN_MAX_BYTES {
+                // The leader proposes the others again.
+                break;
+            }
             let Some(lease) = find(&store.rows.read(), *id)? else { continue };
             let mut has_expired = lease.renewal == *renewal;
             bug!(LeaseExpiryUnfenced, has_expired = true);
             if has_expired {
                 marks::LEASE_EXPIRED.reach();
-                self.end(store, *id, lease)?;
+                len_bytes += self.end(store, *id, lease, EXPIRED_LEN_MAX_BYTES)?;
             } else {
                 marks::EXPIRY_CAME_TOO_LATE.reach();
             }
@@ -73,23 +96,34 @@ impl LeaseIndex {
         Ok(Outcome::Done)
     }
 
-    /// Deletes the keys of the lease in one revision, and then the lease.
-    fn end(&mut self, store: &mut Store, id: LeaseId, lease: Lease) -> Result<(), TableError> {
-        let doomed: Vec<Stored> = store.read(store.meta.revision, |state| {
-            let mut doomed = Vec::new();
-            for key in keys(state.rows, id) {
-                let key = key?;
-                doomed.push(state.get(&key)?.ok_or_else(|| row::corrupt("lease without its key", &key))?);
-            }
-            Ok::<_, TableError>(doomed)
-        })?;
+    /// Deletes the keys of the lease in one revision, and then the lease. Stops when that has taken more memory than
+    /// `len_max_bytes`. Returns how much it has taken.
+    fn end(
+        &mut self,
+        store: &mut Store,
+        id: LeaseId,
+        lease: Lease,
+        len_max_bytes: u64,
+    ) -> Result<u64, TableError> {
         let mut writing = store.begin();
-        for stored in doomed {
-            store.stage_delete(&mut writing, stored);
-        }
+        let (mut len_bytes, mut from) = (0, Bytes::new());
+        let left = 'keys: loop {
+            let keys: Vec<Bytes> =
+                keys_from(&store.rows.read(), id, &from).take(KEYS_AT_ONCE).collect::<Result<_, _>>()?;
+            let Some(last) = keys.last() else { break None };
+            from = last.clone();
+            for key in keys {
+                if len_bytes > len_max_bytes {
+                    break 'keys Some(Lease { ttl_s: 0, ..lease });
+                }
+                let stored = store.read(store.meta.revision, |state| state.get(&key))?;
+                let stored = stored.ok_or_else(|| row::corrupt("lease without its key", &key))?;
+                len_bytes += change_len_bytes(&store.stage_delete(&mut writing, &stored));
+            }
+        };
         store.end(&writing);
-        self.set(&mut store.rows, id, Some(lease), None);
-        Ok(())
+        self.set(&mut store.rows, id, Some(lease), left);
+        Ok(len_bytes)
     }
 }
 

@@ -39,8 +39,10 @@ mod kv;
 mod lease;
 mod lease_apply;
 mod marks;
+mod measure;
 mod members;
 mod meta;
+mod meter;
 mod past;
 mod quota;
 mod range;
@@ -70,6 +72,7 @@ pub use hash::HistoryHash;
 pub use import::{Import, ImportError, ImportedLease, Record};
 pub use kv::{Applied, Committed, Kv, KvOptions, OpenError};
 pub use marks::MARKS;
+pub use meter::{Cost, ENTRY_LEN_MAX_BYTES, PAIR_LEN_BYTES, REPEATED_LEN_MAX_BYTES, REPEATED_STEPS_MAX};
 pub use quota::{Quota, deleted_len_bytes, growth_len_bytes};
 pub use request::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, LeaseStatus,

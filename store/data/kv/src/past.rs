@@ -12,7 +12,7 @@
 use crate::key_range::{REVISION_MAX, borrowed};
 use crate::request::{KeyRange, KeyValue};
 use crate::row::{self, Change, Position};
-use crate::state::{At, Pairs, StoreState};
+use crate::state::{At, Charge, Pairs, StoreState};
 use quorate_table::{Direction, Read, Rows, TableError};
 use quorate_types::{Bytes, Revision};
 use std::cmp::Ordering;
@@ -23,6 +23,8 @@ use std::ops::Bound;
 /// Maximum number of history rows that are read to find the changes. With more, the index is faster and needs less
 /// memory.
 const RECENT_CHANGES_MAX: u64 = 4096;
+/// Maximum size of these rows.
+const RECENT_LEN_MAX_BYTES: usize = 4 << 20;
 /// This number of history rows can be read cheaply for any range.
 const RECENT_CHANGES_MIN: u64 = 64;
 /// Number of versions of a key that are skipped one by one, before the index is searched for the next relevant one.
@@ -63,7 +65,9 @@ impl<'a> StoreState<'a> {
             return Ok(Box::new(std::iter::empty()));
         }
         if range.is_one_key() {
-            return Ok(Box::new(pair_at(self.rows, &range.key, revision)?.map(Ok).into_iter()));
+            let pair = pair_at(self.rows, &range.key, revision)?;
+            self.charge.zip(pair.as_ref()).map_or(Ok(()), |(charge, pair)| charge(pair.value.len()))?;
+            return Ok(Box::new(pair.map(Ok).into_iter()));
         }
         let changes: Changes<'a> = match recent(self, range, revision, wanted)? {
             Some(recent) => {
@@ -118,7 +122,7 @@ fn put_back<'a>(
     changes: Changes<'a>,
 ) -> Result<Pairs<'a>, TableError> {
     let now = state.current_pairs(range)?;
-    Ok(Box::new(PutBack { now: now.peekable(), changes: changes.peekable(), revision }))
+    Ok(Box::new(PutBack { now: now.peekable(), changes: changes.peekable(), revision, charge: state.charge }))
 }
 
 /// The pair of `key` at `revision`, which must not be below the compacted one.
@@ -170,11 +174,14 @@ fn recent(
     let from = Position::start_of(revision.next()).key();
     let mut recent = Recent::new();
     let rows = state.rows.range(row::HISTORY, (Bound::Included(&from), Bound::Unbounded), Direction::Forward);
+    let mut len_bytes = 0;
     for (item, position) in rows.zip(1..) {
-        if position > limit {
+        let (_, row) = item?;
+        len_bytes += row.len();
+        if position > limit || len_bytes > RECENT_LEN_MAX_BYTES {
             return Ok(None);
         }
-        let change = row::change(&item?.1)?;
+        let change = row::change(&row)?;
         if range.contains(&change.key) {
             let lives = change.put.is_some();
             recent
@@ -264,6 +271,7 @@ impl Iterator for Indexed<'_> {
 struct PutBack<'a> {
     now: Peekable<Pairs<'a>>,
     changes: Peekable<Changes<'a>>,
+    charge: Option<Charge<'a>>,
     revision: Revision,
 }
 
@@ -285,7 +293,11 @@ impl Iterator for PutBack<'_> {
                 }
             }
             match self.changes.next()? {
-                Ok((_, Then::Was(then))) => {
+                Ok((key, Then::Was(then))) => {
+                    let len_bytes = key.len() + then.as_ref().map_or(0, |pair| pair.value.len());
+                    if let Some(Err(refused)) = self.charge.map(|charge| charge(len_bytes)) {
+                        return Some(Err(refused));
+                    }
                     if order == Ordering::Equal {
                         self.now.next();
                     }

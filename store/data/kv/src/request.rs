@@ -230,6 +230,7 @@ pub enum Outcome {
     /// does not exist.
     LeaseRenewed { ttls_s: Vec<Option<i64>> },
     /// Response to [`Command::LeaseExpire`], [`Command::Tick`], [`Command::SessionClose`] and [`Command::Auth`].
+    /// Also stands for a response that nobody waits for.
     Done,
     /// Response to [`Command::SessionOpen`].
     SessionOpened { id: SessionId },
@@ -273,6 +274,10 @@ pub enum Refusal {
     LeaseTtlTooLarge,
     /// The request is larger than allowed.
     TooLarge,
+    /// The request needs more memory or work than any request may. See [`crate::Cost`].
+    OverBudget,
+    /// The request needs more than its caller has reserved. It can be repeated with more.
+    NotReserved,
     /// The session was never opened, was closed, or was replaced because it was idle for the longest time.
     SessionNotFound,
     /// The client has already acknowledged this number, or the number is too far ahead.

@@ -29,6 +29,9 @@ impl From<Refusal> for ReadError {
 /// Pairs in the order of their keys.
 pub(crate) type Pairs<'a> = Box<dyn Iterator<Item = Result<KeyValue, TableError>> + 'a>;
 
+/// Charges a request for reading a row of this length. Fails if that exceeds its budget.
+pub(crate) type Charge<'a> = &'a dyn Fn(usize) -> Result<(), TableError>;
+
 /// The revision that a read uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum At {
@@ -47,6 +50,8 @@ pub(crate) struct StoreState<'a> {
     pub(crate) compacted: Revision,
     /// Only for a committed state.
     pub(crate) bookmarks: Option<&'a Bookmarks>,
+    /// Gets the steps for old pairs.
+    pub(crate) charge: Option<Charge<'a>>,
 }
 
 impl<'a> StoreState<'a> {

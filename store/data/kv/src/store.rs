@@ -59,10 +59,23 @@ impl Store {
         self.counts.tree()
     }
 
+    /// The size of the uncommitted rows and events. Events keep values that a later change has replaced in the rows,
+    /// but the history has these, too.
+    pub(crate) fn pending_len_bytes(&self) -> usize {
+        self.rows.changes_len_bytes() + self.events.len() * size_of::<Event>()
+    }
+
     /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
     pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
         let (rows, compacted) = (self.rows.read(), self.meta.compacted);
-        read(&StoreState { rows: &rows, counts: self.counts(), revision, compacted, bookmarks: None })
+        read(&StoreState {
+            rows: &rows,
+            counts: self.counts(),
+            revision,
+            compacted,
+            bookmarks: None,
+            charge: None,
+        })
     }
 
     /// Writes all changes and returns their events. `None` if nothing has changed since `committed`.
@@ -115,7 +128,7 @@ impl Store {
             Vec::with_capacity(row::pair_len_max(&pair.value) + self.change_len_max(key, previous.as_ref()));
         row::put_pair(&mut out, &pair);
         let row_end = out.len();
-        let buffer = self.stage_change(out, position, key, Some(&pair), previous.as_ref());
+        let (buffer, _) = self.stage_change(out, position, key, Some(&pair), previous.as_ref());
         self.put_current(&pair, buffer.slice(..row_end), previous.as_ref())?;
         self.events.push(Event {
             kind: EventKind::Put,
@@ -125,15 +138,20 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the key whose current pair is `previous`.
-    pub(crate) fn stage_delete(&mut self, writing: &mut Writing, previous: Stored) {
+    /// Deletes the key whose current pair is `previous`. Returns that pair in the memory of its history row, which the
+    /// event shares. So the value is in memory only once.
+    pub(crate) fn stage_delete(&mut self, writing: &mut Writing, previous: &Stored) -> KeyValue {
         let position = writing.next();
-        let key = previous.pair.key.clone();
-        let out = Vec::with_capacity(self.change_len_max(&key, Some(&previous)));
-        self.stage_change(out, position, &key, None, Some(&previous));
-        self.delete_current(&previous);
+        let key = Bytes::copy_from_slice(&previous.pair.key);
+        let out = Vec::with_capacity(self.change_len_max(&key, Some(previous)));
+        let (_, change) = self.stage_change(out, position, &key, None, Some(previous));
+        // A history row ends with the previous value.
+        let value = change.slice(change.len() - previous.pair.value.len()..);
+        let pair = KeyValue { key: key.clone(), value, ..previous.pair };
+        self.delete_current(&key, previous);
         let kv = KeyValue { key, mod_revision: position.revision, ..KeyValue::default() };
-        self.events.push(Event { kind: EventKind::Delete, kv, prev_kv: Some(previous.pair) });
+        self.events.push(Event { kind: EventKind::Delete, kv, prev_kv: Some(pair.clone()) });
+        pair
     }
 
     /// Repeats a change from a backup: `pair`, or a deletion. It has a history row if its revision is readable.
@@ -155,7 +173,7 @@ impl Store {
             row::put_pair(&mut out, pair);
             self.put_current(pair, Bytes::from(out), previous)?;
         } else if let Some(previous) = previous {
-            self.delete_current(previous);
+            self.delete_current(key, previous);
         }
         Ok(())
     }
@@ -174,10 +192,9 @@ impl Store {
         Ok(())
     }
 
-    fn delete_current(&mut self, previous: &Stored) {
-        let KeyValue { key, lease, .. } = &previous.pair;
+    fn delete_current(&mut self, key: &Bytes, previous: &Stored) {
         self.set_current(key, None, Some(previous));
-        self.move_lease(key, *lease, None);
+        self.move_lease(key, previous.pair.lease, None);
         self.counts.deleted(key);
     }
 
@@ -196,7 +213,7 @@ impl Store {
     }
 
     /// Stages the history row of a change, and its index row if the change replaces a pair. Appends both to `out` and
-    /// returns the whole buffer.
+    /// returns the whole buffer and the history row.
     fn stage_change(
         &mut self,
         mut out: Vec<u8>,
@@ -204,7 +221,7 @@ impl Store {
         key: &[u8],
         pair: Option<&KeyValue>,
         previous: Option<&Stored>,
-    ) -> Bytes {
+    ) -> (Bytes, Bytes) {
         let put = pair.map(|&KeyValue { create_revision, version, lease, .. }| PutMeta {
             create_revision,
             version,
@@ -220,16 +237,13 @@ impl Store {
         }
         let buffer = Bytes::from(out);
         let part = |from: usize, to: usize| buffer.slice(from..to);
-        self.rows.put_unhashed(
-            row::HISTORY,
-            part(key_start, change_start),
-            part(change_start, version_start),
-        );
+        let change = part(change_start, version_start);
+        self.rows.put_unhashed(row::HISTORY, part(key_start, change_start), change.clone());
         if previous.is_some() {
             let sub = row::number_row(u64::from(position.sub));
             self.rows.put_unhashed(row::VERSIONS, part(version_start, buffer.len()), sub);
         }
-        buffer
+        (buffer, change)
     }
 
     /// Moves `key` from one lease to another.

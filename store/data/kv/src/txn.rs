@@ -5,9 +5,12 @@
 //! a transaction is rejected or executed as a whole.
 
 use crate::marks;
+use crate::measure::Measure;
+use crate::meter::Meter;
 use crate::request::{
     DeleteRequest, Operation, OperationResponse, PutRequest, RangeRequest, Refusal, TxnRequest, TxnResponse,
 };
+use crate::row::Stored;
 use crate::state::{ReadError, StoreState};
 use crate::{compare, lease, range, row};
 use quorate_table::TableError;
@@ -20,14 +23,19 @@ pub(crate) struct Path<'a> {
 
 pub(crate) enum Step<'a> {
     Range(&'a RangeRequest),
-    Put(&'a PutRequest),
+    /// With the pair that it replaces, once the path was measured.
+    Put(&'a PutRequest, Option<Stored>),
     Delete(&'a DeleteRequest),
     Nested(Path<'a>),
 }
 
 /// Evaluates all conditions of `request` with `state`.
-fn decide<'a>(state: &StoreState<'_>, request: &'a TxnRequest) -> Result<Path<'a>, TableError> {
-    let succeeded = compare::all_hold(state, &request.compare)?;
+fn decide<'a>(
+    state: &StoreState<'_>,
+    request: &'a TxnRequest,
+    meter: &Meter,
+) -> Result<Path<'a>, TableError> {
+    let succeeded = compare::all_hold(state, &request.compare, meter)?;
     if !succeeded {
         marks::TXN_ELSE.reach();
     }
@@ -36,9 +44,9 @@ fn decide<'a>(state: &StoreState<'_>, request: &'a TxnRequest) -> Result<Path<'a
     for operation in branch {
         steps.push(match operation {
             Operation::Range(range) => Step::Range(range),
-            Operation::Put(put) => Step::Put(put),
+            Operation::Put(put) => Step::Put(put, None),
             Operation::Delete(delete) => Step::Delete(delete),
-            Operation::Txn(nested) => Step::Nested(decide(state, nested)?),
+            Operation::Txn(nested) => Step::Nested(decide(state, nested, meter)?),
         });
     }
     Ok(Path { succeeded, steps })
@@ -58,48 +66,81 @@ pub(crate) fn check_put(state: &StoreState<'_>, request: &PutRequest) -> Result<
     Ok(())
 }
 
-/// Does all checks that can reject the transaction.
-fn check(state: &StoreState<'_>, path: &Path<'_>) -> Result<(), ReadError> {
+/// Does all checks that can reject the transaction, except for its budget.
+fn check(state: &StoreState<'_>, path: &Path<'_>, meter: &Meter) -> Result<(), ReadError> {
     for step in &path.steps {
+        meter.begin();
         match step {
             Step::Range(range) => {
                 state.at(range.revision, true)?;
             }
-            Step::Put(put) => check_put(state, put)?,
+            Step::Put(put, _) => check_put(state, put)?,
             Step::Delete(_) => {}
-            Step::Nested(nested) => check(state, nested)?,
+            Step::Nested(nested) => check(state, nested, meter)?,
         }
     }
     Ok(())
 }
 
-pub(crate) fn plan<'a>(state: &StoreState<'_>, request: &'a TxnRequest) -> Result<Path<'a>, ReadError> {
-    let path = decide(state, request)?;
-    check(state, &path)?;
+pub(crate) fn plan<'a>(
+    state: &StoreState<'_>,
+    request: &'a TxnRequest,
+    meter: &Meter,
+) -> Result<Path<'a>, ReadError> {
+    let path = decide(state, request, meter)?;
+    check(state, &path, meter)?;
     Ok(path)
+}
+
+impl<'r> Path<'r> {
+    /// Charges all operations. With `keeps`, each put gets the pair that it replaces.
+    pub(crate) fn measure<'a>(
+        &mut self,
+        state: &StoreState<'_>,
+        measure: &mut Measure<'a>,
+        keeps: bool,
+    ) -> Result<(), ReadError>
+    where
+        'r: 'a,
+    {
+        for step in &mut self.steps {
+            match step {
+                Step::Range(range) => measure.range(range, state.at(range.revision, true)?)?,
+                Step::Put(put, previous) => *previous = measure.put(put)?.filter(|_| keeps),
+                Step::Delete(delete) => measure.delete(delete)?,
+                Step::Nested(nested) => nested.measure(state, measure, keeps)?,
+            }
+        }
+        Ok(())
+    }
 }
 
 pub(crate) fn answer_range(
     state: &StoreState<'_>,
     request: &RangeRequest,
+    meter: &Meter,
 ) -> Result<OperationResponse, TableError> {
     let at = state
         .at(request.revision, true)
         .expect("the revisions of the path were checked, and revisions only increase");
-    Ok(OperationResponse::Range(range::range(state, request, at)?))
+    Ok(OperationResponse::Range(range::range(state, request, at, meter)?))
 }
 
 /// Executes a path without writes.
 ///
 /// # Panics
 /// If the path contains a write.
-pub(crate) fn read(state: &StoreState<'_>, path: &Path<'_>) -> Result<TxnResponse, TableError> {
+pub(crate) fn read(
+    state: &StoreState<'_>,
+    path: &Path<'_>,
+    meter: &Meter,
+) -> Result<TxnResponse, TableError> {
     let mut responses = Vec::with_capacity(path.steps.len());
     for step in &path.steps {
         responses.push(match step {
-            Step::Range(request) => answer_range(state, request)?,
-            Step::Nested(nested) => OperationResponse::Txn(read(state, nested)?),
-            Step::Put(_) | Step::Delete(_) => panic!("a read-only transaction has no write"),
+            Step::Range(request) => answer_range(state, request, meter)?,
+            Step::Nested(nested) => OperationResponse::Txn(read(state, nested, meter)?),
+            Step::Put(..) | Step::Delete(_) => panic!("a read-only transaction has no write"),
         });
     }
     Ok(TxnResponse { succeeded: path.succeeded, responses })

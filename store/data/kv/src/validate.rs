@@ -5,6 +5,7 @@
 //! them only together with a new cluster version (`docs/upgrades.md`). Only front ends check other limits, such as
 //! `--max-txn-ops`, and those can change freely.
 
+use crate::auth::AuthCommand;
 use crate::request::{
     Command, DeleteRequest, KeyRange, Operation, PutRequest, RangeRequest, Refusal, TxnRequest,
 };
@@ -44,6 +45,12 @@ pub fn validate(command: &Command) -> Result<(), Refusal> {
         | Command::SessionClose { .. }
         | Command::Alarm(_) => Ok(()),
         Command::Members(command) => command.validate().map_err(Refusal::Members),
+        // A name is the key of a row.
+        Command::Auth(AuthCommand::UserAdd { name, .. } | AuthCommand::RoleAdd { name })
+            if name.len() > KEY_LEN_MAX_BYTES =>
+        {
+            Err(Refusal::TooLarge)
+        }
         Command::Auth(change) => change.lacks_name().map_or(Ok(()), Err),
     }
 }

@@ -6,8 +6,12 @@ use crate::auth::{Auth, By};
 use crate::bookmarks::Bookmarks;
 use crate::count_tree::CountTree;
 use crate::lease::{self, LeaseIndex};
+use crate::measure::Measure;
 use crate::meta::Meta;
-use crate::request::{KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use crate::meter::{Cost, Meter, PAIR_LEN_BYTES};
+use crate::request::{
+    Command, KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
 use crate::rights::Need;
 use crate::state::{ReadError, StoreState};
 use crate::store::Store;
@@ -73,6 +77,7 @@ impl View {
             revision: self.meta.revision,
             compacted: self.meta.compacted,
             bookmarks: Some(&self.indexes.bookmarks),
+            charge: None,
         }
     }
 
@@ -81,10 +86,54 @@ impl View {
     /// # Errors
     /// [`ReadError`] if the key is empty, if the revision is in the future or compacted, or if the tables failed.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
+        self.range_within(request, Cost::ANY)
+    }
+
+    /// Like [`View::range`], but stops as soon as it needs more than `reserved`.
+    ///
+    /// # Errors
+    /// Also [`crate::Refusal::NotReserved`].
+    pub fn range_within(&self, request: &RangeRequest, reserved: Cost) -> Result<RangeResponse, ReadError> {
         validate_range(request)?;
-        let state = self.state();
-        let at = state.at(request.revision, false)?;
-        Ok(range::range(&state, request, at)?)
+        let meter = Meter::new(reserved);
+        meter.read(&self.state(), |state| {
+            Ok(range::range(state, request, state.at(request.revision, false)?, &meter)?)
+        })
+    }
+
+    /// What [`View::range`] needs at most. Keeps no pairs, and stops above `limit`.
+    ///
+    /// # Errors
+    /// Like [`View::range_within`].
+    pub fn range_cost(&self, request: &RangeRequest, limit: Cost) -> Result<Cost, ReadError> {
+        validate_range(request)?;
+        let meter = Meter::new(limit);
+        meter.read(&self.state(), |state| {
+            Ok(Measure::new(state, &meter).range(request, state.at(request.revision, false)?)?)
+        })?;
+        Ok(meter.used())
+    }
+
+    /// What a valid command would need at most in this state. A transaction can also be read-only. Keeps no pairs, and
+    /// stops above `limit`.
+    ///
+    /// # Errors
+    /// [`ReadError`] if it would be rejected, also for its cost, or if the tables failed.
+    pub fn cost(&self, command: &Command, limit: Cost) -> Result<Cost, ReadError> {
+        let is_read = matches!(command, Command::Txn(txn) if is_read_only(txn));
+        let meter = if is_read { Meter::new(limit) } else { Meter::of_entry(limit) };
+        meter.read(&self.state(), |state| {
+            let mut measure = Measure::new(state, &meter);
+            match command {
+                Command::Put(put) => drop(measure.put(put)?),
+                Command::Delete(delete) => measure.delete(delete)?,
+                Command::Txn(txn) => txn::plan(state, txn, &meter)?.measure(state, &mut measure, false)?,
+                Command::LeaseRevoke { id } => measure.revoke(*id)?,
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(meter.used())
     }
 
     /// All pairs at `revision`, sorted by key. Needs limited memory.
@@ -101,20 +150,19 @@ impl View {
         Ok(state.pairs(&all, at)?)
     }
 
-    /// Executes a read-only transaction.
+    /// Executes a read-only transaction, if it needs no more than `reserved`.
     ///
     /// # Errors
-    /// [`ReadError`] if [`crate::validate_txn`] rejects it, if a revision is in the future or compacted, or if the
-    /// tables failed.
+    /// [`ReadError`] if [`crate::validate_txn`] rejects it, if a revision is in the future or compacted, if it
+    /// costs too much, or if the tables failed.
     ///
     /// # Panics
     /// If `request` is not [`is_read_only`].
-    pub fn read_txn(&self, request: &TxnRequest) -> Result<TxnResponse, ReadError> {
+    pub fn read_txn(&self, request: &TxnRequest, reserved: Cost) -> Result<TxnResponse, ReadError> {
         assert!(is_read_only(request), "a transaction that writes goes through the log");
         validate_txn(request)?;
-        let state = self.state();
-        let path = txn::plan(&state, request)?;
-        Ok(txn::read(&state, &path)?)
+        let meter = Meter::new(reserved);
+        meter.read(&self.state(), |state| Ok(txn::read(state, &txn::plan(state, request, &meter)?, &meter)?))
     }
 
     /// The list of members. Empty until the initial members are recorded, and always empty outside the default
@@ -212,9 +260,7 @@ impl View {
     /// # Errors
     /// [`ReadError`] if a permission is missing or if the tables failed.
     pub fn permit(&self, by: Option<&By>, needs: &[Need<'_>]) -> Result<(), ReadError> {
-        let mut lease_keys =
-            |id| lease::keys(&*self.rows, id).collect::<Result<_, _>>().map_err(ReadError::from);
-        self.indexes.auth.decide(by, needs, &mut lease_keys)
+        self.indexes.auth.decide(by, needs, &|id, check| Ok(lease::all_keys(&*self.rows, id, check)?))
     }
 
     /// The lease `id` at the cluster time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.
@@ -234,12 +280,30 @@ impl View {
         Ok(Some(LeaseStatus { id, granted_ttl_s: lease.ttl_s, remaining_ttl_s, keys }))
     }
 
+    /// What the keys of the lease `id` need in a response. Stops above `limit`.
+    ///
+    /// # Errors
+    /// [`crate::Refusal::NotReserved`], or if the tables failed.
+    pub fn lease_keys_cost(&self, id: LeaseId, limit: Cost) -> Result<Cost, ReadError> {
+        let meter = Meter::new(limit);
+        meter.read(&self.state(), |state| {
+            Ok(lease::keys(state.rows, id)
+                .try_for_each(|key| meter.respond(PAIR_LEN_BYTES + key?.len() as u64))?)
+        })?;
+        Ok(meter.used())
+    }
+
     /// The first `limit` keys of the lease `id`, in order.
     ///
     /// # Errors
     /// [`TableError`] if the tables failed.
     pub fn lease_keys(&self, id: LeaseId, limit: usize) -> Result<Vec<Bytes>, TableError> {
         lease::keys(&*self.rows, id).take(limit).collect()
+    }
+
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.indexes.leases.len()
     }
 
     /// All leases, sorted by expiry.

@@ -215,7 +215,7 @@ proptest! {
         // Alarms do not affect read-only transactions.
         pair.model.alarms.clear();
         for txn in txns.iter().filter(|txn| is_read_only(txn)) {
-            let found = match pair.kv.view().read_txn(txn) {
+            let found = match pair.kv.view().read_txn(txn, quorate_kv::Cost::ANY) {
                 Ok(response) => Ok(quorate_kv::Outcome::Txn(response)),
                 Err(ReadError::Refused(refusal)) => Err(refusal),
                 Err(ReadError::Tables(error)) => panic!("{error}"),

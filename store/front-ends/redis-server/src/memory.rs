@@ -115,7 +115,9 @@ impl Memory {
         self.0.is_full.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn max(&self) -> u64 {
+    /// The limit in bytes; 0 means no limit.
+    #[must_use]
+    pub fn max(&self) -> u64 {
         self.0.max.load(Ordering::Relaxed)
     }
 

@@ -5,7 +5,8 @@ use crate::call::Rpc;
 use crate::counters::Method;
 use crate::error;
 use crate::grpc::{
-    Body, Code, Handled, Incoming, Messages, Reply, Status, Streamed, decode, ok_trailers, write_status,
+    Body, Code, Handled, Incoming, Messages, OPERATION_LEN_BYTES, Reply, Status, Streamed, decode,
+    ok_trailers, operation_count, write_status,
 };
 use crate::numbered;
 use crate::request_trace::RequestTrace;
@@ -13,6 +14,7 @@ use crate::server::Server;
 use crate::session;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use prost::Message;
+use quorate_kv::{OPERATIONS_MAX, Refusal};
 use quorate_types::Bytes;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,6 +23,8 @@ use std::time::{Duration, Instant};
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 /// Decoding many operations of a longer transaction would delay the other connections of the thread.
 const TXN_DECODED_AT_ONCE_LEN_BYTES: usize = 64 << 10;
+/// So many operations of a transaction need no budget.
+const FREE_OPERATIONS: usize = 16;
 /// A response in progress.
 pub(crate) type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
@@ -48,12 +52,15 @@ where
 /// A request that is being handled.
 type Handling = Pin<Box<dyn Future<Output = Result<Reply, Status>> + Send>>;
 
+/// Decodes a request, and starts handling it.
+type Handler = Box<dyn FnOnce(Rpc, Bytes) -> Handling + Send>;
+
 /// The part of [`unary`] that is the same for all methods, so that it is compiled once.
 async fn exchange(
     server: Arc<Server>,
     method: Method,
     request: Request<Incoming>,
-    handle: Box<dyn FnOnce(Rpc, Bytes) -> Handling + Send>,
+    handle: Handler,
 ) -> Response<Body> {
     let Some(open) = server.client.open_call() else { return too_many(&server, method) };
     let started = Instant::now();
@@ -85,9 +92,10 @@ async fn exchange(
                 steps.end("receive", start);
             }
             let call = call.traced(steps.clone());
-            if method == Method::Txn && len_bytes > TXN_DECODED_AT_ONCE_LEN_BYTES {
-                let decoded = tokio::task::spawn_blocking(move || handle(call, bytes)).await;
-                return decoded.map_err(|_| Status::internal("the request cannot be decoded"))?.await;
+            if method == Method::Txn
+                && (len_bytes > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(&bytes) > FREE_OPERATIONS)
+            {
+                return Box::pin(handle_long_txn(call, bytes, handle)).await;
             }
             handle(call, bytes).await
         });
@@ -104,7 +112,7 @@ async fn exchange(
             handled.with(Code::Ok);
             let permit = permit.unwrap_or_else(|| own.answers.charge(own.client.id, 1));
             let frame = permit.hold(frame, &own.connection);
-            let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()), _source: None };
+            let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()) };
             let mut response = respond(body, session);
             if let Some(id) = write_session {
                 response.headers_mut().insert(numbered::HEADER, id);
@@ -116,6 +124,30 @@ async fn exchange(
             refuse(&status)
         }
     }
+}
+
+/// Decodes a transaction when there is memory for its operations, and handles it.
+async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Reply, Status> {
+    let is_long = bytes.len() > TXN_DECODED_AT_ONCE_LEN_BYTES;
+    let counted = bytes.clone();
+    let operations = run(is_long, move || operation_count(&counted)).await?;
+    if operations > OPERATIONS_MAX {
+        return Err(error::refusal(Refusal::TooManyOperations));
+    }
+    let room = call.claimant().room(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES).await?;
+    let (handling, _room) = run(is_long, move || (handle(call, bytes), room)).await?;
+    handling.await
+}
+
+/// Works on a separate thread if that takes long.
+async fn run<T: Send + 'static>(
+    is_long: bool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    if !is_long {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the request cannot be decoded"))
 }
 
 /// Handles a call with a stream of responses, and possibly of requests. `handler` starts a task for it.

@@ -7,10 +7,11 @@
 //! acknowledged earlier than that.
 
 use crate::access::Caller;
-use crate::budget::{Budget, Permit};
+use crate::budget::Permit;
 use crate::counters::Method;
 use crate::error;
 use crate::grpc::{Reply, Status, timeout};
+use crate::large::{Claimant, Reading, SMALL, memory_len_bytes};
 use crate::numbered::{self, Numbered};
 use crate::options::WRITE_OVERHEAD_LEN_BYTES;
 use crate::request_trace::Steps;
@@ -21,8 +22,10 @@ use http::{HeaderMap, HeaderValue};
 use prost::Message;
 use quorate_driver::{Freshness, Keyspace, RequestFailure, RequestOptions};
 use quorate_kv::{
-    By, Command, Envelope, Need, Outcome, Refusal, SessionWrite, View, deleted_len_bytes, growth_len_bytes,
+    By, Command, Cost, Envelope, Need, Operation, Outcome, ReadError, Refusal, SessionWrite, TxnRequest,
+    View, deleted_len_bytes, growth_len_bytes,
 };
+use quorate_node::Answer;
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_types::{LogIndex, Revision, SessionId};
@@ -33,6 +36,13 @@ const KEYSPACE: &str = "quorate-keyspace";
 const CONSISTENCY: &str = "quorate-consistency";
 const HAS_LEADER: &str = "hasleader";
 const API_VERSION: &str = "client-api-version";
+
+/// The first reservation of a write for the pairs in its response, in addition to the length of the request.
+const FIRST_RESPONSE_LEN_BYTES: u64 = 16 << 10;
+/// The first reservation of a write for its changes. It needs no budget, because writes are applied one at a time.
+const FIRST_WRITTEN_LEN_BYTES: u64 = 4 << 20;
+/// How often a write is measured, if its data keeps growing.
+const MEASUREMENTS_MAX: usize = 3;
 
 pub(crate) struct Rpc {
     pub(crate) server: Arc<Server>,
@@ -65,6 +75,8 @@ pub(crate) struct Done {
     pub(crate) outcome: Outcome,
     pub(crate) revision: Revision,
     pub(crate) index: LogIndex,
+    /// The memory for the pairs in the outcome.
+    pub(crate) permit: Option<Permit>,
 }
 
 impl Rpc {
@@ -235,29 +247,82 @@ impl Rpc {
         self.admit(&command).await?;
         self.end_step("admit", start);
         let envelope = Envelope { by: self.by(), session, ..command.into() };
-        let _room = self.room_for_write().await?;
-        let answer = self.served.keyspace.execute(envelope, self.options).await.map_err(|error| {
-            self.server.counters.write_failed();
-            self.failed(error)
-        })?;
+        let (answer, permit) = if can_be_large(&envelope.command) {
+            Box::pin(self.execute_reserved(envelope)).await?
+        } else {
+            (self.send(envelope).await?, None)
+        };
         let outcome = answer.outcome.map_err(error::refusal)?;
-        Ok(Done { outcome, revision: answer.revision, index: answer.index })
+        Ok(Done { outcome, revision: answer.revision, index: answer.index, permit })
     }
 
-    /// Waits for the client's turn to write.
-    async fn room_for_write(&self) -> Result<Permit, Status> {
+    /// Proposes a write when it is the client's turn.
+    async fn send(&self, envelope: Envelope) -> Result<Answer, Status> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
-        self.room(&self.server.writes, len_bytes).await
+        let _room = self.claimant().room(&self.server.writes, len_bytes).await?;
+        self.served.keyspace.execute(envelope, self.options).await.map_err(|error| self.write_failed(error))
     }
 
-    /// Waits for the client's turn to use about `len_bytes` of `budget`.
-    pub(crate) async fn room(&self, budget: &Budget, len_bytes: u64) -> Result<Permit, Status> {
-        // Mostly there is room, and a timer is expensive.
-        if let Some(permit) = budget.take_now(self.server.client.id, len_bytes) {
-            return Ok(permit);
+    fn write_failed(&self, failure: RequestFailure) -> Status {
+        self.server.counters.write_failed();
+        self.failed(failure)
+    }
+
+    /// Proposes a write with a small reservation. If all replicas refuse it for that, it is measured, and proposed
+    /// again when this node has the memory. So only a user with the permissions can have it measured.
+    async fn execute_reserved(&self, envelope: Envelope) -> Result<(Answer, Option<Permit>), Status> {
+        let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
+        let first = Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
+        let mut permit = match returns_pairs(&envelope.command) {
+            true => Some(self.claimant().room(&self.server.answers, response_len_bytes).await?),
+            false => None,
+        };
+        let mut answer = self.send(Envelope { reserved: Some(first), ..envelope.clone() }).await?;
+        for _ in 0..MEASUREMENTS_MAX {
+            if answer.outcome != Err(Refusal::NotReserved) {
+                break;
+            }
+            drop(permit);
+            let (view, command) = (self.served.keyspace.local_view(), envelope.command.clone());
+            let measure = move |limit| match view.cost(&command, limit) {
+                Err(ReadError::Refused(other))
+                    if ![Refusal::OverBudget, Refusal::NotReserved].contains(&other) =>
+                {
+                    // The log decides, because a numbered write may have been applied before.
+                    Ok(Cost::default())
+                }
+                measured => measured,
+            };
+            let reserved = with_margin(self.claimant().measure(measure).await?, first);
+            let len_bytes = memory_len_bytes(reserved) - FIRST_WRITTEN_LEN_BYTES;
+            let room = self.claimant().room(&self.server.reads, len_bytes).await?;
+            (answer, permit) =
+                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, room).await?;
         }
-        let room = budget.take(self.server.client.id, len_bytes);
-        tokio::time::timeout(self.timeout(), room).await.map_err(|_| error::overloaded())
+        Ok((answer, permit))
+    }
+
+    /// Proposes a write from a task of its own, which keeps the memory even if the client stops waiting.
+    async fn send_large(&self, envelope: Envelope, room: Permit) -> Result<(Answer, Option<Permit>), Status> {
+        let (served, options) = (self.served.clone(), RequestOptions { timeout: None, ..self.options });
+        let sending = tokio::spawn(async move { (served.keyspace.execute(envelope, options).await, room) });
+        match tokio::time::timeout(self.timeout(), sending).await {
+            Ok(Ok((Ok(answer), room))) => Ok((answer, Some(room))),
+            Ok(Ok((Err(failure), _))) => Err(self.write_failed(failure)),
+            Ok(Err(_)) => Err(error::stopped()),
+            Err(_) => Err(self.write_failed(RequestFailure::TimedOut)),
+        }
+    }
+
+    /// The client, for waiting until there is memory.
+    pub(crate) fn claimant(&self) -> Claimant<'_> {
+        Claimant { server: &self.server, timeout: self.timeout() }
+    }
+
+    /// Responds as soon as there is memory for the response.
+    pub(crate) async fn answer(&self, reading: impl Reading<Output = Reply>) -> Result<Reply, Status> {
+        let (reply, permit) = self.claimant().read(reading).await?;
+        Ok(Reply { permit: Some(permit), ..reply })
     }
 
     /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The first one that
@@ -335,6 +400,43 @@ impl Rpc {
         let mut session = self.session.clone()?;
         session.note_position(self.served.keyspace.name(), seen);
         Some(session.token(self.server.handle.cluster_id()))
+    }
+}
+
+/// Whether the cost of a write depends on the data, and not only on its own length.
+fn can_be_large(command: &Command) -> bool {
+    match command {
+        Command::Put(put) => put.prev_kv,
+        Command::Delete(delete) => delete.prev_kv || !delete.range.is_one_key(),
+        Command::Txn(_) | Command::LeaseRevoke { .. } => true,
+        _ => false,
+    }
+}
+
+fn returns_pairs(command: &Command) -> bool {
+    fn of_txn(txn: &TxnRequest) -> bool {
+        txn.success.iter().chain(&txn.failure).any(|operation| match operation {
+            Operation::Range(_) => true,
+            Operation::Put(put) => put.prev_kv,
+            Operation::Delete(delete) => delete.prev_kv,
+            Operation::Txn(nested) => of_txn(nested),
+        })
+    }
+    match command {
+        Command::Put(put) => put.prev_kv,
+        Command::Delete(delete) => delete.prev_kv,
+        Command::Txn(txn) => of_txn(txn),
+        _ => false,
+    }
+}
+
+/// The reservation for a measured write. The data can grow until it is applied.
+fn with_margin(cost: Cost, margin: Cost) -> Cost {
+    let more = |needed: u64, margin: u64| needed + needed / 8 + margin;
+    Cost {
+        response_len_bytes: more(cost.response_len_bytes, margin.response_len_bytes),
+        written_len_bytes: more(cost.written_len_bytes, margin.written_len_bytes),
+        steps: more(cost.steps, margin.steps),
     }
 }
 

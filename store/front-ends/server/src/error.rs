@@ -22,6 +22,12 @@ pub(crate) fn refusal(refusal: Refusal) -> Status {
         Refusal::DuplicateKey => (Code::InvalidArgument, "duplicate key given in txn request"),
         Refusal::InvalidSort => (Code::InvalidArgument, "invalid sort option"),
         Refusal::TooLarge => (Code::InvalidArgument, "request is too large"),
+        Refusal::OverBudget => (
+            Code::InvalidArgument,
+            "the request needs too much memory or work, and nothing was changed: split it into smaller transactions, \
+             or read and delete fewer keys at once",
+        ),
+        Refusal::NotReserved => return overloaded(),
         Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),
@@ -125,6 +131,16 @@ pub(crate) fn delete_too_large(limit_len_bytes: u64) -> Status {
         limit_len_bytes >> 10
     );
     status(Code::ResourceExhausted, &text)
+}
+
+/// The request needs more memory than this node gives to one request.
+pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> Status {
+    let text = format!(
+        "the request needs more than the {} MiB of memory that this member allows, and nothing was changed: read in \
+         pages (with a limit), or delete fewer keys at once",
+        limit_len_bytes >> 20
+    );
+    status(Code::InvalidArgument, &text)
 }
 
 pub(crate) fn defragment_failed(source: &TableError) -> Status {

@@ -16,6 +16,8 @@
 
 mod access;
 mod admission;
+#[cfg(all(test, debug_assertions))]
+mod amplification;
 mod answer;
 mod authority;
 mod budget;
@@ -61,5 +63,6 @@ pub use sagas::{NodeLedger, Sagas, start_sagas};
 
 /// The allocator of the program. Many small buffers are allocated on one thread and freed on another, for which the
 /// system's allocator takes locks. It is declared here because the crate of the command line is not optimized.
+#[cfg(not(test))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,6 +1,8 @@
 //! Rate limits for requests of other services. The leader of the Redis keyspace counts them with `CL.THROTTLE`.
 
+use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::redis::RedisSession;
+use quorate_http::parsed_document_len_bytes;
 use quorate_kv::{KeyRange, RangeRequest, View};
 use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict};
 use quorate_limits::{Count, Entry, Limit, Rules};
@@ -13,13 +15,34 @@ use std::time::Duration;
 
 /// Errors with these codes mean that the request was refused, and not that the leader is away.
 const REFUSALS: [&str; 4] = ["ERR", "NOPERM", "NOAUTH", "WRONGTYPE"];
+/// The node forgets the rules that it has read when their texts have this size.
+const KEPT_LEN_MAX_BYTES: usize = 16 << 20;
+const DOMAIN_LEN_BYTES: usize = 1 << 10;
 
 /// The state of a node: rules that it has read, and borrowed tokens.
 #[derive(Default)]
 pub(crate) struct NodeLimits {
-    /// By domain, with the revision at which they were last changed.
-    rules: Mutex<BTreeMap<String, (Revision, Arc<Rules>)>>,
+    /// By domain.
+    rules: Mutex<BTreeMap<String, Parsed>>,
     limits: Limits,
+}
+
+/// The rules of a domain.
+struct Parsed {
+    /// When they were last changed.
+    revision: Revision,
+    /// The length of their text, and at least [`DOMAIN_LEN_BYTES`].
+    len_bytes: usize,
+    /// `None` if they are invalid.
+    rules: Option<Arc<Rules>>,
+}
+
+/// Anybody who may write their key can store any text there.
+fn parse(text: &[u8]) -> Result<Rules, String> {
+    if parsed_document_len_bytes(text) > PARSED_LEN_MAX_BYTES {
+        return Err("they are too large".to_owned());
+    }
+    Rules::parse(str::from_utf8(text).map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
 impl NodeLimits {
@@ -32,16 +55,18 @@ impl NodeLimits {
             rules.remove(domain);
             return None;
         };
-        match rules.get(domain) {
-            Some((revision, rules)) if *revision == found.mod_revision => Some(rules.clone()),
-            _ => {
-                let parsed = Rules::parse(str::from_utf8(&found.value).ok()?);
-                let parsed = parsed.inspect_err(|error| tracing::warn!(domain, %error, "cannot read limits"));
-                let parsed = Arc::new(parsed.ok()?);
-                rules.insert(domain.to_owned(), (found.mod_revision, parsed.clone()));
-                Some(parsed)
-            }
+        if let Some(known) = rules.get(domain).filter(|known| known.revision == found.mod_revision) {
+            return known.rules.clone();
         }
+        if rules.values().map(|known| known.len_bytes).sum::<usize>() > KEPT_LEN_MAX_BYTES {
+            rules.clear();
+        }
+        let parsed =
+            parse(&found.value).inspect_err(|error| tracing::warn!(domain, error, "cannot read limits"));
+        let (revision, len_bytes) = (found.mod_revision, found.value.len().max(DOMAIN_LEN_BYTES));
+        let parsed = parsed.ok().map(Arc::new);
+        rules.insert(domain.to_owned(), Parsed { revision, len_bytes, rules: parsed.clone() });
+        parsed
     }
 
     /// Counts a request that is described by `entries`, if a rule applies to it.

@@ -18,6 +18,10 @@ pub(crate) const COMPATIBILITY_LEVEL: &str = "3.6.0";
 
 /// How much larger a request may be than the largest write.
 const RECEIVE_SLACK_LEN_BYTES: usize = 512 << 10;
+/// The maximum memory of a client's JSON or TOML when it is parsed.
+pub(crate) const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
+/// The bounds of the memory for one etcd request. No client accepts a response above 2 GiB, which needs twice that.
+const REQUEST_MEMORY_BYTES: (u64, u64) = (128 << 20, 4 << 30);
 /// A metrics port has its own limit, so that monitoring works even if clients use all other connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 
@@ -65,9 +69,11 @@ pub struct ServerOptions {
     pub txn_operations_max: usize,
     /// The memory for responses to large reads, until their clients have read them. Further reads wait.
     pub read_budget_len_bytes: usize,
-    /// The memory for all other responses, and as much again for the messages of streams.
+    /// The memory for all other responses, and as much each for the messages of streams and for large responses of
+    /// services.
     pub answer_budget_len_bytes: usize,
-    /// The memory for requests that do not arrive at once, until they are answered. Further ones wait.
+    /// The memory for requests that do not arrive at once, until they are answered, and as much for requests that are
+    /// large when they are decoded. Further ones wait.
     pub request_budget_len_bytes: usize,
     /// The memory for writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further writes wait.
     pub write_budget_len_bytes: usize,
@@ -145,6 +151,12 @@ impl ServerOptions {
             Port::Metrics => Connections::new(METRICS_CONNECTIONS_MAX),
             _ => self.connections.clone(),
         }
+    }
+
+    /// The most memory that one etcd request may need on this node: a third of the memory limit, within bounds.
+    pub(crate) fn request_memory_max_bytes(&self) -> u64 {
+        let (least, most) = REQUEST_MEMORY_BYTES;
+        Some(self.memory.max()).filter(|max| *max > 0).map_or(most, |max| (max / 3).clamp(least, most))
     }
 
     /// The maximum size of a message.

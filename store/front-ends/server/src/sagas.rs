@@ -3,8 +3,8 @@
 use crate::error;
 use quorate_driver::{Freshness, Handle, Keyspace, RequestOptions};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, Envelope, KeyRange, KeyValue, Operation,
-    OperationResponse, Outcome, PutRequest, RangeRequest, Refusal, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange, KeyValue,
+    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
 };
 use quorate_ledger::{self as ledger, Commit, Committed, Condition, Entry, Ledger, LedgerError, Write};
 use quorate_node::declaration::DEFAULT_KEYSPACE;
@@ -26,6 +26,8 @@ pub fn start_sagas(handle: &Handle, hosts: Vec<String>) -> io::Result<Sagas> {
 
 /// The same limit as that of clients by default.
 const COMMIT_LEN_MAX_BYTES: usize = 3 << 19;
+/// The maximum size of the entries of a scan, unless there is only one.
+const PAGE_LEN_MAX_BYTES: u64 = 4 << 20;
 
 /// See the module.
 pub struct NodeLedger {
@@ -49,7 +51,7 @@ impl NodeLedger {
 
     async fn range(
         &self,
-        request: RangeRequest,
+        mut request: RangeRequest,
         freshness: ledger::Freshness,
     ) -> Result<Vec<Entry>, LedgerError> {
         let freshness = match freshness {
@@ -57,10 +59,14 @@ impl NodeLedger {
             ledger::Freshness::Local => Freshness::Local,
         };
         let view = self.keyspace.view(freshness, RequestOptions::default()).await.map_err(failure)?;
-        let response = view
-            .range(&request)
-            .map_err(|error| LedgerError::Refused(error::read(&error).message().to_owned()))?;
-        Ok(response.kvs.into_iter().filter_map(entry).collect())
+        loop {
+            let response_len_bytes = if request.limit > 1 { PAGE_LEN_MAX_BYTES } else { u64::MAX };
+            match view.range_within(&request, Cost { response_len_bytes, ..Cost::ANY }) {
+                Ok(response) => return Ok(response.kvs.into_iter().filter_map(entry).collect()),
+                Err(ReadError::Refused(Refusal::NotReserved)) => request.limit = (request.limit / 8).max(1),
+                Err(error) => return Err(LedgerError::Refused(error::read(&error).message().to_owned())),
+            }
+        }
     }
 }
 

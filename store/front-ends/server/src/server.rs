@@ -48,6 +48,10 @@ pub(crate) struct Server {
     messages: Budget,
     /// Memory for requests that do not arrive at once.
     requests: Requests,
+    /// Memory for requests that are large when they are decoded.
+    pub(crate) decoded: Budget,
+    /// Memory for large responses of services.
+    pub(crate) records: Budget,
     /// Memory for writes in progress.
     pub(crate) writes: Budget,
     pub(crate) slow: Arc<SlowLog>,
@@ -114,6 +118,8 @@ impl Server {
         let messages = Budget::new(options.answer_budget_len_bytes);
         let writes = Budget::new(options.write_budget_len_bytes);
         let requests = Requests::new(options.request_budget_len_bytes);
+        let decoded = Budget::new(options.request_budget_len_bytes);
+        let records = Budget::new(options.answer_budget_len_bytes);
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         let stopping = watch::Sender::new(false);
@@ -137,6 +143,8 @@ impl Server {
             answers,
             messages,
             requests,
+            decoded,
+            records,
             writes,
             slow,
             client,
@@ -172,9 +180,9 @@ impl Server {
     pub(crate) fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
         [
             ("reads", self.reads.held_len_bytes()),
-            ("answers", self.answers.held_len_bytes()),
+            ("answers", self.answers.held_len_bytes() + self.records.held_len_bytes()),
             ("streams", self.messages.held_len_bytes()),
-            ("requests", self.requests.held_len_bytes()),
+            ("requests", self.requests.held_len_bytes() + self.decoded.held_len_bytes()),
             ("writes", self.writes.held_len_bytes()),
         ]
     }

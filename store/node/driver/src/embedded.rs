@@ -171,7 +171,7 @@ impl Quorate {
         if quorate_kv::is_read_only(&request) {
             quorate_kv::validate_txn(&request).map_err(Error::Refused)?;
             let view = self.keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?;
-            return Ok(view.read_txn(&request)?);
+            return Ok(view.read_txn(&request, quorate_kv::Cost::ANY)?);
         }
         match self.execute(Command::Txn(request)).await? {
             (_, Outcome::Txn(response)) => Ok(response),

@@ -27,6 +27,7 @@ impl MachineSetup<'_> {
         match machine {
             Machine::Keys(machine) => {
                 machine.set_upkeep(&self.config.upkeep);
+                machine.set_first_request(self.shared.waiters.first());
                 if group == DEFAULT_GROUP {
                     machine.set_bootstrapper(self.bootstrapper.clone());
                 }

@@ -50,6 +50,7 @@ fn home() -> Option<Handle> {
 }
 
 pub struct Waiters {
+    first: u64,
     next: AtomicU64,
     shards: [Mutex<HashMap<u64, Waiter>>; SHARDS],
 }
@@ -58,7 +59,12 @@ impl Waiters {
     /// Numbers start at `first`. It must be random at each start of the node, so that no number is used twice.
     #[must_use]
     pub fn new(first: u64) -> Self {
-        Waiters { next: AtomicU64::new(first), shards: std::array::from_fn(|_| Mutex::default()) }
+        Waiters { first, next: AtomicU64::new(first), shards: std::array::from_fn(|_| Mutex::default()) }
+    }
+
+    /// The number of the first request.
+    pub fn first(&self) -> u64 {
+        self.first
     }
 
     fn shard(&self, sequence: u64) -> std::sync::MutexGuard<'_, HashMap<u64, Waiter>> {

@@ -1,13 +1,21 @@
 //! Decides whether a user has the required permissions.
+//!
+//! A request can need thousands of permissions, and a user can have thousands. So the user's ranges are sorted and
+//! merged once for a request, and the keys of each lease are checked once.
 
 use super::need::Need;
 use crate::auth::{Auth, By, Permission, ROOT, User};
 use crate::request::{KeyRange, Refusal};
 use quorate_types::bug;
 use quorate_types::{Bytes, LeaseId};
+use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
 
-/// Looks up the keys of a lease.
-type LeaseKeys<'a, E> = &'a mut dyn FnMut(LeaseId) -> Result<Vec<Bytes>, E>;
+/// So many keys are checked without sorting the permissions.
+const UNSORTED_CHECKS_MAX: usize = 8;
+
+/// Whether all keys of a lease pass a check.
+type LeaseKeys<'a, E> = &'a dyn Fn(LeaseId, &dyn Fn(&[u8]) -> bool) -> Result<bool, E>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Right {
@@ -56,70 +64,94 @@ impl Auth {
         if user.roles.contains(ROOT) {
             return Ok(());
         }
+        let [read, write] = [Right::Read, Right::Write].map(|right| Granted::new(self, user, right));
+        let mut leases = BTreeSet::new();
+        let mut all_keys = |id, granted: &Granted<'_>| {
+            let is_new = leases.insert((id, granted.right == Right::Write));
+            if is_new { lease_keys(id, &|key| granted.has_key(key)) } else { Ok(true) }
+        };
         for need in needs {
-            if !self.has(name, user, need, lease_keys)? {
+            let has = match need {
+                Need::Anybody => true,
+                Need::Read(range) => read.has(range),
+                Need::Write(range) => write.has(range),
+                Need::ReadKey(key) => read.has_key(key),
+                Need::WriteKey(key) => write.has_key(key),
+                Need::ReadLease(id) => all_keys(*id, &read)?,
+                Need::WriteLease(id) => all_keys(*id, &write)?,
+                Need::User(other) => name == *other,
+                Need::Role(role) => user.roles.contains(*role),
+                Need::Root => false,
+            };
+            if !has {
                 return Err(Refusal::PermissionDenied.into());
             }
         }
         Ok(())
     }
+}
 
-    fn has<E>(
-        &self,
-        name: &str,
-        user: &User,
-        need: &Need<'_>,
-        lease_keys: LeaseKeys<'_, E>,
-    ) -> Result<bool, E> {
-        let mut all_keys = |id, right| -> Result<bool, E> {
-            Ok(lease_keys(id)?.iter().all(|key| self.may_key(user, right, key)))
-        };
-        Ok(match need {
-            Need::Anybody => true,
-            Need::Read(range) => self.may(user, Right::Read, range),
-            Need::Write(range) => self.may(user, Right::Write, range),
-            Need::ReadKey(key) => self.may_key(user, Right::Read, key),
-            Need::WriteKey(key) => self.may_key(user, Right::Write, key),
-            Need::ReadLease(id) => all_keys(*id, Right::Read)?,
-            Need::WriteLease(id) => all_keys(*id, Right::Write)?,
-            Need::User(other) => name == *other,
-            Need::Role(role) => user.roles.contains(*role),
-            Need::Root => false,
-        })
+/// A first key, and the key after the last one if there is an end.
+type Span<'a> = (&'a [u8], Option<Bytes>);
+
+/// The keys for which a user has one right.
+struct Granted<'a> {
+    auth: &'a Auth,
+    user: &'a User,
+    right: Right,
+    checks: Cell<usize>,
+    /// Sorted. They neither overlap nor touch.
+    spans: OnceCell<Vec<Span<'a>>>,
+}
+
+impl<'a> Granted<'a> {
+    fn new(auth: &'a Auth, user: &'a User, right: Right) -> Self {
+        Granted { auth, user, right, checks: Cell::new(0), spans: OnceCell::new() }
     }
 
-    fn permissions<'a>(&'a self, user: &'a User, right: Right) -> impl Iterator<Item = &'a Permission> {
-        let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-        roles.flat_map(|role| &role.permissions).filter(move |permission| right.is_in(permission))
+    fn ranges(&self) -> impl Iterator<Item = &'a KeyRange> {
+        let roles = self.user.roles.iter().filter_map(|role| self.auth.roles.get(role));
+        let permissions = roles.flat_map(|role| &role.permissions);
+        permissions.filter(|permission| self.right.is_in(permission)).map(|permission| &permission.range)
     }
 
-    fn may_key(&self, user: &User, right: Right, key: &[u8]) -> bool {
-        self.permissions(user, right).any(|permission| permission.range.contains(key))
+    fn merged(&self) -> Vec<Span<'a>> {
+        let mut ranges: Vec<&KeyRange> = self.ranges().filter(|range| !range.is_empty()).collect();
+        ranges.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        let mut spans: Vec<Span<'a>> = Vec::new();
+        for range in ranges {
+            let end = (!range.is_open()).then(|| end_of(range));
+            match spans.last_mut() {
+                Some((_, last)) if last.as_ref().is_none_or(|last| range.key <= *last) => {
+                    *last = last.take().zip(end).map(|(last, end)| last.max(end));
+                }
+                _ => spans.push((&range.key, end)),
+            }
+        }
+        spans
     }
 
-    /// Whether the permissions of the user together cover all of `range`.
-    fn may(&self, user: &User, right: Right, range: &KeyRange) -> bool {
+    /// The last span that starts at or before `key`.
+    fn span_from(&self, key: &[u8]) -> Option<&Span<'a>> {
+        let spans = self.spans.get_or_init(|| self.merged());
+        spans[..spans.partition_point(|(first, _)| *first <= key)].last()
+    }
+
+    fn has_key(&self, key: &[u8]) -> bool {
+        if self.checks.replace(self.checks.get() + 1) < UNSORTED_CHECKS_MAX {
+            return self.ranges().any(|range| range.contains(key));
+        }
+        self.span_from(key).is_some_and(|(_, end)| end.as_ref().is_none_or(|end| *key < **end))
+    }
+
+    /// Whether the permissions together cover all of `range`.
+    fn has(&self, range: &KeyRange) -> bool {
         if range.is_one_key() || range.is_empty() {
             // A range that ends before it starts contains no key. The user still needs a permission for its start.
-            return self.may_key(user, right, &range.key);
+            return self.has_key(&range.key);
         }
-        let mut granted: Vec<&KeyRange> =
-            self.permissions(user, right).map(|permission| &permission.range).collect();
-        granted.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        let mut covered = range.key.clone();
-        for permission in granted {
-            if permission.key > covered {
-                break;
-            }
-            if permission.is_open() {
-                return true;
-            }
-            covered = covered.max(end_of(permission));
-            if !range.is_open() && covered >= range.end {
-                return true;
-            }
-        }
-        false
+        let covers = |end: &Bytes| !range.is_open() && *end >= range.end;
+        self.span_from(&range.key).is_some_and(|(_, end)| end.as_ref().is_none_or(covers))
     }
 }
 

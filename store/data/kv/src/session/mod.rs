@@ -36,6 +36,8 @@ use std::ops::Bound;
 pub const WINDOW: u64 = 256;
 /// Maximum size of the responses that a session stores.
 pub const KEPT_LEN_MAX_BYTES: u64 = 256 << 10;
+/// A response that costs more is not built for a session. The cost of a pair is above its encoded size.
+pub(crate) const KEPT_COST_MAX_BYTES: u64 = 4 * KEPT_LEN_MAX_BYTES;
 /// The time of the last use is updated at most once per this much cluster time, because idle times are measured in
 /// hours.
 const USE_GRAIN_NS: u64 = 60 * 1_000_000_000;

@@ -175,11 +175,18 @@ pub(super) struct Selector<'a> {
     events: &'a [Event],
     whole: Option<Arc<EventBatch>>,
     picks: Vec<u32>,
+    /// How many events were copied into batches of a part of the events.
+    copies: usize,
 }
 
 impl<'a> Selector<'a> {
     pub(super) fn new(events: &'a [Event]) -> Self {
-        Selector { events, whole: None, picks: Vec::new() }
+        Selector { events, whole: None, picks: Vec::new(), copies: 0 }
+    }
+
+    /// How many events were copied since the last call.
+    pub(super) fn take_copies(&mut self) -> usize {
+        std::mem::take(&mut self.copies)
     }
 
     /// The events at `positions` (ascending) that pass `filter`.
@@ -192,6 +199,7 @@ impl<'a> Selector<'a> {
             let whole = self.whole.get_or_insert_with(|| Arc::new(EventBatch::new(events.into())));
             return Arc::clone(whole);
         }
+        self.copies += self.picks.len();
         Arc::new(EventBatch::new(self.picks.iter().map(|p| events[*p as usize].clone()).collect()))
     }
 }

@@ -80,6 +80,8 @@ pub struct WatchHub {
     streams: Slab<StreamSlot, Stream>,
     stream_slots: BTreeMap<StreamId, StreamSlot>,
     watchers: Slab<WatcherSlot, Watcher>,
+    /// The size of the ranges of all watchers.
+    ranges_len_bytes: usize,
     matcher: Matcher,
     /// The parked watchers by start. All starts are in the future.
     parked: BTreeSet<(Revision, WatcherSlot)>,
@@ -118,6 +120,7 @@ impl WatchHub {
             streams: Slab::new(),
             stream_slots: BTreeMap::new(),
             watchers: Slab::new(),
+            ranges_len_bytes: 0,
             parked: BTreeSet::new(),
             lagging: BTreeSet::new(),
             ready: BTreeSet::new(),

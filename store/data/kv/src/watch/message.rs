@@ -100,7 +100,8 @@ pub enum WatchRefusal {
     Compacted,
     /// The stream already has [`STREAM_WATCHERS_MAX`](super::STREAM_WATCHERS_MAX) watchers.
     StreamFull,
-    /// The hub already has [`HubOptions::watchers_max`](super::HubOptions::watchers_max) watchers.
+    /// The hub already has [`HubOptions::watchers_max`](super::HubOptions::watchers_max) watchers, or their
+    /// keys are too long.
     HubFull,
     /// The client has too many watchers. The front end detects this.
     ClientFull,

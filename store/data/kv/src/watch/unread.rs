@@ -22,13 +22,17 @@ struct Run {
     len_bytes: usize,
     /// The size of all messages with events of this run.
     sent_len_bytes: usize,
+    /// How many more events can be copied for watchers with different ranges before the copies count.
+    free_copies: usize,
+    /// The size of the further copies. They share their keys and values.
+    copied_len_bytes: usize,
     holders: usize,
 }
 
 impl Run {
     /// A watcher that gets only a few of the events does not keep the others in memory.
     fn counted_len_bytes(&self) -> usize {
-        self.len_bytes.min(self.sent_len_bytes)
+        self.len_bytes.min(self.sent_len_bytes) + self.copied_len_bytes
     }
 }
 
@@ -65,7 +69,17 @@ impl Unread {
     /// Starts a run. [`Unread::end`] must follow.
     pub(super) fn begin(&mut self, events: &[Event]) -> RunSlot {
         let len_bytes = events.iter().map(|event| event_len_bytes(event) + prev_len_bytes(event)).sum();
-        self.runs.insert(Run { len_bytes, sent_len_bytes: 0, holders: 1 })
+        let free_copies = events.len();
+        self.runs.insert(Run { len_bytes, sent_len_bytes: 0, free_copies, copied_len_bytes: 0, holders: 1 })
+    }
+
+    /// Counts events of a run that were copied for a watcher.
+    pub(super) fn add_copies(&mut self, slot: RunSlot, copies: usize) {
+        let run = &mut self.runs[slot];
+        let len_bytes = copies.saturating_sub(run.free_copies) * size_of::<Event>();
+        run.free_copies = run.free_copies.saturating_sub(copies);
+        run.copied_len_bytes += len_bytes;
+        self.len_bytes += len_bytes;
     }
 
     /// All messages of the run were sent.

@@ -4,6 +4,7 @@
 
 mod alarms;
 mod auth;
+mod budget;
 mod leases;
 mod members;
 mod reads;

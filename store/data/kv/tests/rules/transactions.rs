@@ -199,7 +199,7 @@ fn read_only_transactions() {
     let writes = vec![nested(Vec::new(), puts(&["a"]))];
     assert!(!quorate_kv::is_read_only(&txn(&writes)));
     let mut kv = abc();
-    let response = kv.commit().unwrap().view.read_txn(&txn(&deep)).unwrap();
+    let response = kv.commit().unwrap().view.read_txn(&txn(&deep), quorate_kv::Cost::ANY).unwrap();
     let OperationResponse::Txn(inner) = &response.responses[0] else { panic!() };
     assert!(matches!(&inner.responses[0], OperationResponse::Range(found) if found.count == 1));
 }

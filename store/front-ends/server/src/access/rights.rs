@@ -61,7 +61,10 @@ pub(crate) fn of(method: Method) -> Right {
 /// not use up the memory for requests.
 pub(crate) fn message_len_max_bytes(method: Method) -> usize {
     // A watch stream is accepted with an invalid token.
-    if of(method) == Right::Open || method == Method::Watch { 64 << 10 } else { usize::MAX }
+    let is_open = of(method) == Right::Open || method == Method::Watch;
+    // Their lists need far more memory when they are decoded.
+    let has_lists = matches!(method, Method::ShouldRateLimit | Method::MemberAdd | Method::MemberUpdate);
+    if is_open || has_lists { 64 << 10 } else { usize::MAX }
 }
 
 #[cfg(test)]

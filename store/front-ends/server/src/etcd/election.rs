@@ -61,10 +61,11 @@ pub(super) async fn resign(call: Rpc, request: pb::ResignRequest) -> Result<Repl
 pub(super) async fn leader(call: Rpc, request: pb::LeaderRequest) -> Result<Reply, Status> {
     let view = call.view(false).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&request.name))])?;
-    let first = queue::first(&view, &request.name)?;
+    let (first, permit) = queue::first(&call, &view, &request.name, false).await?;
     let first = first.ok_or_else(|| Status::new(Code::Unknown, NO_LEADER))?;
     let header = Some(call.header(view.revision()));
-    call.reply(&pb::LeaderResponse { header, kv: Some(key_value(first)) }, view.applied().0)
+    let reply = call.reply(&pb::LeaderResponse { header, kv: Some(key_value(first)) }, view.applied().0)?;
+    Ok(Reply { permit: Some(permit), ..reply })
 }
 
 fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey, Status> {

@@ -3,11 +3,9 @@
 //! As in etcd, the hash covers this member's data. It reads the whole store, so it runs on a separate thread and waits
 //! for its turn among the large reads.
 
-use super::kv;
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::large::SMALL_ROWS;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Revision;
 
@@ -17,25 +15,22 @@ const NEVER_COMPACTED: i64 = -1;
 /// Hashes everything that replicas agree on.
 pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
-    kv::read(call, view, Some(SMALL_ROWS), |call, view| {
-        let hash = view.hash().map_err(|failed| error::read(&failed))?;
-        Reply::new(&pb::HashResponse { header: Some(call.header(view.revision())), hash })
-    })
-    .await
+    let header = Some(call.header(view.revision()));
+    let (hash, _) = call.claimant().on_thread(0, move || view.hash()).await?;
+    Reply::new(&pb::HashResponse { header, hash: hash.map_err(|failed| error::read(&failed))? })
 }
 
 /// Hashes the keys with their history.
 pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
-    kv::read(call, view, Some(SMALL_ROWS), move |call, view| {
-        let found = view.hash_history(request.revision).map_err(|refused| error::read(&refused))?;
-        let compacted = Some(found.compacted).filter(|compacted| *compacted > Revision(0));
-        Reply::new(&pb::HashKvResponse {
-            header: Some(call.header(view.revision())),
-            hash: found.hash,
-            compact_revision: compacted.map_or(NEVER_COMPACTED, |compacted| compacted.0),
-            hash_revision: found.revision.0,
-        })
+    let header = Some(call.header(view.revision()));
+    let (found, _) = call.claimant().on_thread(0, move || view.hash_history(request.revision)).await?;
+    let found = found.map_err(|refused| error::read(&refused))?;
+    let compacted = Some(found.compacted).filter(|compacted| *compacted > Revision(0));
+    Reply::new(&pb::HashKvResponse {
+        header,
+        hash: found.hash,
+        compact_revision: compacted.map_or(NEVER_COMPACTED, |compacted| compacted.0),
+        hash_revision: found.revision.0,
     })
-    .await
 }

@@ -4,17 +4,21 @@ use super::convert::lease_id;
 use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
+use crate::large::{Reading, SizedReading, Unanswered};
 use bytes::BytesMut;
-use quorate_kv::{Command, Need, Outcome, Refusal};
+use quorate_kv::{Command, Cost, Need, Outcome, ReadError, Refusal, View};
 use quorate_proto::etcdserverpb::{self as pb, ResponseHeader};
 use quorate_types::{Bytes, LeaseId};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 /// A random id is almost never in use, so this many attempts are enough.
 const MAX_DRAWS: usize = 3;
 /// Renewals of a stream that are sent together.
 const JOINED_RENEWALS: usize = 256;
+/// The memory of a lease in a list.
+const LISTED_LEASE_LEN_BYTES: u64 = 16;
 /// The TTL of a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
 
@@ -59,22 +63,47 @@ pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result
 
 pub(super) async fn time_to_live(call: Rpc, request: pb::LeaseTimeToLiveRequest) -> Result<Reply, Status> {
     let view = call.view(false).await?;
-    let needs = [Need::Anybody, Need::ReadLease(LeaseId(request.id))];
-    call.permit(&view, if request.keys { &needs } else { &needs[..1] })?;
-    let now_ns = call.served.keyspace.cluster_time_ns();
-    let lease =
-        view.lease(LeaseId(request.id), request.keys, now_ns).map_err(|failed| error::tables(&failed))?;
-    let header = Some(call.header(view.revision()));
-    let gone =
-        pb::LeaseTimeToLiveResponse { header, id: request.id, ttl: NO_LEASE_TTL, ..Default::default() };
-    let response = lease.map_or(gone, |lease| pb::LeaseTimeToLiveResponse {
-        header,
-        id: request.id,
-        ttl: lease.remaining_ttl_s,
-        granted_ttl: lease.granted_ttl_s,
-        keys: lease.keys,
-    });
-    call.reply(&response, view.applied().0)
+    let call = Arc::new(call);
+    call.answer(LeaseReading { call: call.clone(), view, request }).await
+}
+
+struct LeaseReading {
+    call: Arc<Rpc>,
+    view: Arc<View>,
+    request: pb::LeaseTimeToLiveRequest,
+}
+
+impl Reading for LeaseReading {
+    type Output = Reply;
+
+    fn measure(&self, limit: Cost) -> Result<Cost, ReadError> {
+        if self.request.keys {
+            self.view.lease_keys_cost(LeaseId(self.request.id), limit)
+        } else {
+            Ok(Cost::default())
+        }
+    }
+
+    fn run(&self, reserved: Cost) -> Result<Reply, Unanswered> {
+        let LeaseReading { call, view, request } = self;
+        // First, because the check of the permissions reads all keys, too.
+        self.measure(reserved)?;
+        let needs = [Need::Anybody, Need::ReadLease(LeaseId(request.id))];
+        call.permit(view, if request.keys { &needs } else { &needs[..1] })?;
+        let now_ns = call.served.keyspace.cluster_time_ns();
+        let lease = view.lease(LeaseId(request.id), request.keys, now_ns).map_err(ReadError::from)?;
+        let header = Some(call.header(view.revision()));
+        let gone =
+            pb::LeaseTimeToLiveResponse { header, id: request.id, ttl: NO_LEASE_TTL, ..Default::default() };
+        let response = lease.map_or(gone, |lease| pb::LeaseTimeToLiveResponse {
+            header,
+            id: request.id,
+            ttl: lease.remaining_ttl_s,
+            granted_ttl: lease.granted_ttl_s,
+            keys: lease.keys,
+        });
+        Ok(call.reply(&response, view.applied().0)?)
+    }
 }
 
 /// As in etcd, this node answers from its current state. In a session, the response is never older than what the
@@ -82,9 +111,16 @@ pub(super) async fn time_to_live(call: Rpc, request: pb::LeaseTimeToLiveRequest)
 pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
     let view = call.view(true).await?;
     call.permit(&view, &[Need::Anybody])?;
-    let header = Some(call.header(view.revision()));
-    let leases = view.leases().into_iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
-    call.reply(&pb::LeaseLeasesResponse { header, leases }, view.applied().0)
+    let call = Arc::new(call);
+    let (own, len_bytes) = (call.clone(), view.lease_count() as u64 * LISTED_LEASE_LEN_BYTES);
+    let read = move || {
+        let leases = view.leases().into_iter().map(|id| pb::LeaseStatus { id: id.0 }).collect();
+        own.reply(
+            &pb::LeaseLeasesResponse { header: Some(own.header(view.revision())), leases },
+            view.applied().0,
+        )
+    };
+    call.answer(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn keep_alive(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {

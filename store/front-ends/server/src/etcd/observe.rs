@@ -5,12 +5,13 @@
 
 use super::convert::key_value;
 use super::queue;
+use crate::budget::{Permit, UNKNOWN_LEN_BYTES};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use quorate_driver::WatchStream;
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
-use quorate_kv::{EventKind, KeyRange, KeyValue, Need};
+use quorate_kv::{EventKind, KeyRange, KeyValue, Need, RangeRequest};
 use quorate_proto::v3electionpb as pb;
 use quorate_types::{Bytes, Revision};
 
@@ -41,10 +42,16 @@ impl Observer {
         self.call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&self.name))])?;
         loop {
             let next = Revision(view.revision().0 + 1);
-            match queue::first(&view, &self.name)? {
-                Some(leader) => {
-                    let key = leader.key.clone();
-                    self.send_leader(view.revision(), leader).await?;
+            let (first, _) = queue::first(&self.call, &view, &self.name, true).await?;
+            match first {
+                Some(KeyValue { key, .. }) => {
+                    // The value is read when there is memory for it.
+                    let room = self.responses.room(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
+                    let request =
+                        RangeRequest { range: KeyRange::one(key.clone()), ..RangeRequest::default() };
+                    let leader = view.range(&request).map_err(|failed| error::read(&failed))?.kvs.pop();
+                    let leader = leader.expect("the view has this key");
+                    self.send_leader(room, view.revision(), leader).await?;
                     self.follow(key, next).await?;
                 }
                 None => self.wait_for_one(next).await?,
@@ -66,7 +73,9 @@ impl Observer {
                 if event.kind == EventKind::Delete {
                     return Ok(());
                 }
-                self.send_leader(event.kv.mod_revision, event.kv.clone()).await?;
+                let room = self.responses.room(event.kv.key.len() + event.kv.value.len()).await;
+                self.send_leader(room.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
+                    .await?;
             }
             stream.sender.consumed(message.len_bytes());
         }
@@ -102,17 +111,22 @@ impl Observer {
                     WatchMessage::Refused { .. } | WatchMessage::Ended { .. } => return Err(error::overloaded()),
                     message => stream.sender.consumed(message.len_bytes()),
                 },
-                () = self.responses.closed() => return Err(Status::cancelled("context canceled")),
+                () = self.responses.closed() => return Err(canceled()),
                 () = stopping.raised() => return Err(error::stopped()),
                 () = leaderless.raised(), if needs_leader => return Err(error::no_leader()),
             }
         }
     }
 
-    async fn send_leader(&self, revision: Revision, leader: KeyValue) -> Result<(), Status> {
+    async fn send_leader(&self, room: Permit, revision: Revision, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
-        let sent = self.responses.send(encode(&response)).await;
-        sent.map_err(|_| Status::cancelled("context canceled"))
+        let frame = encode(&response)?;
+        drop(response);
+        self.responses.send_in(room, frame).await.map_err(|_| canceled())
     }
+}
+
+fn canceled() -> Status {
+    Status::cancelled("context canceled")
 }

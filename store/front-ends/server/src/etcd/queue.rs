@@ -12,17 +12,21 @@
 //! for a call is renewed while the call waits, because no client can do it.
 
 use super::{kv, lease};
+use crate::budget::Permit;
 use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
+use crate::large::{RangeReading, SMALL};
 use quorate_driver::{RequestOptions, WatchStream};
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation,
-    OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, SortOrder, SortTarget, TxnRequest, View,
+    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, KeyRange, KeyValue, Operation,
+    OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, ReadError, SortOrder, SortTarget,
+    TxnRequest, View,
 };
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -35,6 +39,13 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 const LISTED_LEASES_MAX: usize = 10_000;
 /// and so many keys of each.
 const LISTED_KEYS_MAX: usize = 100;
+/// The list ends when it has read this much. Each key counts as at least [`LISTED_KEY_LEN_BYTES`].
+const LISTED_READ_MAX_BYTES: usize = 64 << 20;
+const LISTED_KEY_LEN_BYTES: usize = 512;
+/// It also ends when its keys have this size.
+pub(crate) const LISTED_LEN_MAX_BYTES: usize = 2 << 20;
+/// It contains the beginning of each value.
+const LISTED_VALUE_LEN_BYTES: usize = 100;
 
 /// A client's request to enter the queue.
 pub(super) struct Candidate {
@@ -109,13 +120,23 @@ fn key(name: &[u8], lease: LeaseId) -> Bytes {
 /// [`ReadError`] if the tables failed.
 pub(crate) fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
     let mut queues: BTreeMap<Bytes, Vec<KeyValue>> = BTreeMap::new();
-    for lease in view.leases().into_iter().take(LISTED_LEASES_MAX) {
+    let (mut read_len_bytes, mut kept_len_bytes) = (0, 0);
+    'leases: for (lease, _) in view.due_leases(u64::MAX, LISTED_LEASES_MAX) {
         for found in view.lease_keys(lease, LISTED_KEYS_MAX)? {
+            read_len_bytes += found.len().max(LISTED_KEY_LEN_BYTES);
+            if read_len_bytes > LISTED_READ_MAX_BYTES || kept_len_bytes > LISTED_LEN_MAX_BYTES {
+                break 'leases;
+            }
             let Some(end) = found.iter().rposition(|byte| *byte == b'/') else { continue };
-            let name = found.slice(..end);
-            if found == key(&name, lease) {
-                let request = RangeRequest { range: KeyRange::one(found), ..RangeRequest::default() };
-                queues.entry(name).or_default().extend(view.range(&request)?.kvs);
+            let own = key(&found[..end], lease);
+            if found != own {
+                continue;
+            }
+            let request = RangeRequest { range: KeyRange::one(own.clone()), ..RangeRequest::default() };
+            for client in view.range(&request)?.kvs {
+                read_len_bytes += client.value.len();
+                kept_len_bytes += own.len();
+                queues.entry(own.slice(..end)).or_default().push(listed(client));
             }
         }
     }
@@ -123,10 +144,35 @@ pub(crate) fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadErr
     Ok(queues)
 }
 
-/// The first key in the queue.
-pub(crate) fn first(view: &View, name: &[u8]) -> Result<Option<KeyValue>, Status> {
-    let oldest = view.range(&oldest(range(name))).map_err(|failed| error::read(&failed))?;
-    Ok(oldest.kvs.into_iter().next())
+fn listed(client: KeyValue) -> KeyValue {
+    let value = Bytes::copy_from_slice(&client.value[..client.value.len().min(LISTED_VALUE_LEN_BYTES)]);
+    KeyValue { value, ..client }
+}
+
+/// The first key in the queue for a list, unless finding it takes long.
+pub(crate) fn first_listed(view: &View, name: &[u8]) -> Option<KeyValue> {
+    let reserved = Cost { steps: SMALL.steps / 16, ..SMALL };
+    view.range_within(&oldest(range(name)), reserved).ok()?.kvs.pop().map(listed)
+}
+
+/// The first key in the queue, and its memory.
+pub(super) async fn first(
+    call: &Rpc,
+    view: &Arc<View>,
+    name: &[u8],
+    keys_only: bool,
+) -> Result<(Option<KeyValue>, Permit), Status> {
+    find(call, view, RangeRequest { keys_only, ..oldest(range(name)) }).await
+}
+
+/// The first pair of a response. Any prefix can be the name of a queue, so the read can be large.
+async fn find(
+    call: &Rpc,
+    view: &Arc<View>,
+    request: RangeRequest,
+) -> Result<(Option<KeyValue>, Permit), Status> {
+    let convert = |found: RangeResponse| Ok(found.kvs.into_iter().next());
+    call.claimant().read(RangeReading { view: view.clone(), request, convert }).await
 }
 
 fn oldest(range: KeyRange) -> RangeRequest {
@@ -222,7 +268,8 @@ impl QueuedKey {
             lease: Some(lease),
             ..PutRequest::default()
         };
-        let own = RangeRequest { range: KeyRange::one(key.clone()), ..RangeRequest::default() };
+        let own =
+            RangeRequest { range: KeyRange::one(key.clone()), keys_only: true, ..RangeRequest::default() };
         let success = vec![
             Operation::Put(put),
             Operation::Range(own),
@@ -233,7 +280,7 @@ impl QueuedKey {
             // No other client knows this lease. If it cannot be revoked, it expires.
             let _ = call.execute(Command::LeaseRevoke { id: lease }).await;
         }
-        let Done { outcome, revision, index } = done?;
+        let Done { outcome, revision, index, .. } = done?;
         let Outcome::Txn(response) = outcome else {
             unreachable!("a transaction has a transaction's outcome")
         };
@@ -276,20 +323,24 @@ impl QueuedKey {
     }
 
     /// The previous key in the queue, if there is one.
-    fn before(&self, view: &View) -> Result<Option<Bytes>, End> {
-        let read = |request| view.range(&request).map_err(|failed| error::read(&failed));
-        let own = read(RangeRequest { range: KeyRange::one(self.key.clone()), ..RangeRequest::default() })?;
+    async fn before(&self, call: &Rpc, view: &Arc<View>) -> Result<Option<Bytes>, End> {
+        let own = RangeRequest {
+            range: KeyRange::one(self.key.clone()),
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let own = view.range(&own).map_err(|failed| error::read(&failed))?;
         let is_same = |own: &KeyValue| own.create_revision == self.token && own.lease == Some(self.lease);
         if !own.kvs.first().is_some_and(is_same) {
             return Err(End::Lost);
         }
-        let before = read(RangeRequest {
+        let before = RangeRequest {
             sort_order: SortOrder::Descend,
             max_create_revision: self.token.0 - 1,
             keys_only: true,
             ..oldest(range(&self.name))
-        })?;
-        Ok(before.kvs.into_iter().next().map(|pair| pair.key))
+        };
+        Ok(find(call, view, before).await?.0.map(|pair| pair.key))
     }
 }
 
@@ -313,7 +364,7 @@ impl<'a> Turn<'a> {
         loop {
             // Never older than what a watcher has reported, nor than the response to this call's write.
             let view = self.call.served.keyspace.local_view();
-            let Some(before) = self.place.before(&view)? else { break };
+            let Some(before) = self.place.before(self.call, &view).await? else { break };
             self.watch(before, view.revision()).await;
             tokio::select! {
                 changed = self.changed() => changed?,
@@ -325,7 +376,7 @@ impl<'a> Turn<'a> {
             view = self.call.newest_view() => view?,
             () = passed(deadline) => return Err(error::deadline_exceeded().into()),
         };
-        match self.place.before(&view)? {
+        match self.place.before(self.call, &view).await? {
             None => Ok(Seen { revision: view.revision(), index: view.applied().0 }),
             Some(_) => unreachable!("a key that is created later has a later create revision"),
         }

@@ -7,7 +7,7 @@ use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use crate::large::SMALL_ROWS;
 use prost::Message;
-use quorate_kv::{Need, RangeRequest, SortOrder, SortTarget, View};
+use quorate_kv::{Cost, Need, RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, View};
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 use std::sync::Arc;
@@ -84,9 +84,7 @@ impl Paging {
 
     /// The next chunk, and whether it is the last one.
     fn next(&mut self) -> Result<(Bytes, bool), Status> {
-        let rows = self.rows.min(self.left);
-        self.request.limit = i64::try_from(rows).unwrap_or(i64::MAX);
-        let mut piece = self.view.range(&self.request).map_err(|refused| error::read(&refused))?;
+        let mut piece = self.read().map_err(|refused| error::read(&refused))?;
         let count = *self.count.get_or_insert(piece.count);
         self.left -= (piece.kvs.len() as u64).min(self.left);
         let is_last = !piece.more || self.left == 0 || self.request.range.is_one_key();
@@ -103,6 +101,20 @@ impl Paging {
         let response = pb::RangeStreamResponse { range_response: Some(response) };
         self.adapt(response.encoded_len());
         Ok((encode(&response)?, is_last))
+    }
+
+    /// Reads fewer rows if they are much larger than the previous ones.
+    fn read(&mut self) -> Result<RangeResponse, ReadError> {
+        loop {
+            let rows = self.rows.min(self.left);
+            self.request.limit = i64::try_from(rows).unwrap_or(i64::MAX);
+            let len_max_bytes = 2 * self.call.server.options.max_request_len_bytes as u64;
+            let response_len_bytes = if rows > 1 { len_max_bytes } else { u64::MAX };
+            match self.view.range_within(&self.request, Cost { response_len_bytes, ..Cost::ANY }) {
+                Err(ReadError::Refused(Refusal::NotReserved)) => self.rows = rows.div_ceil(4),
+                read => return read,
+            }
+        }
     }
 
     fn adapt(&mut self, len_bytes: usize) {

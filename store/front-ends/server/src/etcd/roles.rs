@@ -4,6 +4,7 @@ use super::auth::{change, rules};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
+use crate::large::{SizedReading, list_len_bytes};
 use quorate_kv::{Access, AuthCommand, KeyRange, Need, Permission, ROOT, Refusal};
 use quorate_proto::authpb;
 use quorate_proto::etcdserverpb as pb;
@@ -19,18 +20,30 @@ pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Re
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Role(&request.role)])?;
     let role = view.auth().role(&request.role).ok_or_else(|| error::refusal(Refusal::RoleNotFound))?;
-    let perm = match request.role == ROOT {
-        true => vec![root_permission()],
-        false => role.permissions.iter().map(permission).collect(),
+    let header = Some(call.header(view.revision()));
+    let ranges = role.permissions.iter().map(|permission| &permission.range);
+    let len_bytes = list_len_bytes(ranges.map(|range| range.key.len() + range.end.len()));
+    let read = move || {
+        let permissions = view.auth().role(&request.role).into_iter().flat_map(|role| &role.permissions);
+        let perm = match request.role == ROOT {
+            true => vec![root_permission()],
+            false => permissions.map(permission).collect(),
+        };
+        Reply::new(&pb::AuthRoleGetResponse { header, perm })
     };
-    Reply::new(&pb::AuthRoleGetResponse { header: Some(call.header(view.revision())), perm })
+    call.answer(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
-    let roles = view.auth().roles().map(|(name, _)| name.to_owned()).collect();
-    Reply::new(&pb::AuthRoleListResponse { header: Some(call.header(view.revision())), roles })
+    let header = Some(call.header(view.revision()));
+    let len_bytes = list_len_bytes(view.auth().roles().map(|(name, _)| name.len()));
+    let read = move || {
+        let roles = view.auth().roles().map(|(name, _)| name.to_owned()).collect();
+        Reply::new(&pb::AuthRoleListResponse { header, roles })
+    };
+    call.answer(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn delete(call: Rpc, request: pb::AuthRoleDeleteRequest) -> Result<Reply, Status> {

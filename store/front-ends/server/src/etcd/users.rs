@@ -3,6 +3,7 @@
 use super::auth::{change, rules};
 use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
+use crate::large::{SizedReading, list_len_bytes};
 use crate::passwords::is_hash;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
@@ -29,15 +30,25 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
     call.permit(&view, &[Need::User(&request.name)])?;
     let user = view.auth().user(&request.name);
     let user = user.ok_or_else(|| crate::error::refusal(Refusal::UserNotFound))?;
-    let roles = user.roles.iter().cloned().collect();
-    Reply::new(&pb::AuthUserGetResponse { header: Some(call.header(view.revision())), roles })
+    let (header, len_bytes) =
+        (Some(call.header(view.revision())), list_len_bytes(user.roles.iter().map(String::len)));
+    let read = move || {
+        let roles = view.auth().user(&request.name).into_iter().flat_map(|user| user.roles.iter().cloned());
+        Reply::new(&pb::AuthUserGetResponse { header, roles: roles.collect() })
+    };
+    call.answer(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Root])?;
-    let users = view.auth().users().map(|(name, _)| name.to_owned()).collect();
-    Reply::new(&pb::AuthUserListResponse { header: Some(call.header(view.revision())), users })
+    let header = Some(call.header(view.revision()));
+    let len_bytes = list_len_bytes(view.auth().users().map(|(name, _)| name.len()));
+    let read = move || {
+        let users = view.auth().users().map(|(name, _)| name.to_owned()).collect();
+        Reply::new(&pb::AuthUserListResponse { header, users })
+    };
+    call.answer(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn delete(call: Rpc, request: pb::AuthUserDeleteRequest) -> Result<Reply, Status> {

@@ -24,8 +24,6 @@ pub(crate) enum Body {
         frame: Option<Bytes>,
         /// The status, until it was sent.
         trailers: Option<HeaderMap>,
-        /// The source of a converted frame. It keeps the response's part of the memory budget.
-        _source: Option<Bytes>,
     },
     /// The messages of a stream from its task, followed by its status.
     Stream {

@@ -11,6 +11,7 @@ mod frame;
 mod gzip;
 mod incoming;
 mod message;
+mod operations;
 mod reply;
 mod timeout;
 
@@ -18,6 +19,7 @@ pub(crate) use body::{Body, Handled, ok_trailers, write_status};
 pub(crate) use frame::{PREFIX_LEN_BYTES, decode, encode, encode_into};
 pub(crate) use incoming::Incoming;
 pub(crate) use message::Messages;
+pub(crate) use operations::{OPERATION_LEN_BYTES, operation_count};
 pub(crate) use reply::{Reply, Responses, Streamed};
 pub(crate) use timeout::timeout;
 

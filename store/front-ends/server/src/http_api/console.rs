@@ -17,7 +17,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PREFIX: &str = "/console/";
+pub(super) const PREFIX: &str = "/console/";
 pub(super) const OVERVIEW: &str = "/v1/overview";
 pub(super) const STREAM: &str = "/v1/overview/stream";
 const EVENT_STREAM: &str = "text/event-stream";

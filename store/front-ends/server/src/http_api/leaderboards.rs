@@ -5,14 +5,14 @@
 
 mod json;
 
-use super::body_of;
 use super::redis_command::{self, failed, with_token};
+use super::{body_of, to_parse};
 use crate::request_body::RequestBody;
 use crate::server::Server;
 use http::{Method, Request, StatusCode};
 use json::Shape;
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Response, json_error, json_response};
+use quorate_http::{Query, Response, json_error, json_response, parsed_len_bytes};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
 use quorate_redis_server::Store;
@@ -47,6 +47,7 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
     let (parts, body) = request.into_parts();
     let mut session = redis_command::session(server, &parts.headers)?;
     let body = body_of(body, server.options.receive_limit_len_bytes()).await?;
+    let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
     let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let query = Query::of(&parts.uri);
     let key = optional_key_of(&parts.headers)

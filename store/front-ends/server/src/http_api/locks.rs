@@ -3,23 +3,42 @@
 use crate::admission;
 use crate::error;
 use crate::etcd::queue;
+use crate::large::Claimant;
 use crate::request_body::RequestBody;
 use crate::server::Server;
-use http::{Request, StatusCode};
+use http::{Extensions, HeaderMap, Request, StatusCode};
 use quorate_http::{Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// A list contains so many locks,
 const LOCKS_MAX: usize = 1000;
 /// and so many clients of each.
 const CLIENTS_MAX: usize = 20;
+/// The memory for building a list. Keys are in it twice, and can be six times as long in JSON.
+const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
 /// Idempotency keys have leases with keys of the same form. They are no locks.
 const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.
-pub(super) fn locks(server: &Server, request: &Request<RequestBody>) -> Response {
+pub(super) async fn locks(
+    server: &Arc<Server>,
+    request: &Request<RequestBody>,
+    timeout: Duration,
+) -> Response {
+    let claimant = Claimant { server, timeout };
+    let (server, headers, extensions) =
+        (server.clone(), request.headers().clone(), request.extensions().clone());
+    match claimant.on_thread(LIST_LEN_BYTES, move || list(&server, (&headers, &extensions))).await {
+        Ok((page, _)) => page,
+        Err(status) => json_error(StatusCode::SERVICE_UNAVAILABLE, status.message()),
+    }
+}
+
+fn list(server: &Server, client: (&HeaderMap, &Extensions)) -> Response {
     let keyspace = &server.default_keyspace().keyspace;
     let (view, now_ns) = (keyspace.local_view(), keyspace.cluster_time_ns());
     let queues = match queue::all(&view) {
@@ -28,20 +47,20 @@ pub(super) fn locks(server: &Server, request: &Request<RequestBody>) -> Response
     };
     let may_read = |name: &[u8]| {
         let range = KeyRange::prefix(&[name, b"/"].concat());
-        admission::may(server, (request.headers(), request.extensions()), &[Need::Read(&range)])
+        admission::may(server, client, &[Need::Read(&range)])
     };
     let client = |client: &KeyValue| {
         let lease = client.lease.and_then(|id| view.lease(id, false, now_ns).ok().flatten());
         json!({
             "fencing_token": client.create_revision.0,
             "key": String::from_utf8_lossy(&client.key),
-            "value": String::from_utf8_lossy(&client.value[..client.value.len().min(100)]),
+            "value": String::from_utf8_lossy(&client.value),
             "expires_in_s": lease.map(|lease| lease.remaining_ttl_s),
         })
     };
     let lock = |(name, clients): (&Bytes, &Vec<KeyValue>)| {
         // With many leases, the list can lack its key.
-        let holder = queue::first(&view, name).ok().flatten().filter(|first| first.key != clients[0].key);
+        let holder = queue::first_listed(&view, name).filter(|first| first.key != clients[0].key);
         json!({
             "name": String::from_utf8_lossy(name),
             "count": clients.len() + usize::from(holder.is_some()),

@@ -12,6 +12,7 @@ mod leaderboards;
 mod locks;
 mod metrics;
 mod redis_command;
+pub(crate) mod routes;
 mod services;
 mod siblings;
 mod status;
@@ -22,7 +23,8 @@ pub use metrics::METRICS;
 use crate::admission;
 use crate::grpc::Body;
 use crate::json_api;
-use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use crate::large::Claimant;
+use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION, PARSED_LEN_MAX_BYTES};
 use crate::request_body::RequestBody;
 use crate::server::Server;
 use crate::slow;
@@ -30,6 +32,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use quorate_http::{JSON, Query, json_error, response, text_response};
 use quorate_types::Bytes;
+use routes::Route;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +77,7 @@ pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> R
 async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
     let client = server.client.id;
-    let room = if is_health_check(request.uri().path()) {
+    let mut room = if is_health_check(request.uri().path()) {
         // A busy node must not look like a broken one.
         server.answers.charge(client, 1)
     } else {
@@ -88,21 +91,26 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
         };
         room
     };
-    let path = request.uri().path();
-    let page = if path.starts_with(leaderboards::PREFIX) {
-        leaderboards::answer(server, request).await
-    } else if path.starts_with(services::SAGAS) {
-        services::saga(server, request).await
-    } else if path.starts_with(services::IDEMPOTENCY) {
-        services::idempotency_key(server, request).await
-    } else if path.starts_with(services::LIMITS) {
-        services::limit(server, request).await
-    } else if path.starts_with(keys::PREFIX) {
-        keys::answer(server, request).await
-    } else {
-        Ok(page(server, &request).await)
+    let route = Route::of(request.uri().path());
+    let page = match route {
+        Some(Route::Leaderboards) => leaderboards::answer(server, request).await,
+        Some(Route::Sagas) => services::saga(server, request).await,
+        Some(Route::Idempotency) => services::idempotency_key(server, request).await,
+        Some(Route::Limits) => services::limit(server, request).await,
+        Some(Route::Keyspaces) => keys::answer(server, request).await,
+        _ => Ok(page(server, route, &request).await),
     };
-    let (Ok(page) | Err(page)) = page;
+    let (Ok(mut page) | Err(mut page)) = page;
+    let len_bytes = page.body().len() as u64;
+    if len_bytes > PAGE_LEN_BYTES && matches!(route, Some(Route::Sagas | Route::Idempotency | Route::Limits))
+    {
+        // These wait for the store, so hundreds of them can get a large record at the same moment.
+        let text = "the node has no memory for the response; the request may have taken effect: repeat it";
+        match server.records.take_now(client, len_bytes) {
+            Some(larger) => room = larger,
+            None => page = json_error(StatusCode::SERVICE_UNAVAILABLE, text),
+        }
+    }
     whole(page, is_head).map(|body| match body {
         Body::Whole(Some(bytes)) => Body::Whole(Some(room.hold(bytes, &server.connection))),
         other => other,
@@ -130,36 +138,56 @@ async fn body_of(body: RequestBody, limit: usize) -> Result<Bytes, Response<Byte
     })
 }
 
+/// Waits until there is memory for parsing a body, which needs `parsed_len_bytes`. The returned body keeps it.
+///
+/// # Errors
+/// The response, if it needs too much, or does not get it in time.
+async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Result<Bytes, Response<Bytes>> {
+    if parsed_len_bytes > PARSED_LEN_MAX_BYTES {
+        let text = "the request has too many objects and values, and nothing was changed: send fewer at once";
+        return Err(json_error(StatusCode::PAYLOAD_TOO_LARGE, text));
+    }
+    if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
+        return Ok(body);
+    }
+    let room =
+        Claimant { server, timeout: ROOM_TIMEOUT }.room(&server.decoded, parsed_len_bytes as u64).await;
+    Ok(room.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
+}
+
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {
     response.map(|body| Body::Whole((!is_head).then_some(body)))
 }
 
-async fn page(server: &Arc<Server>, request: &Request<RequestBody>) -> Response<Bytes> {
+async fn page(server: &Arc<Server>, route: Option<Route>, request: &Request<RequestBody>) -> Response<Bytes> {
     let uri = request.uri();
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
     let query = &Query::of(uri);
-    let mut segments = uri.path().trim_start_matches('/').splitn(2, '/');
-    match (segments.next().unwrap_or_default(), segments.next()) {
-        ("health", None) => health::health(server, query).await,
-        ("livez", check) => health::checks(server, health::LIVE, check, query).await,
-        ("readyz", check) => health::checks(server, health::READY, check, query).await,
-        ("version", None) => response(StatusCode::OK, JSON, version(server)),
-        ("metrics", None) => metrics::metrics(server),
-        ("", None) if server.options.console && console::is_browser_at_root(request) => console::redirect(),
-        ("console", _) if server.options.console => console::file(uri.path()),
-        ("debug", Some("vars"))
-        | ("v1", Some("status" | "overview" | "overview/stream" | "slow-requests" | "locks")) => {
+    let check = uri.path().splitn(3, '/').nth(2);
+    match route {
+        Some(Route::Health) => health::health(server, query).await,
+        Some(Route::Live) => health::checks(server, health::LIVE, check, query).await,
+        Some(Route::Ready) => health::checks(server, health::READY, check, query).await,
+        Some(Route::Version) => response(StatusCode::OK, JSON, version(server)),
+        Some(Route::Metrics) => metrics::metrics(server),
+        Some(Route::Root) if server.options.console && console::is_browser_at_root(request) => {
+            console::redirect()
+        }
+        Some(Route::Console) if server.options.console => console::file(uri.path()),
+        Some(
+            route @ (Route::Vars | Route::Status | Route::Overview | Route::SlowRequests | Route::Locks),
+        ) => {
             if !sees(server, request).await {
                 let text = "authentication is required: send a token, or a name and a password, in the header Authorization\n";
                 return text_response(StatusCode::UNAUTHORIZED, text);
             }
-            let page = match uri.path() {
-                console::OVERVIEW | console::STREAM => server.overviews.newest(&server.handle),
-                "/v1/locks" => return locks::locks(server, request),
-                "/v1/status" => status::status(server).into(),
-                "/v1/slow-requests" => slow::recent_json(&server.handle).into(),
+            let page = match route {
+                Route::Overview => server.overviews.newest(&server.handle),
+                Route::Locks => return locks::locks(server, request, ROOM_TIMEOUT).await,
+                Route::Status => status::status(server).into(),
+                Route::SlowRequests => slow::recent_json(&server.handle).into(),
                 _ => vars::vars(server).into(),
             };
             response(StatusCode::OK, JSON, page)

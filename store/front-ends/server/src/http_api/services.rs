@@ -3,14 +3,14 @@
 //!
 //! Their records are ordinary keys, so the caller needs permission to read or write these.
 
-use super::body_of;
 use super::redis_command::{failed, session};
+use super::{body_of, to_parse};
 use crate::admission;
 use crate::request_body::RequestBody;
 use crate::sagas::NodeLedger;
 use crate::server::Server;
 use http::{Method, Request, StatusCode};
-use quorate_http::{Response, json_error};
+use quorate_http::{Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::driver::{KEYS as RULES, api as limits};
@@ -42,7 +42,11 @@ async fn authorized(
         ));
     }
     let (parts, body) = request.into_parts();
-    Ok(Request::from_parts(parts, body_of(body, body_len_max_bytes).await?))
+    let body = body_of(body, body_len_max_bytes).await?;
+    // Definitions and rules can be TOML.
+    let len_bytes =
+        if parts.method == Method::PUT { parsed_document_len_bytes(&body) } else { parsed_len_bytes(&body) };
+    Ok(Request::from_parts(parts, to_parse(server, body, len_bytes).await?))
 }
 
 pub(super) async fn saga(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {

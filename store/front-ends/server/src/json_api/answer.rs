@@ -3,12 +3,14 @@
 use super::json;
 use super::lines::Lines;
 use super::routes::Route;
-use crate::grpc::{Body, PREFIX_LEN_BYTES, Status};
+use crate::grpc::{Body, Status};
+use crate::server::Server;
 use http::response::Parts;
 use http_body::Body as _;
-use quorate_types::Bytes;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
+use tokio::task::spawn_blocking;
 
 /// A response that has started.
 pub(super) struct StartedResponse {
@@ -19,15 +21,21 @@ pub(super) struct StartedResponse {
 ///
 /// # Errors
 /// The status of the call.
-pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Result<StartedResponse, Status> {
+pub(super) async fn answered(
+    server: Arc<Server>,
+    route: &Route,
+    (parts, body): (Parts, Body),
+) -> Result<StartedResponse, Status> {
     if let Some(status) = Status::from_header_map(&parts.headers) {
         return Err(status);
     }
     match body {
         Body::Unary { frame: Some(frame), .. } if !route.gives_stream => {
-            let mut text = Vec::new();
-            json::write(&route.output, frame.slice(PREFIX_LEN_BYTES..), &mut text)?;
-            let body = Body::Unary { frame: Some(Bytes::from(text)), trailers: None, _source: Some(frame) };
+            let (kind, is_long) = (route.output.clone(), frame.len() > json::CONVERTED_AT_ONCE_LEN_BYTES);
+            let write = move || json::write(&server, &kind, &frame, (b"", b""));
+            let failed = |_| Err(Status::internal("the response cannot be converted"));
+            let text = if is_long { spawn_blocking(write).await.unwrap_or_else(failed) } else { write() };
+            let body = Body::Unary { frame: Some(text?), trailers: None };
             Ok(StartedResponse { body })
         }
         mut body => {
@@ -39,7 +47,7 @@ pub(super) async fn answered(route: &Route, (parts, body): (Parts, Body)) -> Res
             {
                 return Err(status);
             }
-            let lines = Lines::new(body, route.output.clone(), first);
+            let lines = Lines::new(server, body, route.output.clone(), first);
             Ok(StartedResponse { body: Body::Made(Box::pin(lines)) })
         }
     }

@@ -3,7 +3,7 @@
 //! The messages of a stream follow each other, with or without white space. The end of a message is found by counting
 //! braces outside of strings. So each byte is read only once, however the text is split during transfer.
 
-use super::json;
+use super::json::{self, CONVERTED_AT_ONCE_LEN_BYTES};
 use super::routes::Route;
 use crate::budget::SHORT_LEN_BYTES;
 use crate::grpc::{Code, Status};
@@ -15,14 +15,19 @@ use quorate_types::Bytes;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::spawn_blocking;
 use tokio::time::{Sleep, sleep};
 
 /// How long a client may take to send the message of a call without a request stream.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The conversion of a longer message would delay the other connections of its thread.
-const CONVERTED_AT_ONCE_LEN_BYTES: usize = 16 << 10;
+/// A message has at most this many objects. Each needs up to a kilobyte during the conversion.
+const OBJECTS_MAX: usize = 1 << 15;
+/// So many long messages are converted at once.
+static CONVERSIONS: Semaphore = Semaphore::const_new(2);
+
+/// A conversion on another thread.
+type Converting = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send + Sync>>;
 
 /// The source of the text.
 pub(super) enum Chunks {
@@ -66,7 +71,7 @@ pub(super) struct Input {
     deadline: Option<Pin<Box<Sleep>>>,
     has_waited: bool,
     /// A long message, which is converted on another thread.
-    converting: Option<JoinHandle<Result<Bytes, Status>>>,
+    converting: Option<Converting>,
 }
 
 impl Input {
@@ -132,17 +137,16 @@ impl Input {
     /// The next message as a frame, or an empty frame.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if let Some(converting) = &mut self.converting {
-            let converted = ready!(Pin::new(converting).poll(context));
+            let converted = ready!(converting.as_mut().poll(context));
             self.converting = None;
-            let failed = |_| Err(Status::internal("the request cannot be converted"));
-            return Poll::Ready(Some(converted.unwrap_or_else(failed)));
+            return Poll::Ready(Some(converted));
         }
         if let Some(text) = self.whole() {
             let kind = self.kind.clone();
             if text.len() <= CONVERTED_AT_ONCE_LEN_BYTES {
                 return Poll::Ready(Some(json::read(&kind, &text)));
             }
-            self.converting = Some(spawn_blocking(move || json::read(&kind, &text)));
+            self.converting = Some(Box::pin(convert_long(kind, text)));
             return self.poll_message(context);
         }
         if self.has_ended {
@@ -169,6 +173,21 @@ impl Input {
         };
         Poll::Ready(Some(taken.map(|()| Bytes::new())))
     }
+}
+
+async fn convert_long(kind: MessageDescriptor, text: BytesMut) -> Result<Bytes, Status> {
+    let turn = CONVERSIONS.acquire().await;
+    let converting = spawn_blocking(move || {
+        let _turn = turn;
+        // Keys and values are in base64, so they contain no braces.
+        let objects = text.iter().fold(0, |count, byte| count + usize::from(*byte == b'{'));
+        if objects > OBJECTS_MAX {
+            let text = format!("the request is too large ({objects} objects of JSON vs. {OBJECTS_MAX})");
+            return Err(Status::new(Code::ResourceExhausted, text));
+        }
+        json::read(&kind, &text)
+    });
+    converting.await.map_err(|_| Status::internal("the request cannot be converted"))?
 }
 
 impl Body for Input {

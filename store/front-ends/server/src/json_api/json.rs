@@ -1,14 +1,19 @@
 //! Converts a message from and to JSON, using its descriptor.
 
-use crate::grpc::{Status, encode};
+use super::output::{self, Length, Text};
+use crate::budget::UNKNOWN_LEN_BYTES;
+use crate::grpc::{PREFIX_LEN_BYTES, Status, encode};
+use crate::server::Server;
 use http::HeaderValue;
-use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
+use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use quorate_types::Bytes;
+use std::io;
 
 pub(super) const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/json");
 
 const READ: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
-const WRITE: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
+/// The conversion of a longer message would delay the other connections of its thread.
+pub(super) const CONVERTED_AT_ONCE_LEN_BYTES: usize = 16 << 10;
 
 /// The first message in `text` as a frame. Empty text is an empty message. As in etcd, any text after the message is
 /// ignored.
@@ -21,20 +26,44 @@ pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Statu
     encode(&message.map_err(|error| Status::invalid_argument(error.to_string()))?)
 }
 
-/// Appends a message as JSON.
-pub(super) fn write(kind: &MessageDescriptor, message: Bytes, out: &mut Vec<u8>) -> Result<(), Status> {
-    let unencodable = |error: &dyn std::fmt::Display| {
-        Status::internal(format!("the response cannot be encoded as JSON: {error}"))
-    };
-    let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unencodable(&error))?;
-    let mut serializer = serde_json::Serializer::new(out);
-    message.serialize_with_options(&mut serializer, &WRITE).map_err(|error| unencodable(&error))
+/// Converts the messages in `frames`, each between `open` and `close`. The text is charged before it is allocated, and
+/// keeps its memory until the client has read it. That does not wait, because `frames` has waited for its memory.
+pub(super) fn write(
+    server: &Server,
+    kind: &MessageDescriptor,
+    frames: &[u8],
+    around: (&[u8], &[u8]),
+) -> Result<Bytes, Status> {
+    let unencodable = |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
+    let mut length = Length::default();
+    write_all(kind, frames, around, &mut length).map_err(unencodable)?;
+    let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.answers };
+    let permit = budget.charge(server.client.id, length.0 as u64);
+    let mut text = Vec::with_capacity(length.0);
+    write_all(kind, frames, around, &mut text).map_err(unencodable)?;
+    Ok(permit.hold(text.into(), &server.connection))
+}
+
+fn write_all(
+    kind: &MessageDescriptor,
+    mut frames: &[u8],
+    (open, close): (&[u8], &[u8]),
+    out: &mut impl Text,
+) -> io::Result<()> {
+    while let Some(([_, length @ ..], rest)) = frames.split_first_chunk::<PREFIX_LEN_BYTES>() {
+        let message;
+        (message, frames) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        out.write_all(open)?;
+        output::write(kind, message, out)?;
+        out.write_all(close)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::routes::find;
-    use super::{read, write};
+    use super::{output, read};
     use crate::grpc::Code;
 
     /// Parses `text` and formats the result.
@@ -42,7 +71,7 @@ mod tests {
         let kind = &find(path).expect("a route").input;
         let frame = read(kind, text.as_bytes()).expect(text);
         let mut out = Vec::new();
-        write(kind, frame.slice(5..), &mut out).expect("what was read");
+        output::write(kind, &frame[5..], &mut out).expect("what was read");
         String::from_utf8(out).expect("JSON is text")
     }
 

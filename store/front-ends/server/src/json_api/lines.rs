@@ -4,13 +4,14 @@
 //! already sent.
 
 use super::{json, refusal};
-use crate::grpc::{Body, Code, PREFIX_LEN_BYTES, Status};
-use bytes::Buf;
+use crate::grpc::{Body, Code, Status};
+use crate::server::Server;
 use http_body::Frame;
 use prost_reflect::MessageDescriptor;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 const OPEN: &[u8] = br#"{"result":"#;
@@ -18,18 +19,24 @@ const CLOSE: &[u8] = b"}\n";
 
 /// The lines, created as they are read.
 pub(super) struct Lines {
+    server: Arc<Server>,
     /// The gRPC response; `None` after its end.
     body: Option<Body>,
     kind: MessageDescriptor,
     first: Option<Frame<Bytes>>,
-    /// The source of the last lines. It keeps their part of the memory budget until the connection asks for more.
+    /// The source of the last lines. The stream makes no further message until the connection asks for more.
     source: Bytes,
 }
 
 impl Lines {
     /// Converts the rest of `body` after its first frame. Each frame contains complete messages.
-    pub(super) fn new(body: Body, kind: MessageDescriptor, first: Option<Frame<Bytes>>) -> Self {
-        Lines { body: Some(body), kind, first, source: Bytes::new() }
+    pub(super) fn new(
+        server: Arc<Server>,
+        body: Body,
+        kind: MessageDescriptor,
+        first: Option<Frame<Bytes>>,
+    ) -> Self {
+        Lines { server, body: Some(body), kind, first, source: Bytes::new() }
     }
 
     /// The next line or lines.
@@ -44,7 +51,7 @@ impl Lines {
         let lines = match frame.map(Frame::into_data) {
             Some(Ok(messages)) => {
                 self.source = messages.clone();
-                self.translated(messages)
+                json::write(&self.server, &self.kind, &messages, (OPEN, CLOSE))
             }
             Some(Err(end)) => {
                 self.body = None;
@@ -62,19 +69,6 @@ impl Lines {
             self.body = None;
             error(&status)
         })))
-    }
-
-    fn translated(&self, mut messages: Bytes) -> Result<Bytes, Status> {
-        let mut lines = Vec::with_capacity(2 * messages.len());
-        while messages.len() >= PREFIX_LEN_BYTES {
-            messages.advance(1);
-            let len_bytes = messages.get_u32() as usize;
-            assert!(len_bytes <= messages.len(), "a frame of ours holds whole messages");
-            lines.extend_from_slice(OPEN);
-            json::write(&self.kind, messages.split_to(len_bytes), &mut lines)?;
-            lines.extend_from_slice(CLOSE);
-        }
-        Ok(lines.into())
     }
 }
 

@@ -11,9 +11,13 @@ mod answer;
 mod input;
 mod json;
 mod lines;
+mod output;
 mod refusal;
 mod routes;
 mod socket;
+
+#[cfg(test)]
+pub(crate) use routes::PATHS;
 
 use crate::answer::Answering;
 use crate::grpc::{Body, Incoming, Status};
@@ -79,9 +83,9 @@ async fn call(
     let input = Input::new(chunks, route, JSON_FACTOR * server.message_len_max_bytes(route.method));
     let mut request = Request::new(Incoming::Converted(Box::pin(input)));
     *request.headers_mut() = metadata(headers);
-    let response = crate::etcd::dispatch(server, route.method, request).await;
+    let response = crate::etcd::dispatch(server.clone(), route.method, request).await;
     let kept: Vec<_> = own_headers(response.headers()).collect();
-    let mut response = match answered(route, response.into_parts()).await {
+    let mut response = match answered(server, route, response.into_parts()).await {
         Ok(StartedResponse { body }) => {
             let mut response = Response::new(body);
             response.headers_mut().insert(header::CONTENT_TYPE, json::CONTENT_TYPE);

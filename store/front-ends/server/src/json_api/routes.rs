@@ -19,7 +19,7 @@ pub(super) struct Route {
 }
 
 /// The paths after `/v3/`.
-const PATHS: &[(&str, Method)] = &[
+pub(crate) const PATHS: &[(&str, Method)] = &[
     ("kv/range", Method::Range),
     ("kv/put", Method::Put),
     ("kv/deleterange", Method::DeleteRange),

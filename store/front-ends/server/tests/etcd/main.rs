@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
 mod auth;
+mod budget;
 mod cluster;
 mod console;
 mod election;

@@ -2,7 +2,7 @@
 //!
 //! **Problem:** an expiry moves all values of a lease into the history, so it first needs as much disk space as they
 //! have. A node that cannot apply an entry must stop. **Idea:** the leader proposes only as many expiries as its disk
-//! has room for. **Invariant:** a lease may expire late, but never in parts, and it delays no smaller one.
+//! has room for. **Invariant:** a lease may expire late, and it delays no smaller one.
 
 use crate::machine::input::MachineEffect;
 use quorate_kv::{Command, View, deleted_len_bytes};

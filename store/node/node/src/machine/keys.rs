@@ -24,7 +24,7 @@ use quorate_kv::{AlarmKind, Command, Envelope, HistoryError, Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_table::{Persist, Tables};
 use quorate_types::bug;
-use quorate_types::{GroupId, LogIndex, NodeId, Term, Time, UNANSWERED};
+use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, Term, Time, UNANSWERED};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,9 +41,16 @@ const COMPACTION_SLICE_ROWS: usize = 500;
 /// The pause between these steps, so that requests do not wait for compaction.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(2);
 
+/// A batch is committed when its changes have this size. Short entries can make large changes.
+const BATCH_LEN_BYTES: usize = 16 << 20;
+/// A node never makes so many requests between two starts.
+const REQUESTS_MAX: u64 = 1 << 48;
+
 /// The state machine for the etcd API.
 pub struct KeysMachine {
     me: NodeId,
+    /// The number of the first request since this node started, if it is known.
+    first_request: Option<u64>,
     pub(super) group: GroupId,
     pub(super) space: TableSpace,
     kv: Kv,
@@ -71,6 +78,7 @@ impl KeysMachine {
         let clock_offset_ns = offset(kv.cluster_time_ns(), now);
         KeysMachine {
             me,
+            first_request: None,
             group,
             space,
             kv,
@@ -92,6 +100,12 @@ impl KeysMachine {
     /// Sets what the leader does automatically. Must be called before the first step.
     pub fn set_upkeep(&mut self, options: &UpkeepOptions) {
         self.upkeep = Upkeep::new(self.me, options);
+    }
+
+    /// Sets the number of the first request since this node started. Nobody waits for its earlier requests, so a replay
+    /// builds no responses for them.
+    pub fn set_first_request(&mut self, sequence: u64) {
+        self.first_request = Some(sequence);
     }
 
     /// Enables this machine, which must belong to the default keyspace, to record the initial members. Must be called
@@ -128,7 +142,12 @@ impl KeysMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         match input {
-            MachineInput::Apply { entries } => self.on_apply(now, entries, out)?,
+            MachineInput::Apply { entries } => {
+                let mut entries = entries.into_iter();
+                while entries.len() > 0 {
+                    self.apply_batch(now, &mut entries, out)?;
+                }
+            }
             MachineInput::Role { term, leads } => {
                 self.leading = leads.then_some(term);
                 self.clock_leads = false;
@@ -195,15 +214,13 @@ impl KeysMachine {
         }
     }
 
-    fn on_apply(
+    /// Applies the next entries, and commits them.
+    fn apply_batch(
         &mut self,
         now: Time,
-        entries: Vec<Entry>,
+        entries: &mut impl Iterator<Item = Entry>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
-        let Some((index, term)) = entries.last().map(|entry| (entry.index, entry.term)) else {
-            return Ok(());
-        };
         let (group, mut answers) = (self.group, Vec::new());
         let mut checkpoints = Vec::new();
         for entry in entries {
@@ -213,7 +230,11 @@ impl KeysMachine {
                 let hash = self.kv.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
+            if self.kv.pending_len_bytes() >= BATCH_LEN_BYTES {
+                break;
+            }
         }
+        let (index, term) = self.kv.applied();
         let committed = self.kv.commit()?;
         let known = std::mem::replace(&mut self.view, committed.view);
         let clock_offset_ns = self.set_clock(now);
@@ -264,14 +285,22 @@ impl KeysMachine {
                         return Ok(());
                     }
                 };
-                let applied = self.kv.apply(index, term, Some(&envelope))?;
-                if envelope.id.origin == self.me && envelope.id.sequence != UNANSWERED {
+                let is_awaited = self.is_awaited(envelope.id);
+                let applied = self.kv.apply_for(is_awaited, index, term, Some(&envelope))?;
+                if is_awaited {
                     let answer = Answer { outcome: applied.outcome, revision: applied.revision, term, index };
                     answers.push((envelope.id.sequence, answer));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Whether a request of this node can wait for the entry. A proposal that is repeated keeps its id.
+    fn is_awaited(&self, id: ProposalId) -> bool {
+        id.origin == self.me
+            && id.sequence != UNANSWERED
+            && self.first_request.is_none_or(|first| id.sequence.wrapping_sub(first) < REQUESTS_MAX)
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), MachineFailure> {

@@ -44,8 +44,13 @@ fn by(name: &str, auth_revision: u64) -> By {
 
 /// Lease 7 has the keys `a` and `b`. Other leases have no keys.
 fn decide(auth: &Auth, by: Option<&By>, needs: &[Need<'_>]) -> Result<(), Refusal> {
-    let mut keys = |id: LeaseId| Ok(if id == LeaseId(7) { vec![bytes("a"), bytes("b")] } else { vec![] });
-    auth.decide::<Refusal>(by, needs, &mut keys)
+    let decide = |needs: &[Need<'_>]| {
+        auth.decide::<Refusal>(by, needs, &|id, check| Ok(id != LeaseId(7) || check(b"a") && check(b"b")))
+    };
+    // With many needs, the permissions are sorted first.
+    let repeated: Vec<Need<'_>> = needs.iter().cycle().take(20 * needs.len()).cloned().collect();
+    assert_eq!(decide(&repeated), decide(needs));
+    decide(needs)
 }
 
 fn may(auth: &Auth, command: &Command) -> bool {

@@ -19,6 +19,10 @@ pub(super) const MESSAGE_REVISIONS_MAX: usize = 1000;
 /// No further revision is added to a message when its events have this size.
 pub(super) const MESSAGE_EVENTS_LEN_BYTES: usize = 1 << 20;
 
+/// Maximum number of pairs of a group and an event in a run. With more, watchers read the run from the history, a
+/// limited number of them at a time.
+const MATCHES_MAX: usize = 1 << 21;
+
 impl WatchHub {
     /// Delivers the revisions that directly follow the hub's revision. Watchers read the others from the history.
     pub(super) fn on_applied(&mut self, events: &[Event], out: &mut Vec<(StreamId, WatchMessage)>) {
@@ -27,18 +31,24 @@ impl WatchHub {
         let mut rest = &events[seen..];
         while let Some(len) = run_len(rest, self.revision.next()) {
             let (run, after) = rest.split_at(len);
-            self.deliver_run(run, out);
+            if !self.deliver_run(run, out) {
+                break;
+            }
             rest = after;
         }
     }
 
-    /// Delivers complete revisions that directly follow the hub's revision.
-    fn deliver_run(&mut self, run: &[Event], out: &mut Vec<(StreamId, WatchMessage)>) {
+    /// Delivers complete revisions that directly follow the hub's revision. Returns false if they have too many
+    /// matches; then nothing was delivered.
+    fn deliver_run(&mut self, run: &[Event], out: &mut Vec<(StreamId, WatchMessage)>) -> bool {
         let covered = run.last().map(Event::revision).expect("a run has an event");
         self.unpark(covered);
         let mut matches: Vec<(GroupSlot, u32)> = Vec::new();
         for (position, event) in (0..).zip(run) {
             self.matcher.search(event.key(), |group| matches.push((group, position)));
+            if matches.len() > MATCHES_MAX {
+                return false;
+            }
         }
         matches.sort_unstable();
         self.revision = covered;
@@ -54,6 +64,7 @@ impl WatchHub {
             self.leave(slot);
             self.lag(slot, next);
         }
+        true
     }
 
     /// Delivers the events at `hits` to one group. Adds members without room to `stalled`.
@@ -78,6 +89,7 @@ impl WatchHub {
             let filter = watcher.filter;
             let batch = batches[filter.variant()]
                 .get_or_insert_with(|| selector.select(hits.iter().map(|(_, position)| *position), filter));
+            self.unread.add_copies(shared, selector.take_copies());
             self.deliver(slot, (batch, shared), self.revision, out);
         }
     }

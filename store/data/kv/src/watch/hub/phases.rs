@@ -89,6 +89,7 @@ impl WatchHub {
     pub(super) fn end(&mut self, slot: WatcherSlot) -> Watcher {
         self.leave(slot);
         let watcher = self.watchers.remove(slot);
+        self.ranges_len_bytes -= watcher.range.len_bytes();
         self.streams[watcher.stream].watchers.remove(&watcher.id);
         if let Some(timer) = watcher.progress {
             self.timers.remove(&(timer.deadline, slot));

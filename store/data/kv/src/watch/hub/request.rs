@@ -3,6 +3,7 @@
 use super::WatchHub;
 use crate::event::History;
 use crate::marks;
+use crate::request::KeyRange;
 use crate::watch::batch::Filter;
 use crate::watch::message::{StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
 use crate::watch::slab::{StreamSlot, WatcherSlot};
@@ -11,6 +12,8 @@ use quorate_types::{Bytes, Revision};
 
 pub const STREAMS_MAX: usize = 1 << 17;
 pub const STREAM_WATCHERS_MAX: usize = 1 << 16;
+/// Maximum size of the ranges of all watchers. A compressed request can be far shorter than its range.
+const RANGES_LEN_MAX_BYTES: usize = 128 << 20;
 
 impl WatchHub {
     pub(super) fn on_request(
@@ -85,7 +88,9 @@ impl WatchHub {
         if stream.watchers.len() >= STREAM_WATCHERS_MAX {
             return Err(WatchRefusal::StreamFull);
         }
-        if self.watchers.len() >= self.options.watchers_max {
+        if self.watchers.len() >= self.options.watchers_max
+            || self.ranges_len_bytes + spec.range.len_bytes() > RANGES_LEN_MAX_BYTES
+        {
             return Err(WatchRefusal::HubFull);
         }
         stream.take_id(spec.id.unwrap_or(0)).ok_or(WatchRefusal::DuplicateId)
@@ -95,10 +100,13 @@ impl WatchHub {
     fn insert(&mut self, stream: StreamSlot, id: i64, spec: WatchSpec) -> WatcherSlot {
         let next =
             if spec.start_revision == 0 { self.revision.next() } else { Revision(spec.start_revision) };
+        self.ranges_len_bytes += spec.range.len_bytes();
+        // Copies, because the keys share the memory of the whole request.
+        let [key, end] = [spec.range.key, spec.range.end].map(|key| Bytes::copy_from_slice(&key));
         let slot = self.watchers.insert(Watcher {
             stream,
             id,
-            range: spec.range,
+            range: KeyRange { key, end },
             filter: Filter { no_put: spec.no_put, no_delete: spec.no_delete },
             prev_kv: spec.prev_kv,
             fragment: spec.fragment,
