@@ -5,12 +5,12 @@
 //! client's session on all nodes.
 
 use super::redis_command::{self, as_json, bounded_json, failed, with_token};
-use super::{body_of, commands, siblings};
+use super::{body_of, commands, siblings, to_parse};
 use crate::request_body::RequestBody;
 use crate::server::Server;
 use http::{Method, Request, StatusCode};
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Response, json_error};
+use quorate_http::{Query, Response, json_error, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level, SELECT_END};
 use quorate_redis_server::{Quorum, Session};
 use quorate_resp::Reply;
@@ -58,7 +58,8 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
         if parts.method != Method::POST {
             return Err(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST"));
         }
-        commands::answer(server, &mut session, database, &value).await
+        let body = to_parse(server, value.clone(), parsed_len_bytes(&value)).await?;
+        commands::answer(server, &mut session, database, &body).await
     } else if siblings.is_some() {
         let of = (&parts.method, &parts.headers);
         siblings::answer(server, &mut session, of, (database, key), value).await
