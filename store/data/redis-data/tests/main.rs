@@ -13,6 +13,7 @@ mod redis;
 mod replicas;
 mod row_layout;
 mod rows;
+mod sandbox;
 mod scenarios;
 mod scripts;
 mod state_hash;

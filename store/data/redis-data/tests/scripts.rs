@@ -8,12 +8,12 @@ use quorate_resp::Reply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-fn evaluate(dataset: &mut Dataset, words: &[&str]) -> Evaluated {
+pub(crate) fn evaluate(dataset: &mut Dataset, words: &[&str]) -> Evaluated {
     let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
     dataset.evaluate(UnixMs(0), 7, &Command::parse(words.collect(), 0).unwrap())
 }
 
-fn reply(evaluated: &Evaluated) -> String {
+pub(crate) fn reply(evaluated: &Evaluated) -> String {
     let Outcome::Reply(reply) = &evaluated.outcome else { panic!("{evaluated:?}") };
     match reply {
         Reply::Error(text) | Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
@@ -68,7 +68,7 @@ fn an_endless_script_is_undone() {
         "while true do pcall(coroutine.wrap(function() while true do end end)) end",
         "local function spin() while true do end end while true do coroutine.resume(coroutine.create(spin)) end",
         // A single call that is endless, or takes very long.
-        "table.insert({}, -2147483647, 1)",
+        "while true do table.insert({}, -1e5, 1) end",
         "local a = ('x'):rep(2e3) local t = {} for i = 1, 1e5 do t[i] = a .. i % 9 end table.sort(t)",
         "local t = {} for i = 1, 1e3 do t[i] = i end while true do table.remove(t, 1) table.insert(t, 1, 1) end",
         "string.find(('('):rep(1e5), '%b()')",

@@ -28,6 +28,11 @@ const GUEST_MAX: Duration = Duration::from_millis(5);
 /// When others get `BUSY`. With the short time before, this is what Redis calls `busy-reply-threshold`: 5 seconds. It
 /// must be less than the timeout of a request.
 const BUSY_AFTER: Duration = Duration::from_millis(4_700);
+/// The time that a script gets for each step that it may take: a minute by default. A usual step needs a sixth of it.
+/// This stops a script whose instructions are slow, for example because they compare long strings.
+const STEP_TIME_MAX_NS: u64 = 60;
+/// The time that a script gets at least.
+const TIME_MIN: Duration = Duration::from_secs(60);
 /// The time between two looks at the other requests.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -131,6 +136,11 @@ impl BusyLeader {
     }
 }
 
+/// Whether a request has used up the time for its scripts.
+fn is_overdue(elapsed: Duration, steps_max: u64) -> bool {
+    elapsed > Duration::from_nanos(steps_max.saturating_mul(STEP_TIME_MAX_NS)).max(TIME_MIN)
+}
+
 impl Supervisor for BusyLeader {
     fn steps_max(&self) -> u64 {
         self.steps_max
@@ -156,7 +166,8 @@ impl Supervisor for BusyLeader {
                 *must_stop = now - *began_at > if is_at_home { SHORT_MAX } else { GUEST_MAX };
             }
             Some(others) if now - *looked_at > LOOK_INTERVAL => {
-                *must_stop = self.look(others, now - *began_at > BUSY_AFTER);
+                *must_stop = self.look(others, now - *began_at > BUSY_AFTER)
+                    || is_overdue(now - *began_at, self.steps_max);
                 *looked_at = now;
                 if now - *confirmed_at > CONFIRMATION_INTERVAL {
                     self.confirm(*origin);
@@ -166,6 +177,13 @@ impl Supervisor for BusyLeader {
             Some(_) => {}
         }
         !*must_stop
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.running
+            .hold()
+            .as_ref()
+            .is_some_and(|running| is_overdue(running.began_at.elapsed(), self.steps_max))
     }
 }
 
@@ -195,5 +213,20 @@ impl ScriptSupervisor for BusyLeader {
         self.shared.script_memory.give_back(memory_bytes);
         let is_postponed = must_stop && others.is_none();
         EndedScript { is_postponed, others: others.unwrap_or_default(), took: began_at.elapsed() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_overdue;
+    use quorate_redis_data::STEPS_MAX;
+    use std::time::Duration;
+
+    #[test]
+    fn the_time_of_a_script_grows_with_its_steps() {
+        for (steps_max, seconds) in [(1, 60), (STEPS_MAX, 60), (10 * STEPS_MAX, 600), (u64::MAX, 1 << 34)] {
+            assert!(!is_overdue(Duration::from_secs(seconds), steps_max), "{steps_max}");
+            assert_eq!(is_overdue(Duration::from_secs(seconds + 1), steps_max), steps_max < u64::MAX);
+        }
     }
 }

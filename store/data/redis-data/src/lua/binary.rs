@@ -2,7 +2,7 @@
 //!
 //! **Source.** Roberto Ierusalimschy's library `struct`, in the version of Redis.
 
-use crate::lua::native::{Arguments, Raised, Results, add, check_results, one};
+use crate::lua::native::{Arguments, Raised, Results, add, check_len, check_results, one};
 use mlua::{Lua, Number, Table, Value};
 
 const INTEGER_LEN_MAX_BYTES: usize = 32;
@@ -105,6 +105,7 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     let text = arguments.text(lua, 1)?;
     let (mut format, mut out, mut place) = (Format::new(&text), Vec::new(), 2);
     while let Some((option, len)) = format.next()? {
+        check_len(out.len())?;
         out.resize(out.len() + format.padding(out.len(), option, len), 0);
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {

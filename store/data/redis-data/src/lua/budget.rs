@@ -4,15 +4,20 @@
 //! coroutine that ends before its instructions are counted. **Idea.** All of them spend the steps of one [`Budget`]. A
 //! step is about one instruction. Whatever spends steps also asks the [`Supervisor`] now and then whether the script
 //! may continue.
+//!
+//! Some instructions take a time that is proportional to the heap, such as the comparison of two long strings. So the
+//! supervisor is asked more often if the heap is large, and it has a limit on time for them.
 
 use mlua::{HookTriggers, Lua, VmState};
 use quorate_resp::Reply;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 /// The number of steps between two questions to the supervisor, and of instructions that a coroutine can execute
 /// without being seen.
 pub(crate) const CHECK_INTERVAL: u64 = 256;
+/// Each time the heap doubles from this size, half as many instructions are executed between two questions.
+const LARGE_HEAP_LEN_BYTES: usize = 4 << 20;
 /// How many steps a script may take unless a supervisor says otherwise: about ten seconds.
 pub const STEPS_MAX: u64 = 1_000_000_000;
 /// How many bytes can be read in the time of a step.
@@ -31,6 +36,11 @@ pub trait Supervisor: Send + Sync {
     /// Whether the running script may continue. Otherwise, it is stopped. This is called every few microseconds, and
     /// before each command of the script.
     fn may_continue(&self) -> bool;
+
+    /// Whether it has stopped the running script because that has used up its time.
+    fn is_overdue(&self) -> bool {
+        false
+    }
 }
 
 /// The script must end.
@@ -87,12 +97,22 @@ pub(crate) struct Budget {
     has_begun: AtomicBool,
     /// Whether the supervisor or the host has stopped the script.
     is_killed: AtomicBool,
+    /// Whether the script has reached the limit on memory.
+    is_too_large: AtomicBool,
+    /// The number of instructions that are counted at once. It only shrinks while a script runs.
+    interval: AtomicU32,
 }
 
 impl Budget {
     pub(crate) fn new(supervisor: Option<Arc<dyn Supervisor>>) -> Budget {
-        let (has_begun, is_killed) = (AtomicBool::new(false), AtomicBool::new(false));
-        Budget { steps: AtomicU64::new(STEPS_MAX), supervisor, has_begun, is_killed }
+        Budget {
+            steps: AtomicU64::new(STEPS_MAX),
+            supervisor,
+            has_begun: AtomicBool::new(false),
+            is_killed: AtomicBool::new(false),
+            is_too_large: AtomicBool::new(false),
+            interval: AtomicU32::new(0),
+        }
     }
 
     /// The budget that an interpreter [limits](Budget::limit) scripts with.
@@ -109,21 +129,35 @@ impl Budget {
         self.count_again(lua)
     }
 
-    /// Counts in portions again after a script was stopped.
+    /// Counts in whole portions again after a script has ended.
     pub(crate) fn count_again(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
-        self.count(lua, CHECK_INTERVAL as u32)
+        let interval = CHECK_INTERVAL as u32;
+        if self.interval.load(Ordering::Relaxed) == interval { Ok(()) } else { self.count(lua, interval) }
+    }
+
+    /// Counts in smaller portions if the heap has grown.
+    pub(crate) fn follow_heap(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
+        let halvings = (lua.used_memory() / LARGE_HEAP_LEN_BYTES).max(1).ilog2();
+        let interval = (CHECK_INTERVAL >> halvings).max(1) as u32;
+        if interval < self.interval.load(Ordering::Relaxed) { self.count(lua, interval) } else { Ok(()) }
     }
 
     /// Counts the instructions of the current coroutine, and of those that it creates. After the last one, each further
     /// instruction raises an error, so that no `pcall` can catch it for good.
     fn count(self: &Arc<Budget>, lua: &Lua, interval: u32) -> mlua::Result<()> {
-        let budget = self.clone();
+        self.interval.store(interval, Ordering::Relaxed);
+        let (budget, is_whole) = (self.clone(), u64::from(interval) == CHECK_INTERVAL);
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(interval), move |lua, _| {
-            if budget.spend(interval.into()).is_ok() {
-                return Ok(VmState::Continue);
+            if budget.spend(interval.into()).is_err() || (!is_whole && budget.check().is_err()) {
+                budget.count(lua, 1)?;
+                return Err(Spent.into());
             }
-            budget.count(lua, 1)?;
-            Err(Spent.into())
+            if !is_whole {
+                // This coroutine may still have a longer interval.
+                budget.count(lua, interval)?;
+            }
+            budget.follow_heap(lua)?;
+            Ok(VmState::Continue)
         })
     }
 
@@ -133,6 +167,7 @@ impl Budget {
         self.steps.store(steps, Ordering::Relaxed);
         self.has_begun.store(true, Ordering::Relaxed);
         self.is_killed.store(false, Ordering::Relaxed);
+        self.is_too_large.store(false, Ordering::Relaxed);
     }
 
     /// See [`Supervisor::memory_max_bytes`].
@@ -170,9 +205,13 @@ impl Budget {
     /// # Errors
     /// [`Spent`] if the script must end, or no steps are left.
     pub(crate) fn check(&self) -> Result<(), Spent> {
-        let may_continue = || self.supervisor.as_ref().is_none_or(|supervisor| supervisor.may_continue());
-        if !self.is_spent() && self.has_begun.load(Ordering::Relaxed) && !may_continue() {
-            self.kill();
+        if let Some(supervisor) = &self.supervisor
+            && !self.is_spent()
+            && self.has_begun.load(Ordering::Relaxed)
+            && !supervisor.may_continue()
+        {
+            self.is_killed.store(!supervisor.is_overdue(), Ordering::Relaxed);
+            self.steps.store(0, Ordering::Relaxed);
         }
         if self.is_spent() { Err(Spent) } else { Ok(()) }
     }
@@ -183,13 +222,24 @@ impl Budget {
         self.steps.store(0, Ordering::Relaxed);
     }
 
+    /// Stops a script that has reached the limit on memory. Lua cannot free memory at that point, and the budget needs
+    /// some to count instructions.
+    pub(crate) fn stop_for_memory(&self) {
+        self.is_too_large.store(true, Ordering::Relaxed);
+        self.steps.store(0, Ordering::Relaxed);
+    }
+
     pub(crate) fn is_spent(&self) -> bool {
         self.left() == 0
     }
 
     /// Why the script was stopped, once nothing is left.
     pub(crate) fn reason(&self) -> Stopped {
-        if self.is_killed.load(Ordering::Relaxed) { Stopped::KILLED } else { Stopped::TOO_LONG }
+        match (self.is_too_large.load(Ordering::Relaxed), self.is_killed.load(Ordering::Relaxed)) {
+            (true, _) => Stopped::TOO_LARGE,
+            (false, true) => Stopped::KILLED,
+            (false, false) => Stopped::TOO_LONG,
+        }
     }
 
     /// How many steps are left.

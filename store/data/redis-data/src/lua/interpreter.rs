@@ -5,14 +5,14 @@
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
 use crate::lua::item::{item, sequence};
-use crate::lua::native::{unlimited, visible};
+use crate::lua::native::{SHORT_LEN_BYTES, unlimited, visible};
 use crate::lua::redis_functions::{self, Current, Session};
-use crate::lua::registry::Registry;
+use crate::lua::registry::{self, Registry};
 use crate::lua::reply::{error_table, failure_text, from_lua};
 use crate::lua::{Host, binary, bits, json, message_pack, pattern, source};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use mlua::{Function, Lua, LuaOptions, LuaString, RegistryKey, StdLib, Table, Value};
 use quorate_resp::{Protocol, Reply};
 use quorate_types::Rng;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
 const COLLECT_LEN_BYTES: usize = 4 << 20;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
+/// How many calls are searched for the position of an error. Each tail call counts, and there can be millions.
+const LEVELS_MAX: usize = 100;
 
 /// What the table `redis` contains while a library is loaded, besides `register_function`.
 const WHILE_LOADING: [&str; 7] =
@@ -57,7 +59,7 @@ pub(crate) struct Interpreter {
     used_len_bytes: AtomicUsize,
     /// The settings of `cjson`.
     json: json::Shared,
-    /// What `sandbox.lua` has for libraries.
+    /// What `sandbox.lua` has for this type, mostly for libraries.
     libraries: Table,
     /// Compiled scripts by number. Each value that Rust holds takes the place of an argument of `redis.call`, so Rust
     /// holds only their table.
@@ -93,7 +95,7 @@ impl Interpreter {
         }
         lua.set_memory_limit(MEMORY_MAX_LEN_BYTES)?;
         let (locate, kept, used_len_bytes) =
-            (lua.create_function(locate)?, lua.create_table()?, AtomicUsize::new(0));
+            (libraries.raw_get("locate")?, lua.create_table()?, AtomicUsize::new(0));
         Ok(Interpreter {
             lua,
             globals,
@@ -118,17 +120,44 @@ impl Interpreter {
         self.kept.raw_get(number)
     }
 
-    /// Compiles a script.
+    /// Whether what scripts have left takes half of the memory.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.used_len_bytes.load(Ordering::Relaxed) > MEMORY_MAX_LEN_BYTES / 2
+    }
+
+    /// Compiles a script. The inner error is the message of the compiler.
     ///
     /// # Errors
-    /// The message of the compiler.
-    pub(crate) fn compile(&self, text: &[u8], name: &str) -> Result<Function, String> {
-        source::check(text).map_err(|why| format!("{name}:1: {why}"))?;
-        let chunk = self.lua.load(text).set_name(format!("@{name}")).set_mode(ChunkMode::Text);
-        chunk.into_function().map_err(|error| match error {
-            mlua::Error::SyntaxError { message, .. } => message,
-            other => other.to_string(),
-        })
+    /// If the compiler was stopped, like a script.
+    pub(crate) fn compile(&self, text: &[u8], name: &str) -> Result<Result<Function, String>, Stopped> {
+        if let Err(why) = source::check(text) {
+            return Ok(Err(format!("{name}:1: {why}")));
+        }
+        let name = format!("@{name}");
+        let compiled = if text.len() <= source::SHORT_LEN_BYTES {
+            match self.lua.load(text).set_name(name).set_mode(ChunkMode::Text).into_function() {
+                Err(mlua::Error::SyntaxError { message, .. }) => Err(message),
+                other => Ok(other?),
+            }
+        } else {
+            self.budget.begin();
+            let compile: Function = self.libraries.raw_get("compile")?;
+            let result = compile.call::<(Option<Function>, Value)>((self.lua.create_string(text)?, name));
+            self.end()?;
+            let (compiled, why) = result?;
+            compiled.ok_or_else(|| why.to_string().unwrap_or_else(|_| "invalid text".to_owned()))
+        };
+        self.collect()?;
+        Ok(compiled)
+    }
+
+    /// Ends what has spent the budget.
+    ///
+    /// # Errors
+    /// If it was stopped.
+    fn end(&self) -> Result<(), Stopped> {
+        self.budget.count_again(&self.lua)?;
+        if self.budget.is_spent() { Err(self.budget.reason()) } else { Ok(()) }
     }
 
     /// Runs a script. `name` is for errors. The host is returned in any case.
@@ -140,9 +169,9 @@ impl Interpreter {
         host: Box<dyn Host>,
     ) -> Ran {
         self.run_with(name, call.seed, host, || {
-            unlimited(&self.lua, || {
-                self.globals.raw_set("KEYS", self.texts(call.keys)?)?;
-                self.globals.raw_set("ARGV", self.texts(call.arguments)?)
+            self.with_arguments(call, |keys, arguments| {
+                self.globals.raw_set("KEYS", keys)?;
+                self.globals.raw_set("ARGV", arguments)
             })?;
             self.protect.call((script, &self.locate))
         })
@@ -151,7 +180,7 @@ impl Interpreter {
     /// Runs a function of a library.
     pub(crate) fn run_function(
         &self,
-        function: &Function,
+        function: &RegistryKey,
         name: &str,
         call: &ScriptArguments<'_>,
         host: Box<dyn Host>,
@@ -162,8 +191,8 @@ impl Interpreter {
             host,
             || {
                 let bind: Function = self.libraries.raw_get("bind")?;
-                let texts = || Ok((self.texts(call.keys)?, self.texts(call.arguments)?));
-                let (keys, arguments) = unlimited(&self.lua, texts)?;
+                let function = registry::callback(&self.lua, function)?;
+                let (keys, arguments) = self.with_arguments(call, |keys, arguments| Ok((keys, arguments)))?;
                 let bound: Function = bind.call((function, keys, arguments))?;
                 self.protect.call((bound, &self.locate))
             },
@@ -192,11 +221,7 @@ impl Interpreter {
             // Lua reports only a lack of memory, and errors of the error handler, without calling the handler.
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         };
-        let reply = if self.budget.is_spent() {
-            self.budget.count_again(&self.lua).map_err(Stopped::from).and(Err(self.budget.reason()))
-        } else {
-            reply
-        };
+        let reply = self.end().and(reply);
         (self.collect().and(reply), host)
     }
 
@@ -213,6 +238,8 @@ impl Interpreter {
     fn collect(&self) -> Result<(), Stopped> {
         let kept = self.used_len_bytes.load(Ordering::Relaxed);
         if self.lua.used_memory() > kept + COLLECT_LEN_BYTES {
+            self.globals.raw_set("KEYS", Value::Nil)?;
+            self.globals.raw_set("ARGV", Value::Nil)?;
             self.lua.gc_collect()?;
             self.used_len_bytes.store(self.lua.used_memory(), Ordering::Relaxed);
         }
@@ -224,6 +251,8 @@ impl Interpreter {
     /// # Errors
     /// The message of an error in the library, or that it was stopped. Then the interpreter must not be used again.
     pub(crate) fn load_library(&self, body: &Function) -> Result<Result<(), Vec<u8>>, Stopped> {
+        // The functions of deleted libraries.
+        self.lua.expire_registry_values();
         self.begin();
         let run = || -> mlua::Result<(bool, Value)> {
             body.set_environment(self.libraries.raw_get("globals")?)?;
@@ -239,8 +268,10 @@ impl Interpreter {
             self.libraries.raw_get::<Function>("end_loading")?.call::<()>(())?;
             result
         };
-        match run() {
-            _ if self.budget.is_spent() => Err(self.budget.reason()),
+        let result = run();
+        self.end()?;
+        self.collect()?;
+        match result {
             Ok((true, _)) => Ok(Ok(())),
             Ok((false, Value::Table(failure))) => match failure.raw_get::<Value>("err") {
                 Ok(Value::String(text)) => Ok(Err(text.as_bytes().to_vec())),
@@ -248,6 +279,22 @@ impl Interpreter {
             },
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         }
+    }
+
+    /// Converts the keys and the other arguments of a script for `work`.
+    fn with_arguments<T>(
+        &self,
+        call: &ScriptArguments<'_>,
+        work: impl FnOnce(Table, Table) -> mlua::Result<T>,
+    ) -> mlua::Result<T> {
+        let convert = || work(self.texts(call.keys)?, self.texts(call.arguments)?);
+        let len_bytes: usize = call.keys.iter().chain(call.arguments).map(|text| 1 + text.len()).sum();
+        if len_bytes <= SHORT_LEN_BYTES {
+            return unlimited(&self.lua, convert);
+        }
+        let converted = convert()?;
+        self.budget.follow_heap(&self.lua)?;
+        Ok(converted)
     }
 
     fn texts(&self, texts: &[Bytes]) -> mlua::Result<Table> {
@@ -263,6 +310,8 @@ impl Interpreter {
 fn natives(lua: &Lua, seed: &Arc<AtomicU64>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("visible", lua.create_function(visible)?)?;
+    table.raw_set("locate", lua.create_function(locate)?)?;
+    table.raw_set("SHORT_SOURCE_LEN_BYTES", source::SHORT_LEN_BYTES)?;
     let next = seed.clone();
     let uniform = lua.create_function(move |_, ()| {
         let mut rng = Rng::new(next.load(Ordering::Relaxed));
@@ -288,11 +337,12 @@ fn natives(lua: &Lua, seed: &Arc<AtomicU64>) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// Handles an error where it was raised: makes it a table with the message and its position.
+/// Handles an error where it was raised: returns a new table with the message and its position.
 fn locate(lua: &Lua, failure: Value) -> mlua::Result<Table> {
     let position = position(lua);
-    let located = match visible(lua, failure)? {
-        Value::Table(table) => table,
+    let located = match failure {
+        // The script may have raised a sealed table.
+        Value::Table(table) => lua.create_table_from([("err", table.raw_get::<Value>("err")?)])?,
         Value::String(text) => {
             error_table(lua, &[b"ERR ", &of_script(&text.as_bytes(), position.as_ref())[..]].concat())?
         }
@@ -308,7 +358,7 @@ fn locate(lua: &Lua, failure: Value) -> mlua::Result<Table> {
 /// The source and the line of the script that is running. Functions that are not written in Lua have no lines: the
 /// caller's line counts.
 fn position(lua: &Lua) -> Option<(String, usize)> {
-    for level in 1.. {
+    for level in 1..=LEVELS_MAX {
         let position = lua.inspect_stack(level, |frame| {
             let source = frame.source();
             let text = source.source.filter(|text| source.what != "C" && text != SANDBOX);
@@ -329,5 +379,97 @@ fn of_script(text: &[u8], position: Option<&(String, usize)>) -> Vec<u8> {
     match caller {
         Some(caller) => [caller.as_bytes(), &rest[digits..]].concat(),
         None => rest[digits..].iter().copied().skip(": ".len()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Interpreter, Registry};
+    use mlua::{LuaString, Table, Value};
+    use std::collections::{BTreeMap, BTreeSet};
+
+    /// Lua's own C functions. Each accepts any number, calls no function in a loop, and takes a time that is at most
+    /// proportional to the heap.
+    const IN_C: &str = "assert coroutine.running coroutine.status coroutine.yield error gcinfo math.abs math.acos \
+        math.asin math.atan math.atan2 math.ceil math.cos math.cosh math.deg math.exp math.floor math.fmod math.frexp \
+        math.ldexp math.log math.log10 math.max math.min math.mod math.modf math.pow math.rad math.sin math.sinh \
+        math.sqrt math.tan math.tanh next rawequal rawget select string.byte string.char string.dump string.format \
+        string.len string.sub table.getn table.maxn table.setn tonumber tostring type";
+    /// The same holds for `pairs` and `ipairs`, and for the iterators that they return. The others are written in
+    /// Rust: their loops spend the budget, and they keep no memory outside of the heap without a reservation.
+    const NATIVE_CLOSURES: &str = "bit.arshift bit.band bit.bnot bit.bor bit.bswap bit.bxor bit.lshift bit.rol bit.ror \
+        bit.rshift bit.tobit bit.tohex cjson.decode cjson.decode_invalid_numbers cjson.decode_max_depth cjson.encode \
+        cjson.encode_invalid_numbers cjson.encode_keep_buffer cjson.encode_max_depth cjson.encode_number_precision \
+        cjson.encode_sparse_array cmsgpack.pack cmsgpack.unpack cmsgpack.unpack_limit cmsgpack.unpack_one ipairs pairs \
+        redis.acl_check_cmd redis.breakpoint redis.call redis.debug redis.error_reply redis.log redis.pcall \
+        redis.register_function redis.replicate_commands redis.set_repl redis.setresp redis.sha1hex redis.status_reply \
+        string.find string.lower string.match string.rep string.reverse string.upper struct.pack struct.size \
+        struct.unpack";
+    /// In `sandbox.lua`. They check what they pass to C.
+    const IN_LUA: &str = "collectgarbage coroutine.create coroutine.resume coroutine.wrap getmetatable load loadstring \
+        math.random math.randomseed pcall rawset setmetatable string.gfind string.gmatch string.gsub table.concat \
+        table.foreach table.foreachi table.insert table.remove table.sort unpack xpcall";
+
+    #[derive(Default)]
+    struct Walk {
+        seen: BTreeSet<usize>,
+        functions: BTreeMap<&'static str, BTreeSet<String>>,
+    }
+
+    impl Walk {
+        fn value(&mut self, path: String, value: Value) {
+            match value {
+                Value::Function(function) => {
+                    let info = function.info();
+                    let list = match (info.what, info.num_upvalues) {
+                        ("C", 0) => IN_C,
+                        ("C", _) => NATIVE_CLOSURES,
+                        _ => IN_LUA,
+                    };
+                    self.functions.entry(list).or_default().insert(path);
+                }
+                Value::Table(table) => {
+                    let metatable = table.metatable().unwrap_or_else(|| panic!("{path} is not sealed"));
+                    assert!(table.is_empty() && metatable.contains_key("__newindex").unwrap(), "{path}");
+                    self.content(&format!("{path}."), &table);
+                    self.value(path, metatable.raw_get("__metatable").unwrap());
+                }
+                // Only userdata can have `__gc`, which Lua calls without counting instructions.
+                Value::UserData(_) | Value::Thread(_) => panic!("{path} needs a review"),
+                _ => {}
+            }
+        }
+
+        /// What a sealed table shows.
+        fn content(&mut self, prefix: &str, sealed: &Table) {
+            let content: Table = sealed.metatable().unwrap().raw_get("__index").unwrap();
+            if self.seen.insert(content.to_pointer() as usize) {
+                for pair in content.pairs::<String, Value>() {
+                    let (name, value) = pair.unwrap();
+                    self.value(format!("{prefix}{name}"), value);
+                }
+            }
+        }
+    }
+
+    /// Before you add a name, review the function as the comment of its list says.
+    #[test]
+    fn all_functions_that_scripts_can_reach_are_reviewed() {
+        let interpreter = Interpreter::new(None, Some(&Registry::default())).unwrap();
+        let mut walk = Walk::default();
+        walk.content("", &interpreter.lua.globals());
+        let of_strings = interpreter.lua.type_metatable::<LuaString>().unwrap();
+        walk.value("getmetatable('')".to_owned(), of_strings.raw_get("__metatable").unwrap());
+        // Libraries see the same globals, and this function.
+        let register = interpreter.libraries.raw_get("register_function").unwrap();
+        walk.value("redis.register_function".to_owned(), register);
+        let methods: Table = of_strings.raw_get("__index").unwrap();
+        assert!(
+            walk.seen.contains(&(methods.to_pointer() as usize)),
+            "strings have other methods than `string`"
+        );
+        for list in [IN_C, NATIVE_CLOSURES, IN_LUA] {
+            assert_eq!(Vec::from_iter(&walk.functions[list]), Vec::from_iter(list.split(' ')));
+        }
     }
 }

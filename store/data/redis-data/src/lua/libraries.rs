@@ -5,7 +5,7 @@
 //! a library share live as long as the interpreter, as in Redis.
 
 use crate::lua::Host;
-use crate::lua::budget::Supervisor;
+use crate::lua::budget::{Stopped, Supervisor};
 use crate::lua::interpreter::{Interpreter, Ran, ScriptArguments};
 use crate::lua::registry::{FunctionInfo, INVALID_NAME, Registered, Registry, valid_name};
 use bytes::Bytes;
@@ -107,6 +107,10 @@ impl Libraries {
                 Some(library) => drop(self.loaded.insert(name, library)),
                 None => drop(self.load(code)),
             }
+            // A library that was stopped takes the functions of all others along.
+            if self.interpreter.is_none() {
+                before.clear();
+            }
         }
     }
 
@@ -116,16 +120,22 @@ impl Libraries {
     /// The error reply. Nothing has changed.
     pub fn load(&mut self, code: &Bytes) -> Result<&Library, Reply> {
         let (name, body) = header(code)?;
+        // One command can load thousands of libraries, each too short to ask.
+        if self.supervisor.as_ref().is_some_and(|supervisor| !supervisor.may_continue()) {
+            return Err(Stopped::KILLED.into());
+        }
         let functions = self.run(body)?;
         if functions.is_empty() {
             return Err(Reply::error("ERR No functions registered"));
         }
         let others = self.loaded.values().filter(|library| library.name != name);
-        let is_taken = |name: &str| {
-            others.clone().any(|library| library.functions().any(|info| info.is_called(name.as_bytes())))
-        };
-        if let Some(taken) = functions.iter().find(|function| is_taken(&function.info.name)) {
-            return Err(Reply::error(format!("ERR Function {} already exists", taken.info.name)));
+        let lowercase = |info: &FunctionInfo| info.name.to_ascii_lowercase();
+        let names: BTreeMap<String, usize> =
+            functions.iter().map(|function| lowercase(&function.info)).zip(0..).collect();
+        if let Some(taken) =
+            others.flat_map(Library::functions).filter_map(|info| names.get(&lowercase(info))).min()
+        {
+            return Err(Reply::error(format!("ERR Function {} already exists", functions[*taken].info.name)));
         }
         let library = Library { name: name.clone(), code: Bytes::copy_from_slice(code), functions };
         self.loaded.insert(name.clone(), library);
@@ -135,15 +145,18 @@ impl Libraries {
     /// Runs the text of a library. Returns the functions that it registers.
     fn run(&mut self, body: &[u8]) -> Result<Vec<Registered>, Reply> {
         let (interpreter, registry) = self.interpreter()?;
-        let body = interpreter
-            .compile(body, LIBRARY)
-            .map_err(|why| Reply::error(format!("ERR Error compiling function: {why}")))?;
         *registry.get() = Some(Vec::new());
-        let result = interpreter.load_library(&body);
+        let result = interpreter.compile(body, LIBRARY).and_then(|compiled| match compiled {
+            Ok(body) => {
+                let failed = |why: Vec<u8>| [b"ERR Error registering functions: ", &why[..]].concat();
+                Ok(interpreter.load_library(&body)?.map_err(failed))
+            }
+            Err(why) => Ok(Err(format!("ERR Error compiling function: {why}").into_bytes())),
+        });
         let functions = registry.get().take().unwrap_or_default();
         match result {
             Ok(Ok(())) => Ok(functions),
-            Ok(Err(why)) => Err(Reply::error([b"ERR Error registering functions: ", &why[..]].concat())),
+            Ok(Err(why)) => Err(Reply::error(why)),
             Err(stopped) => {
                 self.stop();
                 Err(stopped.into())

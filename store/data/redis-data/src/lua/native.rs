@@ -20,6 +20,10 @@ pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
 const BUFFER_LEN_BYTES: usize = 256;
 /// As many results as the stack of the interpreter has room for.
 const RESULTS_MAX: usize = 8000;
+/// The size of an element of a Lua table.
+const ELEMENT_LEN_BYTES: usize = 16;
+/// How Lua's error for a lack of memory ends. `coroutine.wrap` puts a position before it.
+const NO_MEMORY: &[u8] = b"not enough memory";
 
 /// The error of a Rust function.
 #[derive(Debug)]
@@ -41,14 +45,40 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// What scripts see of an error: mlua's objects are converted, and everything else stays.
-pub(crate) fn visible(lua: &Lua, error: Value) -> mlua::Result<Value> {
-    let Value::Error(object) = &error else { return Ok(error) };
-    Ok(match object.downcast_ref::<Failure>() {
-        Some(Failure::Reply(text)) => Value::Table(error_table(lua, text)?),
-        Some(Failure::Text(text)) => Value::String(lua.create_string(text)?),
-        None => Value::String(lua.create_string(object.to_string())?),
+/// A table that takes `len_bytes` of the heap. It stands for memory outside of the heap, so that the limit and the
+/// garbage collector see that, too.
+pub(crate) fn reservation(lua: &Lua, len_bytes: usize) -> mlua::Result<Table> {
+    lua.create_table_with_capacity(len_bytes / ELEMENT_LEN_BYTES, 0)
+}
+
+/// What scripts see of an error: mlua's objects are converted, and everything else stays. An object comes with a
+/// [`reservation`] for its message and its traceback.
+///
+/// A lack of memory stops the script, so that it cannot be caught.
+pub(crate) fn visible(lua: &Lua, error: Value) -> mlua::Result<(Value, Option<Table>)> {
+    let seen = match &error {
+        Value::Error(object) => converted(lua, object).map(|(value, reservation)| (value, Some(reservation))),
+        Value::String(text) if text.as_bytes().ends_with(NO_MEMORY) => Err(Spent.into()),
+        _ => Ok((error, None)),
+    };
+    seen.or_else(|_| {
+        Budget::of(lua).stop_for_memory();
+        Ok((Value::Nil, None))
     })
+}
+
+/// Fails only for a lack of memory, which may be the error itself.
+fn converted(lua: &Lua, object: &mlua::Error) -> mlua::Result<(Value, Table)> {
+    let mut cause = object;
+    while let mlua::Error::CallbackError { cause: inner, .. } = cause {
+        cause = inner;
+    }
+    let value = match (cause, cause.downcast_ref::<Failure>()) {
+        (mlua::Error::MemoryError(_), _) => return Err(cause.clone()),
+        (_, Some(Failure::Reply(text))) => Value::Table(error_table(lua, text)?),
+        _ => Value::String(lua.create_string(cause.to_string())?),
+    };
+    Ok((value, reservation(lua, object.to_string().len())?))
 }
 
 /// Runs `work`, whose memory must be bounded otherwise, without the limit on memory: with a limit, the interpreter
@@ -207,7 +237,7 @@ pub(crate) fn check_results(count: usize) -> Result<(), Raised> {
 }
 
 impl Raised {
-    fn into_error(self, lua: &Lua) -> mlua::Error {
+    pub(crate) fn into_error(self, lua: &Lua) -> mlua::Error {
         let (level, text) = match self {
             Raised::Interpreter(error) => return error,
             Raised::Reply(text) => return mlua::Error::external(Failure::Reply(text)),
@@ -266,6 +296,7 @@ pub(crate) fn function(
     lua.create_function(move |lua, values: MultiValue| {
         let all = copied(values, &budget);
         let results = all.and_then(|all| run(lua, &Arguments { function: name, all: &all, budget: &budget }));
+        budget.follow_heap(lua)?;
         results.map_err(|raised| raised.into_error(lua))
     })
 }

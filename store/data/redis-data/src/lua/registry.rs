@@ -1,9 +1,9 @@
 //! The functions that a library registers while it is loaded.
 
-use crate::lua::budget::Budget;
-use crate::lua::native::{Argument, Arguments, Raised, Results, add, raise};
+use crate::lua::budget::{Budget, STEP_LEN_BYTES};
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, raise, reservation};
 use bytes::Bytes;
-use mlua::{Function, Lua, Table, Value, Variadic};
+use mlua::{Function, Lua, RegistryKey, Table, Value, Variadic};
 use quorate_types::Lock;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -45,7 +45,13 @@ impl FunctionInfo {
 /// A function that a library has registered.
 pub(crate) struct Registered {
     pub(crate) info: FunctionInfo,
-    pub(crate) run: Function,
+    /// A table with the [`callback`], and a reservation for `info`. Rust can hold only a few thousand values directly.
+    pub(crate) run: RegistryKey,
+}
+
+/// The Lua function of a [`Registered`].
+pub(crate) fn callback(lua: &Lua, run: &RegistryKey) -> mlua::Result<Function> {
+    lua.registry_value::<Table>(run)?.raw_get(1)
 }
 
 /// The functions of the library that is being loaded; `None` at other times.
@@ -98,12 +104,16 @@ fn register(lua: &Lua, arguments: &Arguments<'_>, functions: &mut Vec<Registered
         _ => return raise("wrong number of arguments to redis.register_function"),
     };
     let Some(name) = valid_name(&name) else { return raise(INVALID_NAME) };
+    arguments.budget.spend_bytes((1 + functions.len()) * name.len().max(STEP_LEN_BYTES))?;
     if functions.iter().any(|function| function.info.is_called(name.as_bytes())) {
         return raise("Function already exists in the library");
     }
     if functions.len() >= FUNCTIONS_MAX {
         return raise("the library has too many functions");
     }
+    let len_bytes = size_of::<Registered>() + name.len() + description.as_ref().map_or(0, Bytes::len);
+    let entry = [Value::Function(run), Value::Table(reservation(lua, len_bytes)?)];
+    let run = lua.create_registry_value(lua.create_sequence_from(entry)?)?;
     functions.push(Registered { info: FunctionInfo { name, description, flags }, run });
     Ok(Variadic::new())
 }

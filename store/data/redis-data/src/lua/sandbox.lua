@@ -2,15 +2,18 @@
 --
 -- Scripts must not change what other scripts see. So they get empty tables whose metatables look up the content and
 -- refuse changes. The functions that could go past a metatable are replaced.
+--
+-- Nothing can interrupt Lua's C code, and it truncates numbers to 32 bits. So scripts call a C function directly only if
+-- it accepts any number, and its time is at most proportional to the heap. A test in `interpreter.rs` lists all of them.
 
 local library, patterns, native = ...
-local visible, spend = native.visible, native.spend
+local spend = native.spend
 local READONLY = "Attempt to modify a readonly table"
 
 local globals = _G
-local byte, sub, concat, floor = string.byte, string.sub, table.concat, math.floor
+local byte, find, sub, concat, floor = string.byte, string.find, string.sub, table.concat, math.floor
 local error, select, setmetatable, type, unpack = error, select, setmetatable, type, unpack
-local getmetatable, tonumber, tostring = getmetatable, tonumber, tostring
+local getmetatable, gcinfo, load, tonumber, tostring = getmetatable, gcinfo, load, tonumber, tostring
 local pcall, xpcall, rawget, rawset, loadstring, collectgarbage = pcall, xpcall, rawget, rawset, loadstring, collectgarbage
 
 for _, name in ipairs { "dofile", "getfenv", "loadfile", "newproxy", "print", "setfenv" } do
@@ -31,6 +34,18 @@ local function seal(content)
     local view = setmetatable({}, { __index = content, __newindex = refuse, __metatable = false })
     sealed[view] = true
     return view
+end
+
+-- The errors of Rust functions, each with a reservation for the memory that it has outside of the heap.
+local reservations = setmetatable({}, { __mode = "k" })
+
+-- What scripts see of an error. Whatever catches an error must call this.
+local function visible(failure)
+    local value, reservation = native.visible(failure)
+    if reservation then
+        reservations[failure] = reservation
+    end
+    return value
 end
 
 -- Lua's `pcall` and `xpcall` have no room for many results, so they get a single table.
@@ -73,7 +88,7 @@ function globals.xpcall(run, handle)
         return pack(handle(visible(failure)))
     end)
     if type(results) ~= "table" then
-        return is_done, results
+        return is_done, visible(results)
     end
     return is_done, unpack(results, 1, results.count)
 end
@@ -125,44 +140,117 @@ function globals.setmetatable(target, metatable)
     return setmetatable(target, metatable)
 end
 
--- Lua's functions for lists run for a long time if many elements are moved, or long texts are compared.
-local insert, remove, sort = table.insert, table.remove, table.sort
+local insert, remove, sort, foreach, foreachi = table.insert, table.remove, table.sort, table.foreach, table.foreachi
 local MANY, LONG = 256, 1024
+-- As many values as Lua's stack has room for.
+local RESULTS_MAX = 8000
+-- More elements than the heap has room for. Only a table with gaps has positions that are further apart.
+local MOVED_MAX = 2 ^ 23
+-- C adds 1 to a position, and subtracts 1 from it.
+local POSITION_MAX = 2 ^ 31 - 2
 
-local function move(list, place)
-    local moved = type(list) == "table" and #list - (tonumber(place) or 0) or 0
-    if moved > MANY then
-        spend(moved / 4)
+local function refuse_position(place, name)
+    error("bad argument #" .. place .. " to '" .. name .. "' (position out of bounds)", 4)
+end
+
+-- Checks the argument at `place` of the function `name`. C refuses what is not a number.
+local function check_position(value, place, name)
+    local number = tonumber(value)
+    if number and not (number >= -POSITION_MAX and number <= POSITION_MAX) then
+        refuse_position(place, name)
     end
+end
+
+-- Counts the elements from `position` on, which the function `name` moves.
+local function move(list, position, name)
+    local number = tonumber(position)
+    local moved = number and type(list) == "table" and #list - number or 0
+    if moved > MOVED_MAX then
+        refuse_position(2, name)
+    elseif moved > MANY then
+        spend(moved)
+    end
+end
+
+function globals.unpack(...)
+    local list, first, last = ...
+    if (first or last) and type(list) == "table" then
+        if (tonumber(last) or #list) - (tonumber(first) or 1) >= RESULTS_MAX then
+            error("too many results to unpack", 2)
+        end
+        check_position(first, 2, "unpack")
+        check_position(last, 3, "unpack")
+    end
+    return unpack(...)
 end
 
 -- `insert` does not see the metatable of a sealed table. The others change only elements that are there.
 function table.insert(...)
-    local list, place = ...
+    local list, position = ...
     if sealed[list] then
         error(READONLY, 0)
     elseif select("#", ...) > 2 then
-        move(list, place)
+        check_position(position, 2, "insert")
+        move(list, position, "insert")
     end
     insert(...)
 end
 
 function table.remove(...)
-    local list, place = ...
-    if place then
-        move(list, place)
+    local list, position = ...
+    if position then
+        check_position(position, 2, "remove")
+        if (tonumber(position) or 0) >= 1 then
+            move(list, position, "remove")
+        end
     end
     return (remove(...))
 end
 
-local function has_long_text(list)
-    for place = 1, type(list) == "table" and #list or 0 do
-        local value = rawget(list, place)
-        if type(value) == "string" and #value > LONG then
-            return true
+function table.concat(...)
+    local _, _, first, last = ...
+    if first or last then
+        check_position(first, 3, "concat")
+        check_position(last, 4, "concat")
+    end
+    local text = concat(...)
+    if #text > LONG then
+        spend(#text / 4)
+    end
+    return text
+end
+
+-- A callback for a loop in C. If `run` is a C function too, the loop would not execute any instruction.
+local function counted(run)
+    if type(run) ~= "function" then
+        return run
+    end
+    return function(first, second)
+        return run(first, second)
+    end
+end
+
+function table.foreach(list, run)
+    return foreach(list, counted(run))
+end
+
+function table.foreachi(list, run)
+    return foreachi(list, counted(run))
+end
+
+-- Whether C sorts a list quickly, even in the order for which its quicksort needs quadratic time.
+local function is_quick_to_sort(list)
+    if #list > MANY then
+        return false
+    end
+    for position = 1, #list do
+        local value = rawget(list, position)
+        local kind = type(value)
+        if kind ~= "number" and (kind ~= "string" or #value > LONG) then
+            return false
         end
     end
-    return false
+    return true
 end
 
 local function is_less(a, b)
@@ -170,22 +258,54 @@ local function is_less(a, b)
 end
 
 function table.sort(list, compare)
-    if compare == nil and has_long_text(list) then
+    if compare ~= nil then
+        compare = counted(compare)
+    elseif type(list) == "table" and not is_quick_to_sort(list) then
         compare = is_less
     end
     sort(list, compare)
 end
 
+-- Compiles a long text in pieces, so that the budget can stop the compiler.
+local function compile_in_pieces(text, name)
+    -- The compiler reads the name up to a zero byte. The collector would free that string if nothing here referred to
+    -- it (CVE-2025-49844).
+    name = sub(name, 1, (find(name, "\0", 1, true) or 0) - 1)
+    local last = 0
+    return load(function()
+        spend(LONG)
+        last = last + LONG
+        return sub(text, last - LONG + 1, last)
+    end, name)
+end
+
+local function settle_compiled(compiled, failure)
+    if compiled then
+        return compiled
+    end
+    return nil, visible(failure)
+end
+
 -- Only text is loaded: the interpreter does not check compiled code.
-function globals.loadstring(text, name)
-    if type(text) == "string" and byte(text, 1) == 27 then
+local function compile(text, name)
+    if type(text) ~= "string" or (name ~= nil and type(name) ~= "string" and type(name) ~= "number") then
+        return settle_compiled(loadstring(text, name))
+    elseif byte(text, 1) == 27 then
         return nil, "[string \"" .. byte(text, 1) .. "\"]:1: unexpected symbol near 'char(27)'"
     end
+    spend(#text)
+    if #text <= native.SHORT_SOURCE_LEN_BYTES then
+        return settle_compiled(loadstring(text, name))
+    end
+    return settle_compiled(compile_in_pieces(text, name or text))
+end
+
+function globals.loadstring(text, name)
     local refusal = type(text) == "string" and native.check_source(text)
     if refusal then
         return nil, refusal
     end
-    return loadstring(text, name)
+    return compile(text, name)
 end
 
 local load_text = globals.loadstring
@@ -199,11 +319,17 @@ function globals.load(read, name)
     return load_text(concat(pieces), name or "=(load)")
 end
 
--- Turning the collector off would concern all scripts.
-function globals.collectgarbage(option, ...)
-    if option == nil or option == "collect" or option == "count" or option == "step" then
+-- Turning the collector off would concern all scripts. A collection takes about a step for every 32 bytes.
+function globals.collectgarbage(option, size)
+    if option == "count" then
+        return collectgarbage(option)
+    elseif option == "step" and (size == nil or size == 0) then
         spend(PORTION)
-        return collectgarbage(option, ...)
+        return collectgarbage(option)
+    elseif option == nil or option == "collect" or option == "step" then
+        spend(gcinfo() * 32)
+        collectgarbage()
+        return option == "step" or 0
     end
     return 0
 end
@@ -225,10 +351,15 @@ function math.randomseed(number)
     native.seed(number)
 end
 
-string.find, string.match, string.rep = patterns.find, patterns.match, patterns.rep
+for _, name in ipairs { "find", "lower", "match", "rep", "reverse", "upper" } do
+    string[name] = patterns[name]
+end
+
+local search = patterns.search
 
 function string.gmatch(text, pattern)
-    local search, position = patterns.gmatch(text, pattern), 1
+    text, pattern = patterns.gmatch(text, pattern)
+    local position = 1
     local function step(first, last, ...)
         if first == nil then
             position = #text + 2
@@ -244,7 +375,7 @@ function string.gmatch(text, pattern)
         if position > #text + 1 then
             return nil
         end
-        return step(search(position))
+        return step(search(text, pattern, position, false))
     end
 end
 string.gfind = string.gmatch
@@ -279,8 +410,8 @@ function string.gsub(text, pattern, replacement, max)
         end
         return patterns.gsub(text, pattern, replacement, max)
     end
-    local search, is_anchored = patterns.gmatch(text, pattern, true), byte(pattern, 1) == 94
-    text = tostring(text)
+    text, pattern = patterns.gmatch(text, pattern)
+    local is_anchored = byte(pattern, 1) == 94
     local pieces, position, count = {}, 1, 0
     local function step(first, last, ...)
         if first == nil then
@@ -296,7 +427,7 @@ function string.gsub(text, pattern, replacement, max)
         end
         return position <= #text + 1 and not is_anchored
     end
-    while count < (max or #text + 1) and step(search(position)) do
+    while count < (max or #text + 1) and step(search(text, pattern, position, true)) do
     end
     pieces[#pieces + 1] = sub(text, position)
     return concat(pieces), count
@@ -359,4 +490,16 @@ local function bind(run, keys, arguments)
     end
 end
 
-return view, { globals = library_globals, begin_loading = begin_loading, end_loading = end_loading, bind = bind }
+-- Handles the errors that a script does not catch.
+local function locate(failure)
+    return (native.locate(visible(failure)))
+end
+
+return view, {
+    globals = library_globals,
+    begin_loading = begin_loading,
+    end_loading = end_loading,
+    bind = bind,
+    compile = compile,
+    locate = locate,
+}

@@ -114,7 +114,7 @@ impl Scripts {
         let (declared, body) = shebang::parse(text)?;
         self.uses += 1;
         let compiled = self
-            .compile(body)
+            .compile(body)?
             .map_err(|why| Reply::error(format!("ERR Error compiling script (new function): {why}")))?;
         // A slice would keep the whole buffer that the request came in.
         let text = Bytes::copy_from_slice(text);
@@ -161,7 +161,11 @@ impl Scripts {
             None => {
                 let text = cached.text.clone();
                 let (_, body) = shebang::parse(&text).expect("it was parsed before");
-                let Ok(number) = self.compile(body) else { return (Err(Stopped::TOO_LARGE), host) };
+                let number = match self.compile(body) {
+                    Ok(Ok(number)) => number,
+                    Ok(Err(_)) => return (Err(Stopped::TOO_LARGE), host),
+                    Err(stopped) => return (Err(stopped), host),
+                };
                 self.cached.get_mut(&script.digest).expect("it is still there").compiled = Some(number);
                 number
             }
@@ -169,28 +173,41 @@ impl Scripts {
         let interpreter = self.interpreter.as_ref().expect("it compiled the script");
         let Ok(compiled) = interpreter.kept(number) else { return (Err(Stopped::TOO_LARGE), host) };
         let (result, host) = interpreter.run(&compiled, || script.name(), call, host);
+        (result.inspect_err(|stopped| self.on_stopped(*stopped)), host)
+    }
+
+    fn on_stopped(&mut self, stopped: Stopped) {
         // A supervisor also stops short scripts whose thread was interrupted. If all had to be compiled again after
         // that, the next one would take too long as well.
-        if result.as_ref().is_err_and(|stopped| *stopped != Stopped::KILLED) {
-            self.interpreter = None;
-            self.cached.values_mut().for_each(|cached| cached.compiled = None);
+        if stopped != Stopped::KILLED {
+            self.drop_interpreter();
         }
-        (result, host)
     }
 
-    /// Compiles a script, and returns its number in the interpreter: that of the current use.
-    fn compile(&mut self, body: &[u8]) -> Result<u64, String> {
+    fn drop_interpreter(&mut self) {
+        self.interpreter = None;
+        self.cached.values_mut().for_each(|cached| cached.compiled = None);
+    }
+
+    /// Compiles a script, and returns its number in the interpreter: that of the current use. The inner error is the
+    /// message of the compiler.
+    fn compile(&mut self, body: &[u8]) -> Result<Result<u64, String>, Stopped> {
+        // Compiled code can be ten times as large as its text.
+        if self.interpreter.as_ref().is_some_and(Interpreter::is_crowded) {
+            self.drop_interpreter();
+        }
         let number = self.uses;
         let interpreter = self.interpreter()?;
-        let compiled = interpreter.compile(body, SCRIPT)?;
-        interpreter.keep(number, Some(&compiled)).map_err(|error| error.to_string())?;
-        Ok(number)
+        let result = interpreter.compile(body, SCRIPT).and_then(|compiled| {
+            interpreter.keep(number, compiled.as_ref().ok())?;
+            Ok(compiled.map(|_| number))
+        });
+        result.inspect_err(|stopped| self.on_stopped(*stopped))
     }
 
-    fn interpreter(&mut self) -> Result<&Interpreter, String> {
+    fn interpreter(&mut self) -> mlua::Result<&Interpreter> {
         if self.interpreter.is_none() {
-            self.interpreter =
-                Some(Interpreter::new(self.supervisor.clone(), None).map_err(|error| error.to_string())?);
+            self.interpreter = Some(Interpreter::new(self.supervisor.clone(), None)?);
         }
         Ok(self.interpreter.as_ref().expect("it was created"))
     }

@@ -1,12 +1,17 @@
-//! Refuses texts whose compilation would block the interpreter.
+//! Refuses texts whose compilation would take seconds.
 //!
-//! Nothing can interrupt Lua's compiler, and two of its steps can take a time that grows with the square of the text:
+//! The budget can stop Lua's compiler only between the pieces of a text. Two of its steps can take a time that grows
+//! with the square of the text:
 //! - It links the jumps of an expression or a loop, and walks through all of them for each further one.
 //! - It looks up each name and string in a table. Those with equal hashes are in one list, and everybody can find such
 //!   names.
 
 use std::collections::BTreeSet;
 
+/// A text up to this size is compiled at once, without a check.
+pub(crate) const SHORT_LEN_BYTES: usize = 20_000;
+/// The maximum number of names, numbers and strings. It limits the time of the check itself.
+const WORDS_MAX: usize = 1 << 22;
 /// The maximum number of words that jump: they take up to two seconds.
 const JUMPS_MAX: usize = 20_000;
 const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
@@ -20,8 +25,11 @@ const LOOKUP_STEPS_MAX: usize = 1 << 27;
 /// # Errors
 /// Why it is refused.
 pub(crate) fn check(text: &[u8]) -> Result<(), &'static str> {
-    if text.len() <= JUMPS_MAX {
+    if text.len() <= SHORT_LEN_BYTES {
         return Ok(());
+    }
+    if (Words { rest: text }).nth(WORDS_MAX).is_some() {
+        return Err("too many names, numbers and strings: pass the values as arguments");
     }
     if (Words { rest: text }).filter(|word| JUMPS.contains(word)).count() > JUMPS_MAX {
         return Err("too many 'and', 'or', 'elseif' and 'break': pass the values as arguments");
@@ -71,7 +79,8 @@ impl<'a> Iterator for Words<'a> {
             let (word, len) = match text {
                 [] => return None,
                 [b'-', b'-', comment @ ..] => {
-                    let line = || comment.iter().position(|byte| *byte == b'\n').unwrap_or(comment.len());
+                    let line =
+                        || comment.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(comment.len());
                     (None, 2 + long(comment).map_or_else(line, |(_, len)| len))
                 }
                 [quote @ (b'"' | b'\''), string @ ..] => {
@@ -118,7 +127,7 @@ mod tests {
 
     #[test]
     fn words_are_those_of_the_compiler() {
-        let text = b"a=b1--[==[ no ]] ]==]..'c\\'d'-- no\n[[e\n]]and\"\" f[1]-[=[]]]=]--";
+        let text = b"a=b1--[==[ no ]] ]==]..'c\\'d'-- no\n[[e\n]]--\rand\"\" f[1]-[=[]]]=]--";
         let words: Vec<&str> = Words { rest: text }.map(|word| std::str::from_utf8(word).unwrap()).collect();
         assert_eq!(words, ["a", "b1", "c\\'d", "e\n", "and", "", "f", "1", "]]"]);
     }

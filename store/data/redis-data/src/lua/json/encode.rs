@@ -6,7 +6,7 @@ use crate::lua::native::{Argument, Ignored, Raised, check_len, kind};
 use mlua::{Function, LuaString, Number, Table, Value};
 
 /// Whole numbers below this have no more digits than the default precision.
-const WHOLE_MAX: i64 = 100_000_000_000_000;
+const WHOLE_MAX: u64 = 100_000_000_000_000;
 /// How much of a text is written between two looks at the length of the result.
 const PART_LEN_BYTES: usize = 64 << 10;
 
@@ -66,7 +66,9 @@ impl Writer<'_> {
                 0x0c => b'f',
                 b'\r' => b'r',
                 0..0x20 | 0x7f => {
-                    self.out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
+                    let [high, low] =
+                        [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
+                    self.out.extend_from_slice(&[b'\\', b'u', b'0', b'0', high, low]);
                     continue;
                 }
                 _ => {
@@ -92,7 +94,7 @@ impl Writer<'_> {
                 Invalid::Text => {}
             }
         } else if whole as Number == number
-            && whole.abs() < WHOLE_MAX
+            && whole.unsigned_abs() < WHOLE_MAX
             && self.settings.precision == Settings::default().precision
             && (whole != 0 || number.is_sign_positive())
         {

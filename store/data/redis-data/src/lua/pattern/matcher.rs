@@ -137,14 +137,13 @@ impl<'a> Pattern<'a> {
     }
 
     /// Whether the class from `at` to `end` contains this byte.
-    fn contains(&self, at: usize, end: usize, byte: u8) -> Result<bool, Wrong> {
-        self.touch(end - at)?;
-        Ok(match self.item(at) {
+    fn contains(&self, at: usize, end: usize, byte: u8) -> bool {
+        match self.item(at) {
             b'.' => true,
             b'%' => is_in_class(self.item(at + 1), byte),
             b'[' => self.is_in_set(at, end - 1, byte),
             literal => literal == byte,
-        })
+        }
     }
 
     /// Whether the set from `at` to its closing bracket contains this byte.
@@ -213,6 +212,7 @@ impl Attempt<'_> {
             if item >= pattern.items.len() {
                 return Ok(Some(at));
             }
+            pattern.touch(1)?;
             let next = pattern.item(item + 1);
             match (pattern.item(item), next) {
                 (b'(', b')') => return self.open(at, item + 2, End::Position),
@@ -257,7 +257,8 @@ impl Attempt<'_> {
 
     /// Whether the byte at `at` exists and is in the class from `item` to `end`.
     fn is_match(&self, at: usize, item: usize, end: usize) -> Result<bool, Wrong> {
-        self.text.get(at).map_or(Ok(false), |byte| self.pattern.contains(item, end, *byte))
+        self.pattern.touch(end - item)?;
+        Ok(self.text.get(at).is_some_and(|byte| self.pattern.contains(item, end, *byte)))
     }
 
     fn longest(&mut self, at: usize, item: usize, end: usize) -> Matched {
@@ -381,6 +382,8 @@ mod tests {
             (&long, set.clone()),
             (&long, format!("%f{set}")),
             (&long, "(.*)%1x".to_owned()),
+            // These items read nothing of the text.
+            (&text, format!("(b*){}x", "%1".repeat(10_000))),
         ];
         for (text, pattern) in too_long {
             assert_eq!(find(text, &pattern), Err(Spent.into()), "{}", &pattern[..4]);

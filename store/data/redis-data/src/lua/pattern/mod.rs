@@ -1,4 +1,4 @@
-//! Lua's functions that search with patterns.
+//! Lua's functions for strings that can take long, above all those that search with patterns.
 //!
 //! **Problem.** Lua's own implementation calls itself for each part of a pattern, and tries all combinations. So a
 //! single call can overflow the stack or run for years, and the interpreter cannot interrupt it. **Idea.** This
@@ -8,10 +8,9 @@
 mod matcher;
 
 use crate::lua::budget::{Budget, STEP_LEN_BYTES, Spent};
-use crate::lua::native::{Argument, Arguments, Raised, Results, add, check_len, function, one};
-use bytes::Bytes;
+use crate::lua::native::{Argument, Arguments, Raised, Results, add, check_len, one};
 use matcher::{Found, Pattern};
-use mlua::{Lua, Number, Table, Value, Variadic};
+use mlua::{Lua, LuaString, Number, Table, Value, Variadic};
 
 /// A pattern without these characters is plain text.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
@@ -22,7 +21,19 @@ pub(crate) fn table(lua: &Lua) -> mlua::Result<Table> {
     add(lua, &table, "match", |lua, arguments| find(lua, arguments, false))?;
     add(lua, &table, "rep", repeat)?;
     add(lua, &table, "gsub", |lua, arguments| above(substitute(lua, arguments)))?;
-    add(lua, &table, "gmatch", |lua, arguments| above(searcher(lua, arguments)))?;
+    add(lua, &table, "gmatch", |lua, arguments| above(text_and_pattern(lua, arguments)))?;
+    table.raw_set("search", searcher(lua)?)?;
+    for (name, change) in [
+        ("lower", <[u8]>::make_ascii_lowercase as fn(&mut [u8])),
+        ("upper", <[u8]>::make_ascii_uppercase),
+        ("reverse", <[u8]>::reverse),
+    ] {
+        add(lua, &table, name, move |lua, arguments| {
+            let mut text = arguments.text(lua, 1)?.to_vec();
+            change(&mut text);
+            one(Value::String(lua.create_string(text)?))
+        })?;
+    }
     Ok(table)
 }
 
@@ -37,18 +48,26 @@ fn above(results: Results) -> Results {
     })
 }
 
-/// Returns a function that finds the first match from a position on. If the third argument is true, `^` anchors the
-/// pattern.
-fn searcher(lua: &Lua, arguments: &Arguments<'_>) -> Results {
-    let (text, pattern) = (arguments.text(lua, 1)?, arguments.text(lua, 2)?);
-    let can_be_anchored = matches!(arguments.all.get(2), Some(Argument::Other(Value::Boolean(true))));
-    let search = function(lua, "gmatch", move |lua, arguments| {
-        let start = arguments.number(lua, 1)? as usize - 1;
-        let found = Pattern::new(&pattern, can_be_anchored, arguments.budget).search(&text, start);
-        let found = found.map_err(Raised::from);
-        above(found.and_then(|found| ends_and_captures(lua, &text, found, true)))
-    })?;
-    one(Value::Function(search))
+/// The first two arguments as strings.
+fn text_and_pattern(lua: &Lua, arguments: &Arguments<'_>) -> Results {
+    let string = |place| Ok(Value::String(lua.create_string(arguments.text(lua, place)?)?));
+    [1, 2].into_iter().map(string).collect()
+}
+
+/// A function that finds the first match from a position on. If its last argument is true, `^` anchors the pattern.
+/// It is called for each match, so it does not copy the text.
+fn searcher(lua: &Lua) -> mlua::Result<mlua::Function> {
+    let budget = Budget::of(lua);
+    lua.create_function(
+        move |lua, (text, pattern, start, can_be_anchored): (LuaString, LuaString, usize, bool)| {
+            let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+            budget.spend_bytes(pattern.len())?;
+            let found = Pattern::new(&pattern, can_be_anchored, &budget).search(&text, start - 1);
+            let results =
+                found.map_err(Raised::from).and_then(|found| ends_and_captures(lua, &text, found, true));
+            above(results).map_err(|raised| raised.into_error(lua))
+        },
+    )
 }
 
 /// The start of a search. A negative one counts from the end.
@@ -95,7 +114,7 @@ fn position(text: &[u8], part: &[u8], budget: &Budget) -> Result<Option<usize>, 
 
 /// The first and last position of a match if `wants_ends`, and its captures. Without captures, `match` and the
 /// iterators return the whole match.
-fn ends_and_captures(lua: &Lua, text: &Bytes, found: Option<Found>, wants_ends: bool) -> Results {
+fn ends_and_captures(lua: &Lua, text: &[u8], found: Option<Found>, wants_ends: bool) -> Results {
     let Some(found) = found else { return one(Value::Nil) };
     let mut values = Variadic::new();
     if wants_ends {
@@ -108,7 +127,7 @@ fn ends_and_captures(lua: &Lua, text: &Bytes, found: Option<Found>, wants_ends: 
     Ok(values)
 }
 
-fn capture(lua: &Lua, text: &Bytes, found: &Found, index: usize) -> Result<Value, Raised> {
+fn capture(lua: &Lua, text: &[u8], found: &Found, index: usize) -> Result<Value, Raised> {
     Ok(match found.capture(index)? {
         Ok(range) => Value::String(lua.create_string(&text[range])?),
         Err(position) => Value::Number(position as Number),
@@ -124,6 +143,8 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     while count < max {
         let Some(found) = pattern.search(&text, at)? else { break };
         count += 1;
+        // The result does not grow if the replacement consists of empty captures.
+        arguments.budget.spend_bytes(by.len())?;
         out.extend_from_slice(&text[at..found.start]);
         put_replacement(&mut out, &text, &found, &by)?;
         at = found.end;
