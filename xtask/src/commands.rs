@@ -1,7 +1,7 @@
 //! All commands of `cargo xtask`.
 
 use crate::interop::{self, INTEROP_TESTS};
-use crate::{ci, release, sim, steps, tidy};
+use crate::{ci, fuzz, release, sim, steps, tidy};
 use std::path::Path;
 
 /// A command that this program runs itself.
@@ -12,7 +12,7 @@ struct Command {
 }
 
 /// In the order of `cargo xtask help`.
-const COMMANDS: [Command; 6] = [
+const COMMANDS: [Command; 7] = [
     Command {
         name: "ci",
         about: "run all checks for a change, without changing files; `--full` adds the slow ones",
@@ -35,6 +35,11 @@ const COMMANDS: [Command; 6] = [
         run: sim::run,
     },
     Command {
+        name: "fuzz",
+        about: "search for inputs that break a parser, five minutes for each target; needs a C++ compiler",
+        run: fuzz::run,
+    },
+    Command {
         name: "release",
         about: "build the files of a release: a Debian package, a container image and others; `--binary FILE` packages that program",
         run: release::run,
@@ -47,9 +52,9 @@ pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     own.chain(INTEROP_TESTS.iter().map(|test| (test.name, test.about)))
 }
 
-/// Whether to print help instead of running the command. `test` and `sim` pass `--help` on.
+/// Whether to print help instead of running the command. `test`, `sim` and `fuzz` handle `--help` themselves.
 fn asks_for_help(name: &str, arguments: &[String]) -> bool {
-    !["test", "sim"].contains(&name)
+    !["test", "sim", "fuzz"].contains(&name)
         && arguments.iter().any(|argument| argument == "--help" || argument == "-h")
 }
 

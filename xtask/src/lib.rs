@@ -6,6 +6,7 @@ mod background;
 pub mod binary;
 pub mod ci;
 pub mod commands;
+pub mod fuzz;
 pub mod interop;
 pub mod packages;
 mod release;

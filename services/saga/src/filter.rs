@@ -39,7 +39,9 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn selects(&self, saga: &Saga) -> bool {
+    /// Whether the saga meets all conditions.
+    #[must_use]
+    pub fn selects(&self, saga: &Saga) -> bool {
         let is_at = |name: &String| saga.current_step().is_some_and(|step| step.name == *name);
         self.definition.as_ref().is_none_or(|name| *name == saga.definition)
             && self.status.is_none_or(|status| status == saga.status)

@@ -14,7 +14,7 @@ const FOLDERS: [(&str, &[&str]); 11] = [
     ("services", &["store/base"]),
     ("clients", &["store/base", "services"]),
     ("tools", &["store/base", "services", "clients"]),
-    ("testing", &["store", "clients", "xtask"]),
+    ("testing", &["store", "services", "clients", "xtask"]),
     ("cli", &["store", "services", "clients", "tools", "testing"]),
 ];
 

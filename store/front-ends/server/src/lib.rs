@@ -29,6 +29,8 @@ mod counters;
 mod error;
 mod etcd;
 mod flag;
+#[doc(hidden)]
+pub mod fuzzing;
 mod gathered;
 mod grpc;
 mod http_api;

@@ -103,5 +103,7 @@ pub use shared::NodeFailure;
 pub use start::{Running, start, start_on};
 pub use start_error::StartError;
 pub use tracer::{DroppedSpans, Span, SpanSender, SpanValue, Spans, Tracer};
+#[doc(hidden)]
+pub use transport::fuzzing;
 pub use transport::{DIALER_LEN_BYTES, dialer};
 pub use watch_stream::{WatchSender, WatchStream};

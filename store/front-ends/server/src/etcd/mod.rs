@@ -3,7 +3,7 @@
 pub(crate) mod alarm;
 mod auth;
 mod cluster;
-mod convert;
+pub(crate) mod convert;
 mod downgrade;
 mod election;
 mod hash;

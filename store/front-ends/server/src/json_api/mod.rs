@@ -120,6 +120,11 @@ fn own_headers(headers: &HeaderMap) -> impl Iterator<Item = (HeaderName, HeaderV
     own.map(|(name, value)| (name.clone(), value.clone()))
 }
 
+/// Converts a whole request body to a gRPC frame; `None` if it or its path is invalid.
+pub(crate) fn frame_of(path: &str, body: &[u8]) -> Option<quorate_types::Bytes> {
+    json::read(&routes::find(path)?.input, body).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{call_of, metadata};

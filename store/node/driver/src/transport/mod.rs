@@ -23,6 +23,7 @@
 
 mod discovery;
 mod frame;
+pub mod fuzzing;
 mod handshake;
 mod incoming;
 mod link;
