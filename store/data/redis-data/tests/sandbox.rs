@@ -1,7 +1,5 @@
 //! Hostile scripts: one test for each published fault of Lua in Redis, and for each other way out of the limits.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
-
 use crate::scripts::{evaluate, reply};
 use quorate_redis_data::{Dataset, STEPS_MAX, Supervisor};
 use std::sync::Arc;
