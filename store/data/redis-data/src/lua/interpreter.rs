@@ -140,7 +140,7 @@ impl Interpreter {
                 other => Ok(other?),
             }
         } else {
-            self.budget.begin();
+            self.begin();
             let compile: Function = self.libraries.raw_get("compile")?;
             let result = compile.call::<(Option<Function>, Value)>((self.lua.create_string(text)?, name));
             self.end()?;

@@ -42,9 +42,8 @@ pub(super) fn lines(path: &str, route: Route) -> Vec<(String, bool)> {
         ],
         Route::Idempotency => &["POST s", "PUT s"],
         Route::Limits => &["PUT d", "GET d", "POST d/k=v?hits=N", "POST d/k=v/k=v/k=v", "DELETE d"],
-        // The search for Redis commands has those at `redis/commands`.
         Route::Keyspaces => {
-            &["PUT redis/keys/k", "GET redis/keys/k", "PUT redis/siblings/s", "GET redis/siblings/s?reads=N"]
+            &["PUT redis/keys/k", "GET redis/keys/k", "PUT redis/siblings/s", "GET redis/siblings/s?reads=N", "POST redis/commands"]
         }
         Route::Console => &["GET ", "GET ../../N"],
         Route::Health
@@ -117,6 +116,7 @@ pub(super) fn bodies() -> Vec<(String, String)> {
                 ("a text", format!(r#"{{"input":"{}",{fields}}}"#, repeated("x"))),
                 ("numbers", format!(r#"{{"input":[{}0],{fields}}}"#, repeated("0,"))),
                 ("brackets", repeated("[")),
+                ("commands", format!(r#"[["SET","v","{}"],["MGET"{}]]"#, repeated("x"), r#","v""#.repeat(10_000))),
                 ("rules", format!(r#"{{"descriptors":[{}]}}"#, numbered(&rule).trim_end_matches(','))),
             ];
             bodies.extend(all.map(|(name, body)| (name.to_owned(), body)));
