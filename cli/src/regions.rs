@@ -9,6 +9,7 @@ use crate::args::duration;
 use crate::failure::Failure;
 use bytes::{Bytes, BytesMut};
 use quorate_driver::{DIALER_LEN_BYTES, Member, Timing, dialer};
+use quorate_tls::Listener;
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,7 +33,6 @@ const CONNECTIONS_MAX: usize = 1024;
 /// Pieces of data that may be on their way in one direction of a connection. Then the sender has to wait.
 const PIECES_MAX: usize = 256;
 const PIECE_LEN_BYTES: usize = 64 << 10;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The network between regions. It works until this is dropped.
 pub(crate) struct RegionNetwork {
@@ -185,16 +185,12 @@ fn command(line: &str, names: &[String]) -> Option<Option<usize>> {
 }
 
 async fn accept(shared: Arc<Shared>, relay: TcpListener, node: (usize, String)) {
-    let mut connections = JoinSet::new();
+    let (mut relay, mut connections) = (Listener::new(relay), JoinSet::new());
     loop {
         tokio::select! {
-            accepted = relay.accept() => match accepted {
-                Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    connections.spawn(connect(shared.clone(), stream, node.clone()));
-                }
-                // The node that dialed tries again.
-                Ok(_) => {}
-                Err(_) => sleep(ACCEPT_PAUSE).await,
+            // If there are too many, the node that dialed tries again.
+            (stream, _) = relay.next() => if connections.len() < CONNECTIONS_MAX {
+                connections.spawn(connect(shared.clone(), stream, node.clone()));
             },
             Some(_) = connections.join_next() => {}
         }

@@ -207,9 +207,11 @@ impl Args {
         let me = config.members.iter().find(|member| member.name == config.name);
         let mut redis = redis.bind(&serving.memory, me.map_or("", Member::peer_address))?;
         let files = OpenFiles::raise(1, redis.iter().len());
-        serving.connections = files.connections();
+        (serving.connections, serving.metrics_connections) =
+            (files.connections(), files.metrics_connections());
+        config.open_files_max = Some(files.node_files_max());
         if let Some(port) = &mut redis {
-            port.config.clients_max = files.redis_clients_max();
+            files.limit_redis(&mut port.config);
         }
         config.redis_address = redis.as_ref().map(|port| port.address.clone()).unwrap_or_default();
         if let Some(me) = config.members.iter_mut().find(|member| member.name == config.name)

@@ -152,7 +152,8 @@ impl Args {
         };
         let memory = Memory::default();
         let ports = (&members[..], &redis_ports[..]);
-        let nodes = self.start_nodes(&cluster, ports, &declarations, (&traces, &memory), network.as_ref())?;
+        let nodes =
+            self.start_nodes(&cluster, ports, &declarations, (&traces, &memory, files), network.as_ref())?;
         let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
         let fronts = handles.iter().cloned().zip(clients);
         let connections = files.connections();
@@ -166,7 +167,7 @@ impl Args {
         for (handle, listener) in handles.iter().zip(redis) {
             let address = redis_address(port_of(&listener));
             let mut port = RedisPort::new(listener, address, self.redis_followers, memory.clone());
-            port.config.clients_max = files.redis_clients_max();
+            files.limit_redis(&mut port.config);
             served.serve_redis(handle, port, None)?;
         }
         let started = Instant::now();
@@ -235,7 +236,7 @@ impl Args {
         cluster: &ClusterFile,
         (members, redis_ports): (&[Member], &[u16]),
         declarations: &Declarations,
-        (traces, memory): (&Traces, &Memory),
+        (traces, memory, files): (&Traces, &Memory, OpenFiles),
         network: Option<&RegionNetwork>,
     ) -> Result<Vec<Running>, Failure> {
         let upkeep = self.upkeep.options()?;
@@ -256,6 +257,7 @@ impl Args {
             watch_progress_interval: None,
             upkeep: upkeep.clone(),
             memory_meter: Some(Arc::new(memory.clone())),
+            open_files_max: Some(files.node_files_max()),
             tracer,
             ..NodeConfig::default()
         };

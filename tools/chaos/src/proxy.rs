@@ -2,14 +2,13 @@
 
 use crate::connection::carry;
 use crate::toxic::{Toxic, Window};
+use quorate_tls::Listener;
 use quorate_types::Rng;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use socket2::SockRef;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::Shutdown;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, lookup_host};
@@ -19,7 +18,6 @@ use tokio::time::sleep;
 
 /// Connections of one proxy. More wait.
 const CONNECTIONS_MAX: usize = 4_096;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A proxy as clients describe it.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -89,7 +87,8 @@ impl Proxy {
         self.description.listen = listener.local_addr()?.to_string();
         let (upstream, toxics) = (self.description.upstream.clone(), self.toxics.subscribe());
         let name = self.description.name.clone();
-        self.task = Some(tokio::spawn(accept(Port(listener), name, upstream, toxics, Rng::new(self.seed))));
+        self.task =
+            Some(tokio::spawn(accept(Listener::new(listener), name, upstream, toxics, Rng::new(self.seed))));
         self.description.enabled = true;
         Ok(())
     }
@@ -166,20 +165,8 @@ impl Drop for Proxy {
     }
 }
 
-/// A listener that refuses connections as soon as it is dropped.
-///
-/// Closing is not enough: a process that another thread is starting holds a copy of the socket for a moment.
-struct Port(TcpListener);
-
-impl Drop for Port {
-    fn drop(&mut self) {
-        // Some systems cannot shut a listener down. There, the port closes with the last copy.
-        drop(SockRef::from(&self.0).shutdown(Shutdown::Both));
-    }
-}
-
 async fn accept(
-    listener: Port,
+    mut listener: Listener,
     name: String,
     upstream: String,
     toxics: watch::Receiver<Arc<Vec<Toxic>>>,
@@ -190,39 +177,17 @@ async fn accept(
     let mut connections = JoinSet::new();
     loop {
         let place = places.clone().acquire_owned().await;
-        match listener.0.accept().await {
-            Ok((client, _)) => {
-                // One draw for each connection, so that a connection does not change those after it.
-                let mut own = rng.fork();
-                let rngs = [own.fork(), own.fork()];
-                let (name, upstream, toxics) = (name.clone(), upstream.clone(), toxics.clone());
-                connections.spawn(async move {
-                    if let Err(error) = carry(client, &upstream, toxics, rngs).await {
-                        tracing::warn!(proxy = name, upstream, %error, "cannot connect to the upstream");
-                    }
-                    drop(place);
-                });
+        let (client, _) = listener.next().await;
+        // One draw for each connection, so that a connection does not change those after it.
+        let mut own = rng.fork();
+        let rngs = [own.fork(), own.fork()];
+        let (name, upstream, toxics) = (name.clone(), upstream.clone(), toxics.clone());
+        connections.spawn(async move {
+            if let Err(error) = carry(client, &upstream, toxics, rngs).await {
+                tracing::warn!(proxy = name, upstream, %error, "cannot connect to the upstream");
             }
-            Err(error) => {
-                tracing::warn!(proxy = name, %error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+            drop(place);
+        });
         while connections.try_join_next().is_some() {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn a_port_closes_although_another_process_has_a_copy_of_its_socket() {
-        let port = Port(TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let copy = SockRef::from(&port.0).try_clone().unwrap();
-        assert!(copy.is_listener().unwrap());
-        drop(port);
-        assert!(!copy.is_listener().unwrap());
     }
 }

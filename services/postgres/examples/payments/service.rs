@@ -8,7 +8,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_idempotency::{Begun, Problem, Response as Saved, fingerprint, key_of};
 use quorate_postgres::{DatabaseError, IDEMPOTENCY_SQL, Pool, begin};
-use quorate_tls::TlsOptions;
+use quorate_tls::{Listener, TlsOptions};
 use quorate_types::Bytes;
 use std::io;
 use std::sync::Arc;
@@ -35,8 +35,9 @@ impl Service {
     }
 
     pub async fn serve(self, listener: TcpListener) -> io::Result<()> {
+        let mut listener = Listener::new(listener);
         loop {
-            let (socket, _) = listener.accept().await?;
+            let (socket, _) = listener.next().await;
             let service = self.clone();
             tokio::spawn(async move {
                 let answer = service_fn(|request| service.answer(request));

@@ -1,5 +1,6 @@
 //! Accepts connections.
 
+use quorate_tls::Listener;
 use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::SocketAddr;
@@ -7,15 +8,13 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// A connection that sends nothing for this time gets probes, so that dead ones are closed.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// A client that accepts no data for this time loses its connection.
 #[cfg(target_os = "linux")]
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after a failed accept, for example because the process has too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long open requests may take when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -28,19 +27,13 @@ pub async fn accept<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut connections = JoinSet::new();
+    let (mut listener, mut connections) = (Listener::new(listener), JoinSet::new());
     loop {
         tokio::select! {
             () = stopped(&mut stop) => break,
-            accepted = listener.accept() => match accepted {
-                Ok((socket, address)) => match configure(&socket) {
-                    Ok(()) => drop(connections.spawn(serve(socket, address))),
-                    Err(error) => tracing::debug!(%error, "a connection was lost immediately"),
-                },
-                Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
-                }
+            (socket, address) = listener.next() => match configure(&socket) {
+                Ok(()) => drop(connections.spawn(serve(socket, address))),
+                Err(error) => tracing::debug!(%error, "a connection was lost immediately"),
             },
         }
         while connections.try_join_next().is_some() {}

@@ -9,6 +9,8 @@
 //! previous configuration stays in use, with a warning. Sessions are never resumed, so every connection is checked
 //! against the current certificates and revocation lists.
 //!
+//! The crate also has what every port needs before a handshake, with or without TLS: [`Listener`] and [`Incomplete`].
+//!
 //! **Source.** RFC 8446, RFC 5246, RFC 5280 (by `rustls`); the options and their meaning are those of etcd's `TLSInfo`.
 
 #![forbid(unsafe_code)]
@@ -21,6 +23,7 @@ mod dial;
 mod error;
 mod expiry;
 mod incomplete;
+mod listener;
 mod options;
 mod peer;
 mod pem;
@@ -37,6 +40,7 @@ pub use dial::SecureDial;
 pub use error::{HandshakeError, TlsError};
 pub use expiry::warn_before_expiry;
 pub use incomplete::Incomplete;
+pub use listener::Listener;
 pub use options::{Identity, TlsOptions};
 pub use peer::PeerCertificate;
 pub use protocol::{Protocol, Suite, Version};

@@ -10,6 +10,8 @@ use std::time::Duration;
 pub struct Config {
     /// The maximum number of clients. Further ones get an error and are disconnected.
     pub clients_max: usize,
+    /// How many clients the limit on open files allows. `CONFIG SET maxclients` refuses more.
+    pub open_files_max: usize,
     /// The memory limit of the process. Beyond it, commands that need more memory are rejected.
     pub memory: Memory,
     /// Close clients that are idle for this long; `None` means never.
@@ -35,6 +37,7 @@ impl Default for Config {
     fn default() -> Self {
         Config {
             clients_max: 10_000,
+            open_files_max: usize::MAX,
             memory: Memory::default(),
             idle_timeout: None,
             keepalive: Some(Duration::from_secs(300)),

@@ -7,7 +7,7 @@ use crate::state::ConnectionState;
 use crate::store::{Client, Store};
 use crate::table;
 use crate::threads::Threads;
-use quorate_tls::{Accepted, HandshakeError};
+use quorate_tls::{Accepted, HandshakeError, Listener};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,11 +15,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::MissedTickBehavior;
-
-/// The pause after a failed accept, mostly because of too many open files,
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// and how often accepting may fail in a row.
-const ACCEPT_FAILURES_MAX: usize = 1200;
 
 /// How often to close idle clients and measure the command rate.
 const ROUND: Duration = Duration::from_secs(1);
@@ -34,9 +29,9 @@ pub enum ServeError {
     /// The threads that serve connections could not be started.
     #[error("cannot start threads: {0}")]
     Threads(#[source] io::Error),
-    /// Accepting connections failed for a minute.
-    #[error("no connection can be accepted: {0}")]
-    Accept(#[source] io::Error),
+    /// The operating system does not know the address of the port.
+    #[error("cannot find the address of the port: {0}")]
+    Address(#[source] io::Error),
 }
 
 /// Serves clients on `listener` until `shutdown` completes. Then commands in progress get [`Config::shutdown_grace`] to
@@ -52,13 +47,13 @@ pub async fn serve<S: Store>(
 ) -> Result<(), ServeError> {
     let threads =
         Threads::start("redis", config.threads, config.before_sleep).map_err(ServeError::Threads)?;
-    let address = listener.local_addr().map_err(ServeError::Accept)?;
+    let address = listener.local_addr().map_err(ServeError::Address)?;
     let port = Arc::new(Port::new(config, address, table::statistics()));
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_round = Instant::now();
     let mut shutdown = pin!(shutdown);
-    let (mut failures, mut rules) = (0, store.rules_revision());
+    let (mut listener, mut rules) = (Listener::new(listener), store.rules_revision());
     loop {
         tokio::select! {
             () = &mut shutdown => break,
@@ -76,20 +71,11 @@ pub async fn serve<S: Store>(
                     port.clients.close_silent(timeout);
                 }
             }
-            accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => {
-                    failures = 0;
-                    if let Err(error) = admit(socket, &port, &store, &threads) {
-                        tracing::debug!(%error, "a connection was lost immediately");
-                    }
+            (socket, _) = listener.next() => {
+                if let Err(error) = admit(socket, &port, &store, &threads) {
+                    tracing::debug!(%error, "a connection was lost immediately");
                 }
-                Err(error) if failures == ACCEPT_FAILURES_MAX => return Err(ServeError::Accept(error)),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    failures += 1;
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            },
+            }
         }
     }
     drop(listener);

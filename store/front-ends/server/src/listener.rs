@@ -11,18 +11,17 @@ use crate::http_api;
 use crate::options::ServerOptions;
 use crate::secure::{Handshakes, PeerIdentity};
 use crate::server::Server;
-use crate::slow::Limit;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
 use quorate_redis_server::Threads;
-use quorate_tls::Incomplete;
+use quorate_tls::{Incomplete, Listener};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -40,13 +39,6 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A new client must send something within this time.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after a failed accept,
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// and how often accepting may fail in a row.
-const MAX_ACCEPT_FAILURES: usize = 1200;
-/// `ENFILE` and `EMFILE`: the system or the process has too many open files. This is temporary, so accepting never
-/// gives up because of it.
-const TOO_MANY_FILES: [i32; 2] = [23, 24];
 
 /// Why a front end stopped by itself.
 #[derive(Debug, thiserror::Error)]
@@ -54,9 +46,6 @@ pub enum ServeError {
     /// The threads that serve connections could not be started.
     #[error("cannot start threads: {0}")]
     Threads(#[source] std::io::Error),
-    /// Accepting connections failed for a minute.
-    #[error("no connection can be accepted: {0}")]
-    Accept(#[source] std::io::Error),
 }
 
 /// Serves clients on `listener` until `shutdown` completes. Then open calls get [`ServerOptions::shutdown_grace`] to
@@ -100,29 +89,17 @@ async fn accept(
     let places = server.options.port_connections();
     let silent = Arc::new(Incomplete::new(places.max().div_ceil(2)));
     let mut connections = JoinSet::new();
-    let (mut failures, warnings) = (0, Limit::new(Instant::now()));
+    let mut listener = Listener::new(listener);
     loop {
         tokio::select! {
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => {
-                    failures = 0;
-                    if let Some((place, socket)) = places.enter().zip(socket.into_std().ok()) {
-                        let guards = (silent.clone(), handshakes.clone());
-                        connections.spawn_on(connection(server.clone(), guards, (socket, place)), threads.next());
-                    }
+            (socket, _) = listener.next() => {
+                if let Some((place, socket)) = places.enter().zip(socket.into_std().ok()) {
+                    let guards = (silent.clone(), handshakes.clone());
+                    connections.spawn_on(connection(server.clone(), guards, (socket, place)), threads.next());
                 }
-                Err(error) if failures == MAX_ACCEPT_FAILURES => return Err(ServeError::Accept(error)),
-                Err(error) => {
-                    if let Some(suppressed) = warnings.take() {
-                        tracing::warn!(suppressed, %error, "cannot accept a connection");
-                    }
-                    let passes = error.raw_os_error().is_some_and(|code| TOO_MANY_FILES.contains(&code));
-                    failures += usize::from(!passes);
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            },
+            }
         }
     }
     drop(listener);

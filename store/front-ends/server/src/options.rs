@@ -73,6 +73,8 @@ pub struct ServerOptions {
     pub write_budget_len_bytes: usize,
     /// The limit on client connections, which the ports of a process share, except for metrics ports.
     pub connections: Connections,
+    /// The limit for ports that only serve metrics, so that they stay reachable.
+    pub metrics_connections: Connections,
     /// The counters, which the ports of a node share.
     pub counters: Arc<Counters>,
     /// A watch stream ends if its client does not read for this time while events wait.
@@ -118,6 +120,7 @@ impl Default for ServerOptions {
             request_budget_len_bytes: 64 << 20,
             write_budget_len_bytes: 32 << 20,
             connections: Connections::default(),
+            metrics_connections: Connections::new(METRICS_CONNECTIONS_MAX),
             counters: Arc::default(),
             watch_read_timeout: Duration::from_secs(30),
             client_calls_max: 1 << 12,
@@ -142,7 +145,7 @@ impl ServerOptions {
     /// The limit on connections to this port.
     pub(crate) fn port_connections(&self) -> Connections {
         match self.port {
-            Port::Metrics => Connections::new(METRICS_CONNECTIONS_MAX),
+            Port::Metrics => self.metrics_connections.clone(),
             _ => self.connections.clone(),
         }
     }

@@ -12,6 +12,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Maximum number of handshakes on the ports for peers. Anybody who reaches a port can begin one.
+const HANDSHAKES_MAX: usize = 64;
+
 /// The settings of one node. The default has no name and no members; both are required.
 #[derive(Clone, Debug, Default)]
 pub struct NodeConfig {
@@ -55,6 +58,8 @@ pub struct NodeConfig {
     pub accepts_loss: bool,
     /// Refuses Redis commands that create more data than there is memory for. `None`: there is no limit.
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
+    /// How many files and sockets the node may open, without those of its clients. `None`: as many as it needs.
+    pub open_files_max: Option<usize>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
 }
@@ -118,6 +123,17 @@ impl NodeConfig {
             urls.for_each(|url| *url = url.replacen("http://", "https://", 1));
         }
         self
+    }
+
+    /// How many handshakes each of so many ports for peers allows at a time.
+    pub(crate) fn handshakes_max(&self, ports: usize) -> usize {
+        let all = self.open_files_max.map_or(HANDSHAKES_MAX, |files| HANDSHAKES_MAX.min(files / 8));
+        (all / ports.max(1)).max(4)
+    }
+
+    /// How many files the tables keep open, if they want so many.
+    pub(crate) fn table_files_max(&self, wanted: usize) -> usize {
+        self.open_files_max.map_or(wanted, |files| wanted.min(files * 2 / 5).max(8))
     }
 
     #[must_use]

@@ -94,7 +94,8 @@ fn hub_options(config: &NodeConfig) -> HubOptions {
 
 fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<dyn Engine>, TableError> {
     let StorageOptions { unit_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
-    let options = TableOptions { memtable_bytes, reserve_bytes, ..TableOptions::default() };
+    let max_open_files = config.table_files_max(TableOptions::default().max_open_files);
+    let options = TableOptions { memtable_bytes, reserve_bytes, max_open_files, ..TableOptions::default() };
     Ok(Arc::new(DiskEngine::new(dir, options)?))
 }
 

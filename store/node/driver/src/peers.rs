@@ -207,10 +207,15 @@ pub fn hear_peers(source: Source, default_keyspace: &Keyspace, security: &PeerSe
             tokio::task::spawn_local(read_connections(connections, accepted(None)));
         }
         Source::Ports(listeners, to_replicas) => {
+            let handshakes_max = default_keyspace.node.config.handshakes_max(listeners.len());
             for listener in listeners {
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
-                        tokio::task::spawn_local(accept_peers(listener, accepted(to_replicas.clone())));
+                        tokio::task::spawn_local(accept_peers(
+                            listener,
+                            handshakes_max,
+                            accepted(to_replicas.clone()),
+                        ));
                     }
                     Err(error) => tracing::error!(%error, "cannot listen for peers"),
                 }

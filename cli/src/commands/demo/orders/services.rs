@@ -14,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_http::JoinedStream;
+use quorate_tls::Listener;
 use quorate_types::{Bytes, Lock};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -124,10 +125,10 @@ impl Service {
 
 async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
     // When this task is aborted, the connections are closed with it.
-    let mut connections = JoinSet::new();
+    let (mut listener, mut connections) = (Listener::new(listener), JoinSet::new());
     loop {
         tokio::select! {
-            Ok((socket, _)) = listener.accept() => {
+            (socket, _) = listener.next() => {
                 let state = state.clone();
                 connections.spawn(async move {
                     let service = service_fn(|request| answer(&state, request));

@@ -20,6 +20,8 @@ type Apply = fn(&Port, u64);
 enum Change {
     /// A number.
     Number(Apply),
+    /// A number of clients, each of which needs a file descriptor.
+    Clients(Apply),
     /// A number of bytes.
     Size(Apply),
     /// Which changes of keys are published, on all nodes.
@@ -88,7 +90,7 @@ static SETTINGS: [Setting; 35] = [
     setting("list-max-ziplist-size", fixed::<-2>, Change::Layout),
     setting("lua-time-limit", fixed::<5000>, Change::Never),
     setting("maxclients", |state, _| changeable(state).clients_max.load(Ordering::Relaxed).to_string(),
-        Change::Number(|port, value| port.changeable.clients_max.store(usize::try_from(value).unwrap_or(usize::MAX), Ordering::Relaxed))),
+        Change::Clients(|port, value| port.changeable.clients_max.store(usize::try_from(value).unwrap_or(usize::MAX), Ordering::Relaxed))),
     setting("maxmemory", |state, _| state.port.config.memory.max().to_string(),
         Change::Size(|port, value| port.config.memory.set_max(value))),
     setting("maxmemory-policy", |state, facts| facts.eviction_policy(state.database).to_owned(), Change::Refused(DECLARED)),
@@ -157,7 +159,7 @@ pub(crate) fn set(
             parse_integer(value)
                 .ok_or_else(|| refused(setting, "argument couldn't be parsed into an integer"))?;
         } else if !value.eq_ignore_ascii_case((setting.value)(state, facts).as_bytes()) {
-            changes.push(number(setting, value)?);
+            changes.push(number(&state.port, setting, value)?);
         }
     }
     for (apply, number) in changes {
@@ -167,7 +169,7 @@ pub(crate) fn set(
 }
 
 /// How to apply a new value, and its number.
-fn number(setting: &Setting, value: &Bytes) -> Result<(Apply, u64), Reply> {
+fn number(port: &Port, setting: &Setting, value: &Bytes) -> Result<(Apply, u64), Reply> {
     match setting.change {
         Change::Layout | Change::Never | Change::Notifications => {
             Err(refused(setting, "can't set immutable config"))
@@ -176,6 +178,15 @@ fn number(setting: &Setting, value: &Bytes) -> Result<(Apply, u64), Reply> {
         Change::Size(apply) => match parse_memory_size(value) {
             Some(number) => Ok((apply, number)),
             None => Err(refused(setting, "argument must be a memory value")),
+        },
+        Change::Clients(apply) => match parse_integer(value).map(u32::try_from) {
+            Some(Ok(number)) if number as usize > port.config.open_files_max => {
+                let text = "The operating system is not able to handle the specified number of clients";
+                Err(refused(setting, &format!("{text}, try with {}", port.config.open_files_max)))
+            }
+            Some(Ok(number @ 1..)) => Ok((apply, number.into())),
+            Some(_) => Err(refused(setting, "argument must be between 1 and 4294967295 inclusive")),
+            None => Err(refused(setting, "argument couldn't be parsed into an integer")),
         },
         Change::Number(apply) => match parse_integer(value).map(u64::try_from) {
             Some(Ok(number)) => Ok((apply, number)),

@@ -8,10 +8,15 @@ use std::time::Duration;
 
 #[test]
 fn clients() {
-    let server = Server::start(Config { clients_max: 1, ..Config::default() }, None);
+    let server = Server::start(Config { clients_max: 1, open_files_max: 2, ..Config::default() }, None);
     let mut first = server.connect();
     first.check("PING\r\n", "+PONG\r\n");
     assert_eq!(server.connect().rest(), "-ERR max number of clients reached\r\n");
+    let refused = "-ERR CONFIG SET failed (possibly related to argument 'maxclients') - ";
+    let too_many = "The operating system is not able to handle the specified number of clients, try with 2";
+    first.check("CONFIG SET maxclients 3\r\n", &format!("{refused}{too_many}\r\n"));
+    let none = "argument must be between 1 and 4294967295 inclusive";
+    first.check("CONFIG SET maxclients 0\r\n", &format!("{refused}{none}\r\n"));
     first.check("CONFIG SET maxclients 2\r\n", "+OK\r\n");
     let mut second = server.connect();
     second.check("PING\r\n", "+PONG\r\n");

@@ -11,7 +11,7 @@ use crate::roster::{Introduction, Roster};
 use quorate_membership::{Access, AccessRefusal, Member};
 use quorate_node::{Lane, PeerMessage};
 use quorate_recovery::Registration;
-use quorate_tls::{DiallerCertificate, Incomplete};
+use quorate_tls::{DiallerCertificate, Incomplete, Listener};
 use quorate_types::{Bytes, ClusterId, DirectoryId, GroupId, NodeId, Time};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,8 +28,6 @@ use tokio_util::bytes::BytesMut;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of handshakes at a time. A new connection then replaces the oldest one.
-const HANDSHAKES_MAX: usize = 64;
 /// Maximum number of open connections after the handshake: two per executor of each peer, and some for reconnects.
 const CONNECTIONS_MAX: usize = 1024;
 /// A connection that is silent for this long is probed, because the other node may have lost power or given it up,
@@ -87,33 +85,28 @@ where
     }
 }
 
-/// Accepts connections until the task is dropped. Must run inside a `LocalSet`.
-pub async fn accept_peers<F>(listener: TcpListener, accepted: Accepted<F>)
+/// Accepts connections until the task is dropped. Beyond `handshakes_max` handshakes at a time, a new connection
+/// replaces the oldest one. Must run inside a `LocalSet`.
+pub async fn accept_peers<F>(listener: TcpListener, handshakes_max: usize, accepted: Accepted<F>)
 where
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
 {
     let accepted = Rc::new(accepted);
-    let handshakes = Rc::new(Incomplete::new(HANDSHAKES_MAX));
+    let handshakes = Rc::new(Incomplete::new(handshakes_max));
     let permits = Rc::new(Semaphore::new(CONNECTIONS_MAX));
     let warned_at = Rc::new(Cell::new(None));
+    let mut listener = Listener::new(listener);
     loop {
-        match listener.accept().await {
-            Ok((stream, address)) => {
-                let (accepted, handshakes, permits) = (accepted.clone(), handshakes.clone(), permits.clone());
-                let warned_at = warned_at.clone();
-                tokio::task::spawn_local(async move {
-                    if let Err(error) = serve(stream, &accepted, (&handshakes, &permits)).await
-                        && may_warn(&warned_at)
-                    {
-                        tracing::warn!(%address, %error, "a connection from a peer ended");
-                    }
-                });
+        let (stream, address) = listener.next().await;
+        let (accepted, handshakes, permits) = (accepted.clone(), handshakes.clone(), permits.clone());
+        let warned_at = warned_at.clone();
+        tokio::task::spawn_local(async move {
+            if let Err(error) = serve(stream, &accepted, (&handshakes, &permits)).await
+                && may_warn(&warned_at)
+            {
+                tracing::warn!(%address, %error, "a connection from a peer ended");
             }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept connections from peers");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
+        });
     }
 }
 
@@ -186,7 +179,7 @@ enum ServeError {
     #[error("no handshake within {HANDSHAKE_TIMEOUT:?}")]
     Silent,
     #[error(
-        "closed before the handshake was complete: {HANDSHAKES_MAX} newer connections arrived in the \
+        "closed before the handshake was complete: too many newer connections arrived in the \
          meantime"
     )]
     Evicted,
