@@ -143,7 +143,7 @@ impl<L: Ledger> Blocks<L> {
         } else if path.starts_with(limits::PREFIX) {
             self.limits.answer(request).await
         } else if path.starts_with(idempotency::PREFIX) {
-            idempotency::answer(&self.keys, request).await
+            idempotency::answer(&self.keys, request, true).await
         } else if path.starts_with(sagas::PATH) {
             sagas::answer(&self.sagas, request).await
         } else {

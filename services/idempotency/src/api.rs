@@ -40,8 +40,9 @@ struct Finish {
     response: Option<Value>,
 }
 
-/// Answers a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it.
-pub async fn answer(keys: &Keys<impl Ledger>, request: &Request) -> Response {
+/// Answers a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
+/// that may not read the records learns only whether it may run the request.
+pub async fn answer(keys: &Keys<impl Ledger>, request: &Request, may_read: bool) -> Response {
     let (scope, body) = (request.uri().path(), request.body());
     let scope = scope.strip_prefix(PREFIX).unwrap_or_default();
     if scope.is_empty() || scope.contains('/') || scope.len() > KEY_LEN_MAX_BYTES {
@@ -62,7 +63,7 @@ pub async fn answer(keys: &Keys<impl Ledger>, request: &Request) -> Response {
                     "`timeout_s` can be up to 3840 (64 minutes), and `retention_s` up to 2764800 (32 days)";
                 json_error(StatusCode::BAD_REQUEST, text)
             }
-            Ok(begin) => self::begin(keys, scope, &key, &begin).await,
+            Ok(begin) => self::begin(keys, scope, &key, &begin, may_read).await,
             Err(error) => invalid(error),
         },
         Method::PUT => match serde_json::from_slice::<Finish>(body) {
@@ -76,10 +77,14 @@ pub async fn answer(keys: &Keys<impl Ledger>, request: &Request) -> Response {
     }
 }
 
-async fn begin(keys: &Keys<impl Ledger>, scope: &str, key: &str, begin: &Begin) -> Response {
+async fn begin(keys: &Keys<impl Ledger>, scope: &str, key: &str, begin: &Begin, may_read: bool) -> Response {
     match keys.begin_with(begin.times(), scope, key, &begin.fingerprint).await {
         Ok(Begun::Run(attempt)) => {
             json_response(StatusCode::OK, &json!({ "state": "run", "attempt": attempt }))
+        }
+        Ok(_) if !may_read => {
+            let text = "permission denied: this key was used before, and the user may not read its record";
+            json_error(StatusCode::FORBIDDEN, text)
         }
         Ok(Begun::Repeated(response)) => {
             json_response(StatusCode::OK, &json!({ "state": "done", "response": response.to_json() }))

@@ -109,8 +109,8 @@ impl Coordinator {
             Input::Tick => {}
             Input::Definition { definition, version } => self.definitions.add(definition, version),
             Input::Retention { time, lease } => drop(self.retention.insert(time, lease)),
-            Input::Start { request, id, definition, input } => {
-                self.on_start(now, (request, id), &definition, input, out);
+            Input::Start { request, id, definition, input, user } => {
+                self.on_start(now, (request, id, user), &definition, input, out);
             }
             Input::Operate { request, saga, revision, order } => {
                 let id = saga.id.clone();
@@ -147,13 +147,15 @@ impl Coordinator {
     fn on_start(
         &mut self,
         now: Time,
-        (request, id): (u64, Option<String>),
+        (request, id, user): (u64, Option<String>, Option<String>),
         definition: &str,
         input: Value,
         out: &mut Vec<Effect>,
     ) {
         let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
-        let is_same = |live: &&mut Live| live.is_new() && live.saga.is_started_by(definition, &input);
+        let is_same = |live: &&mut Live| {
+            live.is_new() && live.saga.user == user && live.saga.is_started_by(definition, &input)
+        };
         if let Some(live) = self.sagas.get_mut(&id).filter(is_same) {
             live.requests.push(request);
             return;
@@ -164,7 +166,8 @@ impl Coordinator {
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
             _ if self.sagas.len() >= SAGAS_MAX => Refusal::Overloaded,
             Some((version, definition)) => {
-                let saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
+                let mut saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
+                saga.user = user;
                 match Live::begin(saga, definition, request) {
                     Ok(live) => {
                         self.sagas.insert(id.clone(), live);

@@ -41,6 +41,9 @@ pub struct Saga {
     /// An operator has paused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// The user who started it, if access control was enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     pub created_at_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
@@ -146,6 +149,7 @@ impl Saga {
             next_attempt_at_ms: None,
             needs_operator: None,
             paused: false,
+            user: None,
             created_at_ms,
             ended_at_ms: None,
             notes: Vec::new(),

@@ -299,7 +299,7 @@ impl World {
             _ => "express",
         };
         let (definition, input) = (definition.to_owned(), json!({ "order": saga, "customer": saga % 2 }));
-        let input = Input::Start { request: saga as u64, id: Some(id(saga)), definition, input };
+        let input = Input::Start { request: saga as u64, id: Some(id(saga)), definition, input, user: None };
         self.after(1, Event::Input { node, life, input });
         self.after(3_000, Event::Start(saga));
     }

@@ -20,7 +20,7 @@ pub enum Input {
     /// A lease for the records of ended sagas that are kept for this time.
     Retention { time: Duration, lease: i64 },
     /// Start a saga. The response is [`Effect::Saved`] with the same number.
-    Start { request: u64, id: Option<String>, definition: String, input: Value },
+    Start { request: u64, id: Option<String>, definition: String, input: Value, user: Option<String> },
     /// Change a saga by hand. The record is the current one, whoever drives it. The response is [`Effect::Saved`].
     Operate { request: u64, saga: Saga, revision: i64, order: Order },
     /// A saga whose driver has stopped.

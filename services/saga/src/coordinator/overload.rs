@@ -66,7 +66,7 @@ impl World {
         }
         for request in 0..SAGAS {
             let (id, definition) = (Some(format!("s{request}")), "payment".to_owned());
-            let input = Input::Start { request, id, definition, input: json!({}) };
+            let input = Input::Start { request, id, definition, input: json!({}), user: None };
             world.after(Duration::from_micros(500 * request), request as usize % NODES, input);
         }
         world

@@ -97,6 +97,7 @@ impl<'a> Node<'a> {
 
     fn start(&mut self, input: Value) {
         self.step(Input::Start {
+            user: None,
             request: 1,
             id: Some("t".to_owned()),
             definition: "trip".to_owned(),
@@ -547,7 +548,7 @@ fn steps_can_run_at_the_same_time() {
 /// Starts a saga while an earlier commit is under way.
 fn start(coordinator: &mut Coordinator, request: u64, id: &str, city: &str, out: &mut Vec<Effect>) {
     let (id, definition, input) = (Some(id.to_owned()), "trip".to_owned(), json!({ "city": city }));
-    coordinator.step(Time::from_millis(1), Input::Start { request, id, definition, input }, out);
+    coordinator.step(Time::from_millis(1), Input::Start { request, id, definition, input, user: None }, out);
 }
 
 #[test]

@@ -60,6 +60,11 @@ pub async fn answer(sagas: &Sagas<impl Ledger>, request: &Request) -> Response {
         (_, ["choreographies", path @ ..]) => {
             sagas.choreographies.answer(&*sagas.ledger, path, query.has("late"), request).await
         }
+        // Filters tell what the records contain.
+        ("POST", [""]) if !sagas.may_read => json_error(
+            StatusCode::FORBIDDEN,
+            "permission denied: only users who may read sagas can select them",
+        ),
         ("PUT", ["definitions", name]) => define(sagas, name, body).await,
         ("GET", [""]) => list(sagas, &query).await.unwrap_or_else(|refusal| refusal),
         ("POST", [""]) => operate_all(sagas, &query, body).await.unwrap_or_else(|refusal| refusal),
@@ -135,6 +140,10 @@ async fn begin(
     };
     match sagas.begin(definition, id, input, wait).await {
         Ok(started) => match &started.saga {
+            Some(saga) if !sagas.may_read => {
+                let status = if saga.has_ended() { StatusCode::OK } else { StatusCode::ACCEPTED };
+                json_response(status, &json!({ "id": saga.id, "status": saga.status }))
+            }
             Some(saga) if saga.has_ended() => json_response(StatusCode::OK, saga),
             Some(saga) => json_response(StatusCode::ACCEPTED, saga),
             None => json_response(StatusCode::ACCEPTED, &json!({ "id": started.id, "status": "running" })),
@@ -279,8 +288,14 @@ async fn operate(
 
 async fn carry_out(sagas: &Sagas<impl Ledger>, id: &str, order: &Order) -> Result<Response, Response> {
     match sagas.operate(id, &Filter::default(), order).await {
-        Ok(true) => Ok(get(sagas, id).await),
+        Ok(true) if sagas.may_read => Ok(get(sagas, id).await),
+        Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
         Ok(false) => Err(json_error(StatusCode::NOT_FOUND, NO_SAGA)),
+        Err(error @ SagaError::Refused(_)) if !sagas.may_read => {
+            let text =
+                "the request was refused and changed nothing; only users who may read sagas get the reason";
+            Err(json_error(failed(&error).status(), text))
+        }
         Err(error) => Err(failed(&error)),
     }
 }

@@ -39,6 +39,7 @@ pub(crate) enum Request {
         definition: String,
         id: Option<String>,
         input: Value,
+        user: Option<String>,
         pending: Pending,
     },
     Operate {
@@ -247,9 +248,9 @@ impl<L: Ledger> Driver<L> {
         self.last_request += 1;
         let number = self.last_request;
         match request {
-            Request::Start { definition, id, input, pending } => {
+            Request::Start { definition, id, input, user, pending } => {
                 self.pending.insert(number, pending);
-                self.step(Input::Start { request: number, id, definition, input });
+                self.step(Input::Start { request: number, id, definition, input, user });
             }
             Request::Operate { saga, revision, order, pending } => {
                 self.pending.insert(number, pending);

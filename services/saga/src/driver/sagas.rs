@@ -39,12 +39,25 @@ pub struct Sagas<L> {
     pub(crate) choreographies: Arc<Choreographies>,
     requests: mpsc::Sender<Request>,
     counters: Arc<Counters>,
+    /// Who sends the requests; see [`Sagas::for_user`].
+    user: Option<String>,
+    pub(crate) may_read: bool,
+}
+
+impl<L> Sagas<L> {
+    /// A clone for the requests of a user. Sagas record who started them. If the user may not read sagas, responses of
+    /// the [API](super::api) contain nothing of their records.
+    #[must_use]
+    pub fn for_user(&self, user: Option<String>, may_read: bool) -> Self {
+        let (ledger, choreographies) = (self.ledger.clone(), self.choreographies.clone());
+        let (requests, counters) = (self.requests.clone(), self.counters.clone());
+        Sagas { ledger, choreographies, requests, counters, user, may_read }
+    }
 }
 
 impl<L> Clone for Sagas<L> {
     fn clone(&self) -> Self {
-        let (ledger, choreographies) = (self.ledger.clone(), self.choreographies.clone());
-        Sagas { ledger, choreographies, requests: self.requests.clone(), counters: self.counters.clone() }
+        self.for_user(self.user.clone(), self.may_read)
     }
 }
 
@@ -125,7 +138,14 @@ impl<L: Ledger> Sagas<L> {
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().name("sagas".to_owned()).spawn(move || runtime.block_on(engine.run()))?;
-        Ok(Sagas { ledger, choreographies: Arc::new(Choreographies::new()), requests, counters })
+        Ok(Sagas {
+            ledger,
+            choreographies: Arc::new(Choreographies::new()),
+            requests,
+            counters,
+            user: None,
+            may_read: true,
+        })
     }
 
     #[must_use]
@@ -196,7 +216,9 @@ impl<L: Ledger> Sagas<L> {
             // It may have been started before the definition changed.
             Some(refusal @ (Refusal::Exists | Refusal::NoValue(_))) => {
                 let saga = self.get(&id).await?;
-                if !saga.as_ref().is_some_and(|saga| saga.is_started_by(definition, &input)) {
+                // Otherwise, a user could find the input of another one's saga by trying.
+                let saga = saga.filter(|saga| self.may_read || saga.user == self.user);
+                if !saga.is_some_and(|saga| saga.is_started_by(definition, &input)) {
                     return Err(refusal.into());
                 }
             }
@@ -224,8 +246,9 @@ impl<L: Ledger> Sagas<L> {
         let ((saved, is_saved), (ended, end)) = (oneshot::channel(), oneshot::channel());
         let (definition, input) = (definition.to_owned(), input.clone());
         let pending = Pending { saved, ended: waits.then_some(ended) };
-        let (id, refusal) =
-            self.exchange(Request::Start { definition, id, input, pending }, is_saved).await?;
+        let (id, refusal) = self
+            .exchange(Request::Start { definition, id, input, user: self.user.clone(), pending }, is_saved)
+            .await?;
         Ok(Sent { id, refusal, end })
     }
 

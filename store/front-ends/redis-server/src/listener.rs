@@ -1,7 +1,7 @@
 //! A port: accepts connections and assigns each one to a thread.
 
 use crate::config::Config;
-use crate::connection::Connection;
+use crate::connection::{Connection, forget_tracked_keys};
 use crate::port::Port;
 use crate::state::ConnectionState;
 use crate::store::{Client, Store};
@@ -59,6 +59,7 @@ pub async fn serve<S: Store>(
             () = &mut shutdown => break,
             () = store.rules_changed(rules) => {
                 rules = store.rules_revision();
+                forget_tracked_keys(&store);
                 port.clients.end(|connected| {
                     let login = connected.seen().login.clone();
                     login.is_some_and(|login| !store.accepts(&login))

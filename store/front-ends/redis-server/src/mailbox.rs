@@ -21,6 +21,9 @@ const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
 /// What a message needs in the queue besides its content.
 const ENTRY_LEN_BYTES: usize = size_of::<Bytes>();
 
+/// How a message about changed keys starts.
+const INVALIDATION: &[u8] = b">2\r\n$10\r\ninvalidate\r\n";
+
 /// The ids are unique among the subscribers of all ports.
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -83,6 +86,18 @@ impl Mailbox {
             self.filled.notify_one();
         } else {
             queue.messages = VecDeque::new();
+        }
+    }
+
+    /// Replaces the waiting messages about changed keys by one about all keys, because the user may no longer read them.
+    pub(crate) fn hide_invalidated_keys(&self) {
+        let mut queue = self.queue.hold();
+        let count = queue.messages.len();
+        queue.messages.retain(|message| !message.starts_with(INVALIDATION));
+        if queue.messages.len() < count {
+            queue.len_bytes = queue.messages.iter().map(|message| message.len() + ENTRY_LEN_BYTES).sum();
+            drop(queue);
+            self.invalidate(None);
         }
     }
 

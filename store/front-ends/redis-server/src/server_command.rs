@@ -3,10 +3,11 @@
 //! They have the same columns as the data commands in `quorate-redis-data`. A command with subcommands has an entry,
 //! and each subcommand has one with both names: `client|kill`.
 
+use crate::commands::pubsub::VisibleTopics;
 use crate::facts::Facts;
 use crate::state::ConnectionState;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Broker, Kind};
+use quorate_redis_data::pubsub::Kind;
 use quorate_resp::Reply;
 
 /// The flags in `COMMAND INFO`, one bit each.
@@ -70,7 +71,7 @@ pub(crate) enum Run {
     /// Also uses the state of the node.
     Informed(fn(&ConnectionState, &Facts, &[Bytes]) -> Reply),
     /// Uses the subscriptions of the cluster.
-    Subscribed(fn(&Broker, &[Bytes]) -> Reply),
+    Subscribed(fn(&VisibleTopics<'_>, &[Bytes]) -> Reply),
     /// Subscribes to topics of this kind,
     Subscribe(Kind),
     /// ends these subscriptions,

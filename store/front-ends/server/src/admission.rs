@@ -11,9 +11,10 @@
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
 use crate::access::{Caller, Right, rights};
-use crate::call::Rpc;
+use crate::call::{KEYSPACE, Rpc};
 use crate::counters::Method;
 use crate::error;
+use crate::passwords::PASSWORD_TIMEOUT;
 use crate::secure::PeerIdentity;
 use crate::server::Server;
 use base64::Engine;
@@ -22,14 +23,12 @@ use http::{Extensions, HeaderMap, header};
 use quorate_driver::Freshness;
 use quorate_kv::{Auth, Need};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use tonic::Status;
 
 const TOKEN: &str = "token";
 const BEARER: &str = "Bearer ";
 const BASIC: &str = "Basic ";
-/// How long a password may wait for its check.
-const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads a call's metadata and authenticates the caller. `extensions` has the identity of the peer; the JSON API has
 /// none to pass on.
@@ -37,6 +36,30 @@ const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// The status for the client, for example if it may not call `method`.
 pub(crate) async fn authorize(
+    server: Arc<Server>,
+    method: Method,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Rpc, Status> {
+    let is_user = |server: &Server| may(server, (headers, extensions), Right::User.needs());
+    if headers.contains_key(KEYSPACE) && !is_user(&server) {
+        // A stranger gets the same response for all keyspaces, whether they exist or not.
+        let mut plain = headers.clone();
+        plain.remove(KEYSPACE);
+        let call = admit(server.clone(), method, &plain, extensions).await?;
+        if rights::of(method) == Right::Open {
+            return Ok(call);
+        }
+        // Meanwhile, this node may have learned of a new user.
+        if !is_user(&server) {
+            return Err(error::invalid_token());
+        }
+    }
+    admit(server, method, headers, extensions).await
+}
+
+/// Like [`authorize`], but its errors describe the keyspace of the call.
+async fn admit(
     server: Arc<Server>,
     method: Method,
     headers: &HeaderMap,
@@ -92,7 +115,7 @@ pub(crate) async fn may_see_cluster(server: &Server, headers: &HeaderMap, extens
     };
     let view = server.default_keyspace().keyspace.local_view();
     let hash = view.auth().user(&name).and_then(|user| user.password_hash.clone());
-    let checked = server.passwords.matches((&name, server.address), password, hash, PASSWORD_TIMEOUT);
+    let checked = server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT);
     !view.auth().is_enabled() || checked.await.unwrap_or(false)
 }
 
@@ -108,6 +131,13 @@ pub(crate) fn may(
     let caller = identify(server, certificate, token(headers), view.auth());
     let by = caller.map(|caller| caller.map(|caller| caller.by(view.auth())));
     by.is_ok_and(|by| view.permit(by.as_ref(), needs).is_ok())
+}
+
+/// The name of the user who sends an HTTP request, if access control is enabled.
+pub(crate) fn user(server: &Server, (headers, extensions): (&HeaderMap, &Extensions)) -> Option<String> {
+    let view = server.default_keyspace().keyspace.local_view();
+    let certificate = extensions.get().and_then(|PeerIdentity(name)| name.as_deref());
+    identify(server, certificate, token(headers), view.auth()).ok()?.map(|caller| caller.name)
 }
 
 /// The user of the token or certificate, if access control is enabled.

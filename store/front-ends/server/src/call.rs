@@ -29,7 +29,7 @@ use quorate_types::{LogIndex, Revision, SessionId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const KEYSPACE: &str = "quorate-keyspace";
+pub(crate) const KEYSPACE: &str = "quorate-keyspace";
 const CONSISTENCY: &str = "quorate-consistency";
 const HAS_LEADER: &str = "hasleader";
 const API_VERSION: &str = "client-api-version";

@@ -36,6 +36,8 @@ pub(crate) struct Connection {
     shared: Arc<Shared>,
     stalled: watch::Sender<bool>,
     pub(crate) answers: Answers,
+    /// See [`Claim`](crate::passwords::Claim).
+    pub(crate) login_attempts: AtomicU64,
 }
 
 /// The responses on a connection that count against a budget.
@@ -64,7 +66,12 @@ impl Connections {
         let more = |open| (open < shared.max).then_some(open + 1);
         if shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok() {
             let (shared, stalled) = (shared.clone(), watch::Sender::new(false));
-            return Some(Connection { shared, stalled, answers: Answers::default() });
+            return Some(Connection {
+                shared,
+                stalled,
+                answers: Answers::default(),
+                login_attempts: AtomicU64::new(0),
+            });
         }
         shared.refused.fetch_add(1, Ordering::Relaxed);
         if let Some(suppressed) = shared.warnings.take() {

@@ -1,15 +1,15 @@
 //! Passwords, which are expensive to check, so that guessing them is expensive, too.
 //!
-//! **Problem.** A client that sends wrong passwords must not delay other calls or correct logins. **Idea.** Passwords
-//! are hashed on threads for blocking work, [`HASHING`] at a time. Waiting clients take turns by address, and those of
-//! an address by user; its users share [`USER_TURNS`] turns, so that guesses for thousands of names are not thousands
-//! of turns. None gets two turns at once. Within a turn, the newest request is first: hundreds of guesses that wait do
-//! not delay a user who logs in from the same address. Recent results are cached: a client that logs in again does not
-//! wait, and a client that repeats a wrong password costs nothing.
+//! **Problem.** A client that sends wrong passwords must not delay other calls or correct logins, not even those from
+//! its own address. **Idea.** Passwords are hashed on threads for blocking work, [`HASHING`] at a time. Addresses take
+//! turns, and so do the queues of an address. Each user name has two queues: one for the first attempt of a connection,
+//! and one for connections with an attempt that has not succeeded. A name without a user waits as long as others, but
+//! uses no thread that others wait for. So guesses for thousands of names delay nobody. A password that was right from an
+//! address needs no turn there again, on any port.
 //!
-//! **Invariants.** A name without a user costs as much time as a wrong password, so nobody learns which users exist.
-//! Passwords are neither logged nor stored. The cache has an HMAC of the password and its bcrypt hash, with a random
-//! key of this process. So a new password invalidates the old one.
+//! **Invariants.** No request overtakes another one in its queue. A name without a user takes as long as a wrong
+//! password. Passwords are neither logged nor stored. The cache has an HMAC of the address, the password and its bcrypt
+//! hash, with a random key of this process. So a new password invalidates the old one.
 
 use crate::budget::{Budget, Permit};
 use crate::client::{ClientId, Origin};
@@ -20,28 +20,52 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::{Duration, Instant};
 use tonic::Status;
 
+/// How long a password may wait for its turn, if its request has no deadline.
+pub(crate) const PASSWORD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of passwords that are hashed concurrently.
 const HASHING: usize = 2;
-/// How many turns the users of an address share.
-const USER_TURNS: u64 = 16;
 /// bcrypt's limit.
 const PASSWORD_LEN_MAX_BYTES: usize = 72;
 /// The size of the cache,
-const REMEMBERED_MAX: usize = 8192;
-/// and how long an entry is valid.
-const REMEMBERED_TIME: Duration = Duration::from_secs(5 * 60);
+const REMEMBERED_MAX: usize = 16_384;
+/// and how long an entry is valid after its last use.
+const REMEMBERED_TIME: Duration = Duration::from_hours(24);
 /// The turn for setting passwords, which only authenticated users do.
 const SETTING: ClientId = ClientId { origin: Origin::Certificate(0), number: 0 };
+
+/// The cache of all ports.
+static CACHE: LazyLock<Arc<Cache>> = LazyLock::new(|| Arc::new(Cache::new()));
 
 pub(crate) struct Passwords {
     cost: u32,
     turns: Budget,
-    /// Hashes users to turns.
+    /// Numbers the queues.
     hasher: RandomState,
+    /// The queues in use. Only the first request of each one waits for a turn.
+    queues: Mutex<HashMap<u64, Weak<Queue>>>,
+    /// How long the last check took, in nanoseconds.
+    took_ns: Arc<AtomicU64>,
+    cache: Arc<Cache>,
+}
+
+type Queue = tokio::sync::Mutex<()>;
+
+/// Who tries to log in.
+#[derive(Clone, Copy)]
+pub(crate) struct Claim<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) address: IpAddr,
+    /// How many attempts on this connection have not succeeded, or not yet.
+    pub(crate) attempts: &'a AtomicU64,
+}
+
+/// The results of recent checks.
+struct Cache {
     key: hmac::Key,
     checked: Mutex<HashMap<Digest, Checked>>,
 }
@@ -63,86 +87,143 @@ impl Checked {
 impl Passwords {
     /// Hashes with this cost, an exponent of two.
     pub(crate) fn new(cost: u32) -> Self {
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
         Passwords {
             cost,
-            turns: Budget::newest_first(HASHING),
+            turns: Budget::new(HASHING),
             hasher: RandomState::new(),
-            key: key.expect("the operating system provides random numbers"),
-            checked: Mutex::default(),
+            queues: Mutex::default(),
+            took_ns: Arc::default(),
+            cache: CACHE.clone(),
         }
     }
 
-    /// Hashes a password.
+    /// Hashes a password that a client at `address` sets.
     ///
     /// # Errors
     /// If the password is too long or the member is overloaded.
-    pub(crate) async fn hash(&self, password: String, timeout: Duration) -> Result<Bytes, Status> {
+    pub(crate) async fn hash(
+        &self,
+        password: String,
+        address: IpAddr,
+        timeout: Duration,
+    ) -> Result<Bytes, Status> {
         if password.len() > PASSWORD_LEN_MAX_BYTES {
             return Err(Status::invalid_argument(format!(
                 "etcdserver: a password must not be longer than {PASSWORD_LEN_MAX_BYTES} bytes"
             )));
         }
         let cost = self.cost;
-        let turn = self.turn(SETTING, timeout).await?;
-        let hashed = work(turn, move || bcrypt::hash(password.as_bytes(), cost)).await?;
+        let turn = tokio::time::timeout(timeout, self.turns.take(SETTING, 1)).await;
+        let (turn, copy) = (turn.map_err(|_| error::overloaded())?, password.clone());
+        let hashed = work(turn, move || bcrypt::hash(copy.as_bytes(), cost)).await?;
         let hashed = hashed
             .map_err(|failure| Status::internal(format!("the password cannot be hashed: {failure}")))?;
+        self.cache.remember(self.cache.digest(address, &password, hashed.as_bytes()), true);
         Ok(hashed.into())
     }
 
-    /// Checks whether `password` matches the hash. A client at `address` uses it to log in as `user`. Without a hash,
-    /// there is no such user, or it has no password.
+    /// Checks whether `password` matches the hash. Without a hash, there is no such user, or it has no password.
     ///
     /// # Errors
     /// If the member is overloaded.
     pub(crate) async fn matches(
         &self,
-        (user, address): (&str, IpAddr),
+        claim: Claim<'_>,
         password: String,
         hash: Option<Bytes>,
         timeout: Duration,
     ) -> Result<bool, Status> {
+        let is_first = claim.attempts.fetch_add(1, Ordering::Relaxed) == 0;
         if password.len() > PASSWORD_LEN_MAX_BYTES {
             return Ok(false);
         }
         // No hash begins with a zero.
         let digest = match &hash {
-            Some(hash) => self.digest(&password, hash),
-            None => self.digest(&password, &[b"\0", user.as_bytes()].concat()),
+            Some(hash) => self.cache.digest(claim.address, &password, hash),
+            None => self.cache.digest(claim.address, &password, &[b"\0", claim.user.as_bytes()].concat()),
         };
-        if let Some(is_right) = self.recall(&digest) {
-            return Ok(is_right);
-        }
-        let turn = self.turn(self.client(user, address), timeout).await?;
-        if let Some(is_right) = self.recall(&digest) {
-            // Another call has found the result while this one waited.
-            return Ok(is_right);
-        }
-        let cost = self.cost;
-        let is_right = work(turn, move || {
-            let Some(hash) = hash else {
-                let _ = black_box(bcrypt::hash_with_salt(password.as_bytes(), cost, [0; 16]));
-                return false;
-            };
-            let hash = str::from_utf8(&hash).unwrap_or_default();
-            bcrypt::verify(password.as_bytes(), hash).unwrap_or(false)
-        });
-        let is_right = is_right.await?;
-        self.remember(digest, is_right);
+        let is_right = match self.cache.recall(&digest) {
+            Some(is_right) => is_right,
+            None => {
+                let checked = self.check(self.client(claim, is_first), digest, password, hash);
+                tokio::time::timeout(timeout, checked).await.map_err(|_| error::overloaded())??
+            }
+        };
+        claim.attempts.fetch_sub(is_right.into(), Ordering::Relaxed);
         Ok(is_right)
     }
 
-    fn client(&self, user: &str, address: IpAddr) -> ClientId {
-        ClientId { origin: address.into(), number: self.hasher.hash_one(user) % USER_TURNS }
+    /// Checks a password when it is its turn, and remembers the result.
+    async fn check(
+        &self,
+        client: ClientId,
+        digest: Digest,
+        password: String,
+        hash: Option<Bytes>,
+    ) -> Result<bool, Status> {
+        let queue = self.queue(client.number);
+        let _first = queue.lock().await;
+        if let Some(is_right) = self.cache.recall(&digest) {
+            // Another call has found the result while this one waited.
+            return Ok(is_right);
+        }
+        let (turn, has_waited) = match self.turns.take_now(client, 1) {
+            Some(turn) => (turn, false),
+            None => (self.turns.take(client, 1).await, true),
+        };
+        if hash.is_none() && has_waited {
+            drop(turn);
+            tokio::time::sleep(Duration::from_nanos(self.took_ns.load(Ordering::Relaxed))).await;
+            self.cache.remember(digest, false);
+            return Ok(false);
+        }
+        let (cost, took_ns, cache) = (self.cost, self.took_ns.clone(), self.cache.clone());
+        // The result is remembered even if the call has ended, so that its next attempt succeeds.
+        work(turn, move || {
+            let start = Instant::now();
+            let is_right = verify(&password, hash.as_deref(), cost);
+            took_ns.store(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+            cache.remember(digest, is_right);
+            is_right
+        })
+        .await
     }
 
-    async fn turn(&self, of: ClientId, timeout: Duration) -> Result<Permit, Status> {
-        tokio::time::timeout(timeout, self.turns.take(of, 1)).await.map_err(|_| error::overloaded())
+    fn client(&self, claim: Claim<'_>, is_first: bool) -> ClientId {
+        let origin: Origin = claim.address.into();
+        ClientId { origin, number: self.hasher.hash_one((origin, claim.user, is_first)) }
     }
 
-    fn digest(&self, password: &str, hash: &[u8]) -> Digest {
+    /// The queue with this number. The limits on connections and calls bound the number of queues.
+    fn queue(&self, number: u64) -> Arc<Queue> {
+        let mut queues = self.queues.hold();
+        if let Some(queue) = queues.get(&number).and_then(Weak::upgrade) {
+            return queue;
+        }
+        if queues.len() == queues.capacity() {
+            queues.retain(|_, queue| queue.strong_count() > 0);
+            let count = queues.len();
+            queues.reserve(count);
+        }
+        let queue = Arc::default();
+        queues.insert(number, Arc::downgrade(&queue));
+        queue
+    }
+}
+
+impl Cache {
+    fn new() -> Cache {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
+        Cache { key: key.expect("the operating system provides random numbers"), checked: Mutex::default() }
+    }
+
+    /// It includes the address, because a client can try passwords against the cache without waiting for turns.
+    fn digest(&self, address: IpAddr, password: &str, hash: &[u8]) -> Digest {
         let mut context = hmac::Context::with_key(&self.key);
+        context.update(&match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
+            IpAddr::V6(address) => address.octets(),
+        });
         context.update(&(hash.len() as u64).to_le_bytes());
         context.update(hash);
         context.update(password.as_bytes());
@@ -152,7 +233,10 @@ impl Passwords {
     }
 
     fn recall(&self, digest: &Digest) -> Option<bool> {
-        self.checked.hold().get(digest).filter(|checked| checked.is_recent()).map(|checked| checked.is_right)
+        let mut all = self.checked.hold();
+        let checked = all.get_mut(digest).filter(|checked| checked.is_recent())?;
+        checked.at = Instant::now();
+        Some(checked.is_right)
     }
 
     fn remember(&self, digest: Digest, is_right: bool) {
@@ -165,6 +249,15 @@ impl Passwords {
             checked.insert(digest, Checked { at: Instant::now(), is_right });
         }
     }
+}
+
+/// Whether the password has this hash. Without a hash, it takes as long.
+fn verify(password: &str, hash: Option<&[u8]>, cost: u32) -> bool {
+    let Some(hash) = hash else {
+        let _ = black_box(bcrypt::hash_with_salt(password.as_bytes(), cost, [0; 16]));
+        return false;
+    };
+    bcrypt::verify(password.as_bytes(), str::from_utf8(hash).unwrap_or_default()).unwrap_or(false)
 }
 
 /// Runs the work on a thread for blocking work. It keeps the turn until the work is done, even if its call has ended.
@@ -186,107 +279,125 @@ pub(crate) fn is_hash(text: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Passwords, REMEMBERED_MAX, is_hash};
-    use quorate_types::{Bytes, Lock};
-    use std::net::{IpAddr, Ipv4Addr};
-    use std::task::{Context, Waker};
-    use std::time::Duration;
+    use super::*;
+    use futures_util::FutureExt;
+    use futures_util::future::{join_all, select_all};
+    use std::net::Ipv4Addr;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const PATIENCE: Duration = Duration::from_secs(600);
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+    const GUESSES: usize = 100;
 
-    async fn matches(passwords: &Passwords, user: &str, password: &str, hash: &Bytes) -> bool {
-        let checked = passwords.matches((user, HERE), password.to_owned(), Some(hash.clone()), PATIENCE);
-        checked.await.unwrap()
+    /// With a cache of its own, and the hash of `secret`, which was set elsewhere.
+    async fn passwords() -> (Passwords, Bytes) {
+        let passwords = Passwords { cache: Arc::new(Cache::new()), ..Passwords::new(4) };
+        let hash = passwords.hash("secret".into(), ELSEWHERE, PATIENCE).await.unwrap();
+        (passwords, hash)
+    }
+
+    /// An attempt from here, on a connection with so many failed ones.
+    async fn attempt(
+        all: &Passwords,
+        (user, failed): (String, u64),
+        text: String,
+        hash: Option<&Bytes>,
+    ) -> bool {
+        let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
+        all.matches(claim, text, hash.cloned(), PATIENCE).await.unwrap()
+    }
+
+    async fn login(passwords: &Passwords, password: &str, hash: &Bytes) -> bool {
+        attempt(passwords, ("ann".to_owned(), 0), password.to_owned(), Some(hash)).await
+    }
+
+    /// Takes all threads.
+    fn occupy(passwords: &Passwords) -> Permit {
+        passwords.turns.charge(SETTING, HASHING as u64)
     }
 
     #[tokio::test]
     async fn a_password_matches_its_own_hash_only() {
-        let passwords = Passwords::new(4);
-        let hash = passwords.hash("secret".into(), PATIENCE).await.unwrap();
+        let (passwords, hash) = passwords().await;
         assert!(is_hash(&hash) && !is_hash(b"secret"));
         for (password, expect) in [("secret", true), ("Secret", false), ("", false), ("secret", true)] {
-            assert_eq!(matches(&passwords, "ann", password, &hash).await, expect);
+            assert_eq!(login(&passwords, password, &hash).await, expect);
         }
-        let other = passwords.hash("other".into(), PATIENCE).await.unwrap();
+        let other = passwords.hash("other".into(), HERE, PATIENCE).await.unwrap();
+        assert!(!login(&passwords, "secret", &other).await, "it was right for another hash");
+        assert!(!login(&passwords, "secret", &"nonsense".into()).await);
+        assert!(passwords.hash("x".repeat(73), HERE, PATIENCE).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_password_needs_no_turn_where_it_was_right_before() {
+        let (passwords, hash) = passwords().await;
+        let busy = occupy(&passwords);
+        assert_eq!(login(&passwords, "secret", &hash).now_or_never(), None, "it is known only elsewhere");
+        drop(busy);
+        assert!(login(&passwords, "secret", &hash).await);
+        let _busy = occupy(&passwords);
+        assert_eq!(login(&passwords, "secret", &hash).now_or_never(), Some(true));
+        let attempts = AtomicU64::new(0);
+        let claim = Claim { user: "ann", address: ELSEWHERE, attempts: &attempts };
         assert!(
-            !matches(&passwords, "ann", "secret", &other).await,
-            "what was right for another hash is not for this"
+            passwords.matches(claim, "secret".into(), Some(hash), PATIENCE).now_or_never().unwrap().unwrap()
         );
-        assert!(!matches(&passwords, "ann", "secret", &"nonsense".into()).await);
-        assert!(passwords.hash("x".repeat(73), PATIENCE).await.is_err());
+        assert_eq!(attempts.into_inner(), 0, "the attempt has succeeded");
     }
 
+    /// The guesses make no progress after they have arrived, so a login behind one of them would wait for ever.
     #[tokio::test]
-    async fn wrong_passwords_keep_no_right_one_waiting() {
-        let passwords = Passwords::new(4);
-        let hash = passwords.hash("secret".into(), PATIENCE).await.unwrap();
-        assert!(matches(&passwords, "ann", "secret", &hash).await);
-        // Otherwise, the first guesses might be checked at once.
-        let _turn = passwords.turn(passwords.client("bob", HERE), PATIENCE).await;
-        let mut guesses = Vec::new();
-        for guess in 0..1000 {
-            let mut checked =
-                Box::pin(passwords.matches(("bob", HERE), guess.to_string(), Some(hash.clone()), PATIENCE));
-            assert!(checked.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            guesses.push(checked);
+    async fn a_login_overtakes_guesses_for_other_users_and_those_of_connections_that_have_failed() {
+        for (user, failed) in [("bob", 0), ("ann", 1)] {
+            let (passwords, hash) = passwords().await;
+            let busy = occupy(&passwords);
+            let guess =
+                |number: usize| attempt(&passwords, (user.into(), failed), number.to_string(), Some(&hash));
+            let mut guesses: Vec<_> = (0..=GUESSES).map(guess).map(Box::pin).collect();
+            let mut login = Box::pin(login(&passwords, "secret", &hash));
+            let (earlier, later) = guesses.split_at_mut(GUESSES / 2);
+            assert!(select_all(earlier).now_or_never().is_none() && (&mut login).now_or_never().is_none());
+            assert!(select_all(later).now_or_never().is_none());
+            drop(busy);
+            assert!(login.await);
         }
-        assert!(matches(&passwords, "eve", "secret", &hash).await, "remembered, so nobody hashes anything");
-        let turn = |user: &str| passwords.client(user, HERE);
-        let other = (0..).map(|number| number.to_string()).find(|user| turn(user) != turn("bob")).unwrap();
-        assert!(!matches(&passwords, &other, "new", &hash).await, "another user's turn comes first");
     }
 
     #[tokio::test]
-    async fn an_unknown_user_takes_turns_like_everybody() {
-        let passwords = Passwords::new(4);
-        let busy =
-            [1, 2].map(|address| passwords.client("ann", IpAddr::V4(Ipv4Addr::new(10, 0, 0, address))));
-        let turns = [passwords.turn(busy[0], PATIENCE).await, passwords.turn(busy[1], PATIENCE).await];
-        let mut context = Context::from_waker(Waker::noop());
-        let mut check = |user: &'static str| {
-            let mut checked = Box::pin(passwords.matches((user, HERE), "guess".to_owned(), None, PATIENCE));
-            assert!(checked.as_mut().poll(&mut context).is_pending(), "it must be hashed");
-            checked
-        };
-        let waiting = [check("nobody"), check("no one")];
-        drop(turns);
-        // If both have the same turn, the newest one comes first.
-        for is_right in futures_util::future::join_all(waiting).await {
-            assert!(!is_right.unwrap());
-        }
-        let _busy = [passwords.turn(busy[0], PATIENCE).await, passwords.turn(busy[1], PATIENCE).await];
-        let checked = passwords.matches(("nobody", HERE), "guess".to_owned(), None, PATIENCE);
-        assert!(!checked.await.unwrap(), "remembered for this user");
-        drop(check("another"));
+    async fn later_guesses_for_the_same_user_do_not_overtake_a_login() {
+        let (passwords, hash) = passwords().await;
+        let busy = occupy(&passwords);
+        let mut first = Box::pin(login(&passwords, "secret", &hash));
+        let mut guesses: Vec<_> = ["a", "b"].map(|guess| Box::pin(login(&passwords, guess, &hash))).into();
+        assert!((&mut first).now_or_never().is_none() && select_all(&mut guesses).now_or_never().is_none());
+        drop(busy);
+        assert!(first.await);
     }
 
-    #[tokio::test]
-    async fn a_login_overtakes_guesses_for_the_same_user() {
-        let passwords = Passwords::new(4);
-        let hash = passwords.hash("secret".into(), PATIENCE).await.unwrap();
-        let turn = passwords.turn(passwords.client("ann", HERE), PATIENCE).await;
-        let check =
-            |password: String| passwords.matches(("ann", HERE), password, Some(hash.clone()), PATIENCE);
-        let wait = |password: String| {
-            let mut checked = Box::pin(check(password));
-            assert!(checked.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            checked
-        };
-        let _guesses: Vec<_> = (0..100).map(|guess| wait(guess.to_string())).collect();
-        let login = wait("secret".into());
-        drop(turn);
-        // The guesses make no progress meanwhile, so it would wait for ever behind one of them.
-        assert!(login.await.unwrap());
+    #[tokio::test(start_paused = true)]
+    async fn unknown_users_wait_like_others_but_use_no_thread_that_others_wait_for() {
+        let (passwords, _) = passwords().await;
+        let took = Duration::from_secs(7);
+        passwords.took_ns.store(took.as_secs() * 1_000_000_000, Ordering::Relaxed);
+        let (busy, start) = (occupy(&passwords), tokio::time::Instant::now());
+        let guess = |number: usize| attempt(&passwords, (number.to_string(), 0), "guess".into(), None);
+        let mut guesses: Vec<_> = (0..GUESSES).map(guess).map(Box::pin).collect();
+        assert!(select_all(&mut guesses).now_or_never().is_none());
+        drop(busy);
+        assert_eq!(join_all(guesses).await, [false; GUESSES]);
+        // The clock is paused, and moves only when all wait for it.
+        assert_eq!(start.elapsed().as_secs(), took.as_secs());
+        assert_eq!(passwords.took_ns.load(Ordering::Relaxed), 7_000_000_000, "nothing was hashed");
     }
 
     #[test]
     fn guesses_do_not_push_out_what_is_right() {
-        let passwords = Passwords::new(4);
-        let digest = |number: usize| passwords.digest(&number.to_string(), b"");
-        passwords.remember(digest(0), true);
-        (1..=2 * REMEMBERED_MAX).for_each(|number| passwords.remember(digest(number), false));
-        assert_eq!(passwords.recall(&digest(0)), Some(true));
-        assert!(passwords.checked.hold().len() <= REMEMBERED_MAX);
+        let cache = Cache::new();
+        let digest = |number: usize| cache.digest(HERE, &number.to_string(), b"");
+        cache.remember(digest(0), true);
+        (1..=2 * REMEMBERED_MAX).for_each(|number| cache.remember(digest(number), false));
+        assert_eq!(cache.recall(&digest(0)), Some(true));
+        assert!(cache.checked.hold().len() <= REMEMBERED_MAX);
     }
 }

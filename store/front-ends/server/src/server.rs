@@ -10,7 +10,7 @@ use crate::leadership::Leadership;
 use crate::limits::NodeLimits;
 use crate::options::ServerOptions;
 use crate::overviews::Overviews;
-use crate::passwords::Passwords;
+use crate::passwords::{Claim, Passwords};
 use crate::redis::RedisStore;
 use crate::renewals::Renewals;
 use crate::sagas::NodeLedger;
@@ -211,6 +211,11 @@ impl Server {
     /// All keyspaces with their names.
     pub(crate) fn keyspaces(&self) -> impl Iterator<Item = (&str, &Arc<Served>)> {
         self.keyspaces.iter().map(|(name, served)| (name.as_str(), served))
+    }
+
+    /// The client of this connection tries to log in as `user`.
+    pub(crate) fn claim<'a>(&'a self, user: &'a str) -> Claim<'a> {
+        Claim { user, address: self.address, attempts: &self.connection.login_attempts }
     }
 
     /// Raised when the server must stop.

@@ -1,10 +1,23 @@
-//! `PUBSUB`: the topics with subscribers on all nodes.
+//! `PUBSUB`: the topics with subscribers on all nodes. A user sees only those that it may subscribe to.
 
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Kind, Topic};
 use quorate_resp::{Reply, glob_matches};
 
-fn names(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {
+/// The topics that the user of a connection may see.
+pub(crate) struct VisibleTopics<'a> {
+    pub(crate) broker: &'a Broker,
+    pub(crate) may_see: &'a dyn Fn(&Topic) -> bool,
+}
+
+impl VisibleTopics<'_> {
+    fn names(&self, kind: Kind) -> impl Iterator<Item = &Bytes> {
+        let names = self.broker.topics(kind).map(|(name, _)| name);
+        names.filter(move |name| (self.may_see)(&Topic { kind, name: (*name).clone() }))
+    }
+}
+
+fn names(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
     let pattern = match &arguments[2..] {
         [] => None,
         [pattern] => Some(pattern),
@@ -16,34 +29,35 @@ fn names(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {
         }
     };
     let is_wanted = |name: &Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
-    let names = broker.topics(kind).map(|(name, _)| name).filter(|name| is_wanted(name));
+    let names = topics.names(kind).filter(|name| is_wanted(name));
     Reply::Array(names.cloned().map(Reply::Bulk).collect())
 }
 
-fn counts(broker: &Broker, kind: Kind, arguments: &[Bytes]) -> Reply {
+fn counts(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
     let count = |name: &Bytes| {
-        let count = broker.subscribers(&Topic { kind, name: name.clone() });
+        let topic = Topic { kind, name: name.clone() };
+        let count = if (topics.may_see)(&topic) { topics.broker.subscribers(&topic) } else { 0 };
         [Reply::Bulk(name.clone()), Reply::count(count)]
     };
     Reply::Array(arguments[2..].iter().flat_map(count).collect())
 }
 
-pub(crate) fn channels(broker: &Broker, arguments: &[Bytes]) -> Reply {
-    names(broker, Kind::Channel, arguments)
+pub(crate) fn channels(topics: &VisibleTopics<'_>, arguments: &[Bytes]) -> Reply {
+    names(topics, Kind::Channel, arguments)
 }
 
-pub(crate) fn shardchannels(broker: &Broker, arguments: &[Bytes]) -> Reply {
-    names(broker, Kind::ShardChannel, arguments)
+pub(crate) fn shardchannels(topics: &VisibleTopics<'_>, arguments: &[Bytes]) -> Reply {
+    names(topics, Kind::ShardChannel, arguments)
 }
 
-pub(crate) fn numsub(broker: &Broker, arguments: &[Bytes]) -> Reply {
-    counts(broker, Kind::Channel, arguments)
+pub(crate) fn numsub(topics: &VisibleTopics<'_>, arguments: &[Bytes]) -> Reply {
+    counts(topics, Kind::Channel, arguments)
 }
 
-pub(crate) fn shardnumsub(broker: &Broker, arguments: &[Bytes]) -> Reply {
-    counts(broker, Kind::ShardChannel, arguments)
+pub(crate) fn shardnumsub(topics: &VisibleTopics<'_>, arguments: &[Bytes]) -> Reply {
+    counts(topics, Kind::ShardChannel, arguments)
 }
 
-pub(crate) fn numpat(broker: &Broker, _: &[Bytes]) -> Reply {
-    Reply::count(broker.topics(Kind::Pattern).count())
+pub(crate) fn numpat(topics: &VisibleTopics<'_>, _: &[Bytes]) -> Reply {
+    Reply::count(topics.names(Kind::Pattern).count())
 }

@@ -100,7 +100,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         self.note("exec", commands.len());
         self.show(&commands);
-        self.note_reads(&commands);
+        self.note_reads(&commands, true);
         self.specs.clear();
         self.specs.extend(commands.iter().map(Command::spec));
         let started_at = Instant::now();

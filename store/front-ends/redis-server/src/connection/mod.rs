@@ -11,6 +11,7 @@ mod subscriptions;
 mod tracking;
 mod waiting;
 
+use crate::commands::pubsub::VisibleTopics;
 use crate::commands::{absent, client, cluster, config, is};
 use crate::failure::CommandFailure;
 use crate::held::Held;
@@ -29,6 +30,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 use subscriptions::Subscriptions;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+pub(crate) use tracking::forget_tracked_keys;
 
 /// The maximum number of commands in a batch.
 const BATCH_MAX: usize = 1024;
@@ -288,7 +291,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 let facts = self.store.facts(self.state.database).await;
                 answer(&self.state, &facts, arguments)
             }
-            Run::Subscribed(answer) => self.store.broker(|broker| answer(broker, arguments)),
+            Run::Subscribed(answer) => self.store.broker(|broker| {
+                answer(
+                    &VisibleTopics { broker, may_see: &|topic| self.session.may_subscribe(topic) },
+                    arguments,
+                )
+            }),
             Run::Listed(answer) => answer(table::commands(), arguments),
             Run::Container => unreachable!("a container alone has too few arguments"),
             Run::Step(step) => return self.step(step, arguments).await,
@@ -373,7 +381,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         self.note(name, count);
         self.show(&self.batch);
-        self.note_reads(&self.batch);
+        self.note_reads(&self.batch, false);
         let mut batch = std::mem::take(&mut self.batch);
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.

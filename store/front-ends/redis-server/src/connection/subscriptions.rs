@@ -98,6 +98,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 self.state.is_closing = true;
                 return;
             }
+            subscriptions.mailbox.hide_invalidated_keys();
             subscriptions.rules = rules;
         }
         subscriptions.mailbox.take(&mut self.wire.output, max);

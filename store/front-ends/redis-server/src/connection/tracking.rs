@@ -2,10 +2,13 @@
 //!
 //! Messages about changed keys go through the mailbox of the connection. A key can change while a reply with its old
 //! value is on the way. So a client that caches gets all messages after the replies, not before them.
+//!
+//! **Invariant.** A client learns nothing about a key that its user may not read. Refused commands track no keys. When
+//! permissions change, the node forgets all tracked keys, and tells all clients to drop their caches.
 
 use super::Connection;
 use crate::commands::{is, syntax_error};
-use crate::store::Store;
+use crate::store::{Session, Store};
 use bytes::Bytes;
 use quorate_redis_data::Command;
 use quorate_redis_data::pubsub::{CachingClient, Subscriber};
@@ -43,13 +46,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Reply::OK
     }
 
-    /// Remembers the keys that the client is about to read.
-    pub(super) fn note_reads(&self, commands: &[Command]) {
+    /// Remembers the keys that the client is about to read. The commands of a transaction are refused together.
+    pub(super) fn note_reads(&self, commands: &[Command], is_transaction: bool) {
         let Some(subscriptions) = self.subscriptions.as_ref().filter(|_| self.state.is_caching) else {
             return;
         };
-        let mailbox = &subscriptions.mailbox;
-        for command in commands.iter().filter(|command| command.spec().only_reads()) {
+        let (mailbox, rules) = (&subscriptions.mailbox, self.store.rules_revision());
+        let is_permitted = |command: &Command| self.session.permit(command).is_ok();
+        if is_transaction && !commands.iter().all(is_permitted) {
+            return;
+        }
+        for command in commands.iter().filter(|command| command.spec().only_reads() && is_permitted(command))
+        {
             if self.store.reports_changes(command.database()) {
                 self.store.broker(|broker| broker.tracked_keys().read(mailbox.id(), command.keys()));
             } else {
@@ -57,5 +65,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 command.keys().for_each(|key| mailbox.invalidate(Some(key)));
             }
         }
+        if self.store.rules_revision() != rules {
+            forget_tracked_keys(&self.store);
+        }
     }
+}
+
+/// Permissions have changed, so clients must read their keys again.
+pub(crate) fn forget_tracked_keys(store: &impl Store) {
+    store.broker(|broker| broker.tracked_keys().changed(std::iter::once(None)));
 }

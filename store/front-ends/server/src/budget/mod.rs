@@ -77,12 +77,7 @@ struct Waiting {
 
 impl Budget {
     pub(crate) fn new(len_bytes: usize) -> Self {
-        Budget { state: Arc::new(Mutex::new(BudgetState::new(len_bytes, false))) }
-    }
-
-    /// A budget that admits the newest request of a client first.
-    pub(crate) fn newest_first(len_bytes: usize) -> Self {
-        Budget { state: Arc::new(Mutex::new(BudgetState::new(len_bytes, true))) }
+        Budget { state: Arc::new(Mutex::new(BudgetState::new(len_bytes))) }
     }
 
     /// Takes a part of the budget if it need not wait.

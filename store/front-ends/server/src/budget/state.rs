@@ -26,7 +26,6 @@ pub(super) struct BudgetState {
     pub(super) unread: BTreeMap<u64, Unread>,
     next_unread: u64,
     next_stall_check: Instant,
-    is_newest_first: bool,
 }
 
 /// The clients of one origin.
@@ -141,7 +140,7 @@ impl Clients {
 }
 
 impl BudgetState {
-    pub(super) fn new(len_bytes: usize, is_newest_first: bool) -> Self {
+    pub(super) fn new(len_bytes: usize) -> Self {
         let all_len_bytes = (len_bytes as u64).clamp(1, i64::MAX as u64);
         BudgetState {
             all_len_bytes,
@@ -151,7 +150,6 @@ impl BudgetState {
             unread: BTreeMap::new(),
             next_unread: 0,
             next_stall_check: Instant::now(),
-            is_newest_first,
         }
     }
 
@@ -187,11 +185,7 @@ impl BudgetState {
     pub(super) fn wait(&mut self, client: ClientId, waiting: Waiting) {
         let clients = self.origins.entry(client.origin).or_default();
         let holding = clients.clients.entry(client.number).or_default();
-        if self.is_newest_first {
-            holding.waiting.push_front(waiting);
-        } else {
-            holding.waiting.push_back(waiting);
-        }
+        holding.waiting.push_back(waiting);
         if holding.waiting.len() == 1 {
             clients.turns.push_back(client.number);
             if clients.turns.len() == 1 {

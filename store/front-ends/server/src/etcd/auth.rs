@@ -71,7 +71,7 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
         return Err(error::auth_not_enabled());
     }
     let hash = auth.user(&request.name).and_then(|user| user.password_hash.clone());
-    let claimed = (&*request.name, call.server.address);
+    let claimed = call.server.claim(&request.name);
     if !call.server.passwords.matches(claimed, request.password, hash, call.timeout()).await? {
         tracing::info!(user = request.name, "login failed: wrong password");
         return Err(error::auth_failed());

@@ -67,7 +67,7 @@ pub(super) async fn revoke_role(call: Rpc, request: pb::AuthUserRevokeRoleReques
 /// Hashes `password`. If the client sent only a hash in base64, returns that.
 async fn hash(call: &Rpc, password: String, hashed: &str) -> Result<Bytes, Status> {
     if !password.is_empty() || hashed.is_empty() {
-        return call.server.passwords.hash(password, call.timeout()).await;
+        return call.server.passwords.hash(password, call.server.address, call.timeout()).await;
     }
     let hash = BASE64.decode(hashed).ok().filter(|hash| is_hash(hash));
     hash.map(Bytes::from).ok_or_else(|| {

@@ -25,6 +25,8 @@ const COPIES_HEADER: &str = "quorate-copies";
 /// Handles a request whose path starts with [`PREFIX`].
 pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
     let (parts, incoming) = request.into_parts();
+    // This comes first, because the other errors describe keyspaces.
+    let mut session = redis_command::session(server, &parts.headers)?;
     let decoded = |text| percent_decode_str(text).collect::<Bytes>();
     let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let split = |kind: &str| path.split_once(kind).filter(|(_, key)| !key.is_empty());
@@ -50,7 +52,6 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
         );
         return Err(json_error(StatusCode::BAD_REQUEST, &text));
     }
-    let mut session = redis_command::session(server, &parts.headers)?;
     let value = body_of(incoming, server.options.receive_limit_len_bytes()).await?;
     *session.quorum() = quorum;
     let key = decoded(key);

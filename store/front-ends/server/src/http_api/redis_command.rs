@@ -35,10 +35,6 @@ pub(super) async fn with_token(
 /// # Errors
 /// The response, if the client must authenticate itself, if its session is invalid, or if there is no Redis data.
 pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSession, Response> {
-    let Some(redis) = &server.redis else {
-        let text = "this needs a keyspace with Redis data, and none is declared";
-        return Err(json_error(StatusCode::NOT_FOUND, text));
-    };
     let view = server.default_keyspace().keyspace.local_view();
     let caller = match admission::token(headers) {
         Some(token) if view.auth().is_enabled() => {
@@ -48,11 +44,16 @@ pub(super) fn session(server: &Server, headers: &HeaderMap) -> Result<RedisSessi
         }
         _ => None,
     };
-    let mut session = redis.session_of(caller.as_deref());
-    if session.user().is_none() {
+    if view.auth().is_enabled() && caller.as_ref().is_none_or(|name| view.auth().user(name).is_none()) {
         let text = "authentication is required: send a token in the header Authorization";
         return Err(json_error(StatusCode::UNAUTHORIZED, text));
     }
+    let Some(redis) = &server.redis else {
+        let text = "this needs a keyspace with Redis data, and none is declared. For etcd keys, use /v3/kv/range \
+                    and /v3/kv/put";
+        return Err(json_error(StatusCode::NOT_FOUND, text));
+    };
+    let mut session = redis.session_of(caller.as_deref());
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
         session.resume_from(&seen.map_err(|bad| json_error(StatusCode::BAD_REQUEST, &bad.to_string()))?);

@@ -1,7 +1,8 @@
 //! Sagas, idempotency keys and rate limits as JSON, as described in `docs/sagas.md`, `docs/idempotency.md` and
 //! `docs/limits.md`.
 //!
-//! Their records are ordinary keys, so the caller needs permission to read or write these.
+//! Their records are ordinary keys, so the caller needs permission to read or write these. A user who may only
+//! write them gets no content of a record, neither in a response nor in an error.
 
 use super::body_of;
 use super::redis_command::{failed, session};
@@ -20,6 +21,9 @@ use quorate_saga::driver::api as sagas;
 pub(super) const SAGAS: &str = sagas::PATH;
 pub(super) const IDEMPOTENCY: &str = idempotency::PREFIX;
 pub(super) const LIMITS: &str = limits::PREFIX;
+/// The keys of their records start with these.
+const SAGA_KEYS: &str = "sagas/";
+const IDEMPOTENCY_KEYS: &str = "idempotency/";
 
 /// The whole request, if its client may access the keys that start with `keys`.
 async fn authorized(
@@ -45,19 +49,26 @@ async fn authorized(
     Ok(Request::from_parts(parts, body_of(body, body_len_max_bytes).await?))
 }
 
+/// Whether the client may read the keys that start with `keys`.
+fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> bool {
+    let range = KeyRange::prefix(keys.as_bytes());
+    admission::may(server, (request.headers(), request.extensions()), &[Need::Read(&range)])
+}
+
 pub(super) async fn saga(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
+    let request = authorized(server, request, (SAGA_KEYS, sagas::BODY_LEN_MAX_BYTES)).await?;
     let none = || json_error(StatusCode::NOT_FOUND, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
-    let request = authorized(server, request, ("sagas/", sagas::BODY_LEN_MAX_BYTES)).await?;
-    Ok(sagas::answer(sagas, &request).await)
+    let user = admission::user(server, (request.headers(), request.extensions()));
+    Ok(sagas::answer(&sagas.for_user(user, may_read(server, &request, SAGA_KEYS)), &request).await)
 }
 
 pub(super) async fn idempotency_key(
     server: &Server,
     request: Request<RequestBody>,
 ) -> Result<Response, Response> {
-    let request = authorized(server, request, ("idempotency/", idempotency::BODY_LEN_MAX_BYTES)).await?;
-    Ok(idempotency::answer(&server.idempotency, &request).await)
+    let request = authorized(server, request, (IDEMPOTENCY_KEYS, idempotency::BODY_LEN_MAX_BYTES)).await?;
+    Ok(idempotency::answer(&server.idempotency, &request, may_read(server, &request, IDEMPOTENCY_KEYS)).await)
 }
 
 pub(super) async fn limit(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
@@ -69,9 +80,9 @@ pub(super) async fn limit(server: &Server, request: Request<RequestBody>) -> Res
             return Ok(limits::rules(&NodeLedger::new(&server.handle), &domain, &request).await);
         }
     };
+    let mut session = session(server, request.headers())?;
     let view = server.default_keyspace().keyspace.local_view();
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
-    let mut session = session(server, request.headers())?;
     let caller = (&mut session, &server.options.memory);
     let checked = server.limits.check(caller, &view, (&domain, &rules), (&entries, hits)).await;
     limits::counted(checked).map_err(|uncounted| failed(uncounted.reason.as_bytes()))

@@ -4,6 +4,7 @@ use super::Inner;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
 use super::spread::{self, Databases, RankHistograms, ScatterGather};
+use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use crate::session::Seen;
 use futures_util::future::join_all;
 use quorate_driver::{Keyspace, RedisOptions, RequestFailure, SeenUpdates};
@@ -16,10 +17,9 @@ use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-/// How long checking a password may wait for its turn.
-const PASSWORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// The user name while access control is disabled.
@@ -31,6 +31,8 @@ pub struct RedisSession {
     /// The client's address.
     address: IpAddr,
     login: Option<Login>,
+    /// See [`Claim`].
+    login_attempts: AtomicU64,
     seen: SeenKeyspaces,
     /// What the client demands instead of what keyspaces without a leader declare.
     quorum: Quorum,
@@ -53,6 +55,7 @@ impl RedisSession {
             client: 0,
             address: Ipv4Addr::UNSPECIFIED.into(),
             login,
+            login_attempts: AtomicU64::new(0),
             seen,
             quorum: Quorum::default(),
             max_staleness: None,
@@ -352,7 +355,7 @@ impl Session for RedisSession {
             return Err(AuthFailure::Wrong);
         };
         let hash = auth.user(name).and_then(|user| user.password_hash.clone());
-        let claimed = (name, self.address);
+        let claimed = Claim { user: name, address: self.address, attempts: &self.login_attempts };
         match self.store.passwords.matches(claimed, password.to_owned(), hash, PASSWORD_TIMEOUT).await {
             Ok(true) => {
                 self.login = login(auth, name);

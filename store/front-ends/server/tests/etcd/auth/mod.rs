@@ -3,6 +3,7 @@
 mod calls;
 mod members;
 mod redis;
+mod refusals;
 mod tokens;
 
 use super::{Front, check, get, put, serve_with, with};

@@ -171,3 +171,47 @@ async fn who_waits_gets_nothing_once_the_permission_or_the_user_is_gone() {
     serving.abort();
     guarded.close().await;
 }
+
+/// Messages about changed keys arrive in order. So if the first one is about the last change, there was no other.
+#[tokio::test]
+async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
+    const FLUSH: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let serving = tokio::spawn(redis.serve(listener, Config::default(), std::future::pending()));
+    let mut root = Line::open(address, "AUTH root rootpw").await;
+    let mut ann = Line::open(address, "AUTH ann annpw").await;
+    let mut subscriber = Line::open(address, "AUTH root rootpw").await;
+    for channel in ["a", "z"] {
+        subscriber.ask(&format!("SUBSCRIBE {channel}")).await;
+    }
+    assert_eq!(ann.ask("PUBSUB CHANNELS").await, "*1\r\n$1\r\na\r\n");
+    assert_eq!(ann.ask("PUBSUB NUMSUB z").await, "*2\r\n$1\r\nz\r\n:0\r\n");
+
+    ann.ask("HELLO 3").await;
+    assert_eq!(ann.ask("CLIENT TRACKING on").await, "+OK\r\n");
+    for line in ["GET z", "MGET a z", "EVAL_RO x 1 z", "WATCH z", "MONITOR"] {
+        assert!(ann.ask(line).await.starts_with("-NOPERM"), "{line}");
+    }
+    for line in ["MULTI", "GET a", "GET z"] {
+        ann.ask(line).await;
+    }
+    assert!(ann.ask("EXEC").await.starts_with("-NOPERM"));
+    assert_eq!(ann.ask("GET b").await, "_\r\n");
+    for key in ["z", "a", "b"] {
+        assert_eq!(root.ask(&format!("SET {key} 1")).await, "+OK\r\n");
+    }
+    assert_eq!(ann.reply().await, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nb\r\n");
+
+    assert_eq!(ann.ask("GET b").await, "$1\r\n1\r\n");
+    let role = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
+    guarded.auth().await.user_revoke_role(by(&guarded.root, role)).await.unwrap();
+    assert_eq!(ann.reply().await, FLUSH);
+    assert_eq!(root.ask("SET b 2").await, "+OK\r\n");
+    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
+    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
+    serving.abort();
+    guarded.close().await;
+}
