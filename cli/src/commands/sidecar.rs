@@ -89,7 +89,7 @@ impl Args {
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
         let ledger = Arc::new(ledger);
-        let sagas = Sagas::start(format!("sidecar-{random:016x}"), ledger.clone(), self.hosts.clone());
+        let sagas = Sagas::start(format!("sidecar-{random:016x}"), ledger.clone(), self.hosts.clone(), None);
         let blocks = Arc::new(Blocks {
             sagas: sagas.map_err(serving::no_threads)?,
             limits: LedgerLimits::new(ledger.clone()),
@@ -186,7 +186,7 @@ mod tests {
     async fn envoy_finds_its_service() {
         let ledger = Arc::new(MemoryLedger::default());
         let blocks = Arc::new(Blocks {
-            sagas: Sagas::start("n1".to_owned(), ledger.clone(), Vec::new()).expect("a thread"),
+            sagas: Sagas::start("n1".to_owned(), ledger.clone(), Vec::new(), None).expect("a thread"),
             limits: LedgerLimits::new(ledger.clone()),
             keys: Keys::new(ledger),
         });

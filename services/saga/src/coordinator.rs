@@ -4,6 +4,8 @@
 //! Every saga has one thing under way at a time: a change that is being saved, a call, or a pause. All changes that are
 //! ready while a commit is under way are saved together by the next one.
 
+mod focus;
+mod intake;
 mod live;
 mod messages;
 #[cfg(test)]
@@ -16,18 +18,20 @@ mod tests;
 mod versions;
 
 use crate::answer::{Answer, Meaning, Unknown};
-use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
+use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::{Driver, Saga, Status};
 use crate::step::Operation;
+use focus::Focus;
 use live::{Live, Phase, unix_ms};
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
-use serde_json::Value;
 use services::{Services, Turn};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use versions::Versions;
 
+pub(crate) use focus::SagaRecorder;
 pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
 
 /// How many sagas a node drives at once. Further ones are rejected.
@@ -47,6 +51,7 @@ pub struct Coordinator {
     retention: BTreeMap<Duration, i64>,
     last_call: u64,
     rng: Rng,
+    focus: Focus,
 }
 
 impl Coordinator {
@@ -64,7 +69,13 @@ impl Coordinator {
             retention: BTreeMap::new(),
             last_call: 0,
             rng: Rng::new(seed),
+            focus: Focus::default(),
         }
+    }
+
+    /// Sets who records the saga at which this node may crash.
+    pub(crate) fn set_recorder(&mut self, recorder: Arc<dyn SagaRecorder>) {
+        self.focus = Focus::new(recorder);
     }
 
     /// Whether it drives no saga.
@@ -138,108 +149,11 @@ impl Coordinator {
         }
         self.wake(now, out);
         self.commit(out);
+        self.focus.clear();
     }
 
     fn driver(&self, now: Time) -> Driver {
         Driver { node: self.node.clone(), epoch: self.epoch, since_ms: unix_ms(now) }
-    }
-
-    fn on_start(
-        &mut self,
-        now: Time,
-        (request, id, user): (u64, Option<String>, Option<String>),
-        definition: &str,
-        input: Value,
-        out: &mut Vec<Effect>,
-    ) {
-        let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
-        let is_same = |live: &&mut Live| {
-            live.is_new() && live.saga.user == user && live.saga.is_started_by(definition, &input)
-        };
-        if let Some(live) = self.sagas.get_mut(&id).filter(is_same) {
-            live.requests.push(request);
-            return;
-        }
-        let refusal = match self.definitions.newest(definition) {
-            None => Refusal::UnknownDefinition,
-            _ if !is_valid_id(&id) => Refusal::InvalidId,
-            _ if self.sagas.contains_key(&id) => Refusal::Exists,
-            _ if self.sagas.len() >= SAGAS_MAX => Refusal::Overloaded,
-            Some((version, definition)) => {
-                let mut saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
-                saga.user = user;
-                match Live::begin(saga, definition, request) {
-                    Ok(live) => {
-                        self.sagas.insert(id.clone(), live);
-                        return self.save(now, &id, out);
-                    }
-                    Err(refusal) => refusal,
-                }
-            }
-        };
-        out.push(Effect::Saved { request, id, refusal: Some(refusal) });
-    }
-
-    /// An operator's order also moves the saga to this node, so that its previous driver cannot interfere.
-    fn on_order(
-        &mut self,
-        now: Time,
-        (request, order): (u64, &Order),
-        mut saga: Saga,
-        revision: i64,
-        out: &mut Vec<Effect>,
-    ) -> Result<(), Refusal> {
-        match self.sagas.get(&saga.id) {
-            _ if saga.has_ended() => return Err(Refusal::Ended),
-            // The service may be working on it at this moment.
-            Some(live) if live.is_busy_for(order) => return Err(Refusal::Busy),
-            None if self.sagas.len() >= SAGAS_MAX => return Err(Refusal::Overloaded),
-            _ => {}
-        }
-        let definition = self.definitions.of(&saga).ok_or(Refusal::UnknownDefinition)?;
-        if order.has_come_before(&saga, &definition, unix_ms(now)) {
-            out.push(Effect::Saved { request, id: saga.id, refusal: None });
-            return Ok(());
-        }
-        let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
-        let mut may_have_arrived = true;
-        if let Some(live) = own {
-            may_have_arrived = live.may_have_arrived || live.is_called() || !live.siblings.is_empty();
-            // This node may have come further than the record says.
-            saga = live.saga.clone();
-            saga.plan_later_steps();
-        } else if saga.runs_ahead() {
-            // Soon, a call fails or the saga ends, and its record is exact again.
-            return Err(Refusal::Busy);
-        }
-        if saga.driver().is_none_or(|driver| driver.epoch != self.epoch) {
-            saga.take_over(self.driver(now));
-        }
-        let id = saga.id.clone();
-        let mut live = Live { may_have_arrived, ..Live::new(saga, revision, definition) };
-        if *order == Order::Upgrade {
-            let newest = self.definitions.newest(&live.saga.definition);
-            newest.map_or(Ok(()), |(version, definition)| live.upgrade(version, definition))?;
-        }
-        live.on_order(order, now)?;
-        live.requests.push(request);
-        self.sagas.insert(id.clone(), live);
-        self.save(now, &id, out);
-        Ok(())
-    }
-
-    /// Takes over a saga, unless it is unknown how to continue it, or there are too many.
-    fn on_orphan(&mut self, now: Time, mut saga: Saga, revision: i64, out: &mut Vec<Effect>) {
-        let Some(definition) = self.definitions.of(&saga).filter(|_| self.sagas.len() < SAGAS_MAX) else {
-            return;
-        };
-        if saga.has_ended() || self.sagas.contains_key(&saga.id) {
-            return;
-        }
-        saga.take_over(self.driver(now));
-        let id = saga.id.clone();
-        self.sagas.insert(id.clone(), Live::new(saga, revision, definition));
-        self.save(now, &id, out);
     }
 
     /// An operator may have moved a saga to another node. While its calls fail, nothing else tells this one.
@@ -251,6 +165,7 @@ impl Coordinator {
 
     fn on_answered(&mut self, now: Time, id: &str, call: u64, answer: Answer, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
+        self.focus.on(&live.saga);
         if live.phase != Phase::Calling(call) {
             return live.siblings.on_answered(call, answer);
         }
@@ -274,6 +189,7 @@ impl Coordinator {
     /// A call had no outcome. It is repeated after a pause.
     fn on_unknown(&mut self, now: Time, id: &str, unknown: &Unknown, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
+        self.focus.on(&live.saga);
         let is_changed = live.on_failure(unknown);
         live.not_before = now + live.pause(unknown, &mut self.rng);
         live.saga.next_attempt_at_ms = Some(unix_ms(live.not_before));
@@ -364,6 +280,7 @@ impl Coordinator {
     /// Continues from the record, if this node still drives the saga.
     fn on_loaded(&mut self, now: Time, id: &str, found: Option<(Saga, i64)>, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id).filter(|live| live.phase == Phase::Loading) else { return };
+        self.focus.on(&live.saga);
         let is_own = |saga: &Saga| live.is_saved_as(saga, self.epoch);
         match found {
             // The commit that should create it did not take effect.
@@ -392,6 +309,7 @@ impl Coordinator {
     /// Makes the next call, or waits until it is time for it.
     fn proceed(&mut self, now: Time, id: &str, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
+        self.focus.on(&live.saga);
         if live.saga.paused {
             live.phase = Phase::Paused;
             return;
@@ -426,6 +344,7 @@ impl Coordinator {
 
     fn call(&mut self, now: Time, id: &str, number: u64, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
+        self.focus.on(&live.saga);
         live.phase = Phase::Calling(number);
         match live.call(number) {
             Ok(call) => out.push(Effect::Call(call)),
@@ -484,7 +403,7 @@ impl Coordinator {
     }
 
     fn commit(&mut self, out: &mut Vec<Effect>) {
-        out.extend(self.saves.begin(&self.sagas, &self.retention).map(Effect::Commit));
+        out.extend(self.saves.begin(&self.sagas, &self.retention, &mut self.focus).map(Effect::Commit));
     }
 
     /// Checks what must hold after every step.

@@ -41,6 +41,9 @@ pub struct Saga {
     /// An operator has paused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// It is paused because a node has crashed at it. No node drives it until an operator changes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub parked: bool,
     /// The user who started it, if access control was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -149,6 +152,7 @@ impl Saga {
             next_attempt_at_ms: None,
             needs_operator: None,
             paused: false,
+            parked: false,
             user: None,
             created_at_ms,
             ended_at_ms: None,

@@ -73,7 +73,7 @@ async fn sagas<L: Ledger>(ledger: L, address: SocketAddr, flight: &str) -> Sagas
         refusals = ["full"]
         "#
     );
-    let sagas = Sagas::start("n1".to_owned(), Arc::new(ledger), vec!["127.0.0.1".to_owned()]).unwrap();
+    let sagas = Sagas::start("n1".to_owned(), Arc::new(ledger), vec!["127.0.0.1".to_owned()], None).unwrap();
     let definition = Definition::parse(&definition).unwrap();
     assert_eq!(sagas.define(&definition).await.unwrap(), 1);
     assert_eq!(sagas.define(&definition).await.unwrap(), 1, "it has not changed");

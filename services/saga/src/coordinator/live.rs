@@ -381,7 +381,7 @@ impl Live {
             Order::Pause => "an operator pauses it".to_owned(),
             Order::Resume => "an operator resumes it".to_owned(),
         };
-        self.saga.paused = *order == Order::Pause;
+        (self.saga.paused, self.saga.parked) = (*order == Order::Pause, false);
         self.saga.forget_failures();
         self.saga.add_note(at_ms, note);
         Ok(())
@@ -436,6 +436,8 @@ impl Live {
         (at, operation): (usize, Operation),
         number: u64,
     ) -> Result<ServiceCall, String> {
+        #[cfg(test)]
+        assert!(self.saga.input.get("injected bug").is_none(), "an injected bug");
         let definition = self.definition.clone();
         let step = &definition.steps[at];
         let url = template::url(url_of(step, operation), &self.saga.values())?;

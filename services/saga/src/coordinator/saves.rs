@@ -1,5 +1,6 @@
 //! Which records are saved next, and which of them share a commit.
 
+use super::focus::Focus;
 use super::live::Live;
 use quorate_ledger::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -45,6 +46,7 @@ impl Saves {
         &mut self,
         sagas: &BTreeMap<String, Live>,
         retention: &BTreeMap<Duration, i64>,
+        focus: &mut Focus,
     ) -> Option<Commit> {
         if !self.committing.is_empty() {
             return None;
@@ -67,6 +69,7 @@ impl Saves {
             let lease = retention.get(&live.definition.retention());
             let lease = lease.or_else(|| retention.values().next_back()).copied();
             let (conditions, writes) = (commit.conditions.len(), commit.writes.len());
+            focus.on(&live.saga);
             len_bytes += live.write(lease, &mut commit);
             if len_bytes > LEN_MAX_BYTES && !self.committing.is_empty() {
                 commit.conditions.truncate(conditions);

@@ -2,6 +2,7 @@
 
 use crate::driver::caller::Caller;
 use crate::driver::counters::Counters;
+use crate::driver::crashes::Crashes;
 use crate::driver::sweep;
 use crate::{
     Coordinator, Definition, Effect, Input, Order, Refusal, Saga, driver_key, ended_key, running_key,
@@ -10,9 +11,11 @@ use quorate_ledger::{Commit, Committed, Entry, Freshness, Ledger, LedgerError, W
 use quorate_types::{Bytes, Time};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
@@ -94,6 +97,7 @@ pub(crate) struct Engine<L> {
     pub(crate) caller: Arc<Caller>,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) crashes: Arc<Crashes>,
 }
 
 /// This node as a registered driver. When it is dropped, everything that it was doing is forgotten.
@@ -113,6 +117,8 @@ struct Driver<L> {
     sweeps: u32,
     round: u32,
     idle_rounds: u32,
+    /// See [`sweep::Found::parked`].
+    parked: usize,
     is_upkeep_running: bool,
     /// When to replace the leases for ended sagas.
     retention_due: Instant,
@@ -140,8 +146,15 @@ impl Clock {
 }
 
 impl<L: Ledger> Engine<L> {
-    /// Runs until nobody can send requests anymore.
-    pub(crate) async fn run(mut self) {
+    /// Runs until nobody can send requests anymore. After a panic, it forgets its sagas and begins again.
+    pub(crate) fn run(mut self, runtime: &Runtime) {
+        while catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.serve()))).is_err() {
+            self.crashes.on_panic();
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    async fn serve(&mut self) {
         while let Some(first) = self.wait_for_work().await {
             match self.register().await {
                 Ok(mut driver) => {
@@ -178,6 +191,7 @@ impl<L: Ledger> Engine<L> {
     }
 
     async fn register(&self) -> Result<Driver<L>, LedgerError> {
+        self.crashes.park(&*self.ledger, &self.node).await?;
         let lease = self.ledger.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
         let commit = Commit { conditions: Vec::new(), writes: vec![write] };
@@ -200,9 +214,11 @@ impl<L: Ledger> Engine<L> {
             sweeps: SWEEPS,
             round: 0,
             idle_rounds: 0,
+            parked: 0,
             is_upkeep_running: false,
             retention_due: Instant::now() + RETENTION_RENEWAL,
         };
+        driver.coordinator.set_recorder(self.crashes.clone());
         for (definition, version) in sweep::definitions(&*self.ledger, Freshness::Linearizable).await? {
             driver.step(Input::Definition { definition, version });
         }
@@ -254,6 +270,8 @@ impl<L: Ledger> Driver<L> {
             }
             Request::Operate { saga, revision, order, pending } => {
                 self.pending.insert(number, pending);
+                // The next sweep counts the parked sagas again.
+                self.sweeps = self.sweeps.max(2 * u32::from(saga.parked));
                 self.step(Input::Operate { request: number, saga, revision, order });
             }
             Request::Look { id, revision, driven } => {
@@ -329,7 +347,8 @@ impl<L: Ledger> Driver<L> {
             Event::Upkeep(upkeep) => {
                 self.is_upkeep_running = false;
                 self.learn(upkeep.definitions);
-                if let Some(sweep::Found { orphans, driven }) = upkeep.running {
+                if let Some(sweep::Found { orphans, driven, parked }) = upkeep.running {
+                    self.parked = parked;
                     self.step(Input::Driven { ids: driven });
                     for (saga, revision) in orphans {
                         self.step(Input::Orphan { saga, revision });
@@ -362,12 +381,13 @@ impl<L: Ledger> Driver<L> {
     fn count(&self) {
         let (driven, stuck) = self.coordinator.counts();
         self.counters.driven.store(driven as u64, Ordering::Relaxed);
-        self.counters.stuck.store(stuck as u64, Ordering::Relaxed);
+        self.counters.stuck.store((stuck + self.parked) as u64, Ordering::Relaxed);
     }
 
     /// Starts a round of upkeep. Returns true if this node has had no sagas for a while.
     fn on_round(&mut self) -> bool {
-        self.idle_rounds = if self.coordinator.is_idle() { self.idle_rounds + 1 } else { 0 };
+        self.idle_rounds =
+            if self.coordinator.is_idle() && self.parked == 0 { self.idle_rounds + 1 } else { 0 };
         self.count();
         if self.retention_due <= Instant::now() {
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
@@ -440,7 +460,7 @@ pub(crate) async fn find(ledger: &impl Ledger, id: &str) -> Result<Option<Entry>
 
 #[cfg(test)]
 mod tests {
-    use super::{Caller, Counters, Engine, Event};
+    use super::{Caller, Counters, Crashes, Engine, Event};
     use crate::definition_key;
     use quorate_ledger::{Commit, MemoryLedger, Write};
     use std::sync::Arc;
@@ -457,7 +477,14 @@ mod tests {
         let write = Write::Put { key: definition_key("ping", 1), value: PING.into(), lease: None };
         ledger.apply(Commit { conditions: Vec::new(), writes: vec![write] });
         let (caller, counters) = (Arc::new(Caller::new(Vec::new())), Arc::new(Counters::default()));
-        let engine = Engine { node: "n1".to_owned(), ledger, caller, requests: mpsc::channel(1).1, counters };
+        let engine = Engine {
+            node: "n1".to_owned(),
+            ledger,
+            caller,
+            requests: mpsc::channel(1).1,
+            counters,
+            crashes: Arc::new(Crashes::open(None)),
+        };
         let mut driver = engine.register().await.expect("the store works");
         driver.retention_due = Instant::now();
         assert!(driver.coordinator.is_idle() && !driver.on_round());

@@ -11,6 +11,7 @@ pub mod api;
 mod caller;
 mod choreographies;
 mod counters;
+mod crashes;
 mod engine;
 mod sagas;
 mod sweep;

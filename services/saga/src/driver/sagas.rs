@@ -3,11 +3,13 @@
 use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
+use crate::driver::crashes::Crashes;
 use crate::driver::engine::{Engine, Pending, Request, Saved, find};
 use crate::{DEFINITIONS, Definition, Filter, Order, Refusal, Saga, Summary, definition_key};
 use quorate_ledger::{Commit, Committed, Condition, Freshness, Ledger, LedgerError, Write};
 use quorate_types::Bytes;
 use serde_json::Value;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -125,19 +127,26 @@ pub enum SagaError {
 
 impl<L: Ledger> Sagas<L> {
     /// Starts the thread that drives the sagas of `node`. `hosts` are the names of the hosts that it may call; `*`
-    /// means all.
+    /// means all. In a file in `dir`, the node records the saga at which it crashes. Without that, it parks only sagas
+    /// at which it panics.
     ///
     /// # Errors
     /// If the operating system has no more threads or files.
-    pub fn start(node: String, ledger: Arc<L>, hosts: Vec<String>) -> io::Result<Sagas<L>> {
+    pub fn start(
+        node: String,
+        ledger: Arc<L>,
+        hosts: Vec<String>,
+        dir: Option<&Path>,
+    ) -> io::Result<Sagas<L>> {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let caller = Arc::new(Caller::new(hosts));
         let counters = Arc::new(Counters::default());
         let (own, shared) = (ledger.clone(), counters.clone());
-        let engine = Engine { node, ledger: own, caller, requests: receiver, counters: shared };
+        let crashes = Arc::new(Crashes::open(dir));
+        let engine = Engine { node, ledger: own, caller, requests: receiver, counters: shared, crashes };
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        thread::Builder::new().name("sagas".to_owned()).spawn(move || runtime.block_on(engine.run()))?;
+        thread::Builder::new().name("sagas".to_owned()).spawn(move || engine.run(&runtime))?;
         Ok(Sagas {
             ledger,
             choreographies: Arc::new(Choreographies::new()),

@@ -26,6 +26,8 @@ pub(crate) struct Found {
     pub(crate) orphans: Vec<(Saga, i64)>,
     /// The sagas that it drives.
     pub(crate) driven: BTreeSet<String>,
+    /// How many sagas of its share are parked. It does not take them over.
+    pub(crate) parked: usize,
 }
 
 pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, LedgerError> {
@@ -43,13 +45,14 @@ pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, L
     let driven =
         running.iter().filter(|(saga, _)| is_driven(saga)).map(|(saga, _)| saga.id.clone()).collect();
     let Some(rank) = drivers.iter().position(|driver| *driver == epoch) else {
-        return Ok(Found { orphans: Vec::new(), driven });
+        return Ok(Found { orphans: Vec::new(), driven, parked: 0 });
     };
     running.retain(|(saga, _)| {
         let is_mine = is_driven(saga) || share(&saga.id, drivers.len()) == rank;
         is_mine && saga.may_be_orphan(&drivers, epoch, now_ms())
     });
-    Ok(Found { orphans: running, driven })
+    let parked = running.extract_if(.., |(saga, _)| saga.parked).count();
+    Ok(Found { orphans: running, driven, parked })
 }
 
 fn read(entry: &Entry) -> Option<(Saga, i64)> {

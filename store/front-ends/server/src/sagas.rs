@@ -21,7 +21,7 @@ pub type Sagas = quorate_saga::driver::Sagas<NodeLedger>;
 /// # Errors
 /// If the operating system has no more threads or files.
 pub fn start_sagas(handle: &Handle, hosts: Vec<String>) -> io::Result<Sagas> {
-    Sagas::start(handle.name().to_owned(), Arc::new(NodeLedger::new(handle)), hosts)
+    Sagas::start(handle.name().to_owned(), Arc::new(NodeLedger::new(handle)), hosts, handle.data_dir())
 }
 
 /// The same limit as that of clients by default.
