@@ -14,7 +14,7 @@ use crate::server_tls::ServerTlsArgs;
 use crate::serving::{self, Served, StopSignals, with_redis};
 use crate::traces::TraceArgs;
 use crate::upkeep::UpkeepArgs;
-use quorate_driver::{Member, NodeConfig, Timing, is_exposed, node_id, start};
+use quorate_driver::{EntryId, Member, NodeConfig, Timing, is_exposed, node_id, start};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, is_name};
 use quorate_server::{ServerOptions, start_sagas};
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
@@ -64,6 +64,14 @@ pub(crate) struct Args {
     /// Use this only if an election waits for a node that is permanently lost: writes that only that node has are lost
     #[arg(long)]
     accept_lost_writes: bool,
+    /// Do not apply this log entry, at which the node crashes, but fetch a snapshot from a leader that has applied it.
+    /// Nothing is lost. The node's log names the entry; see docs/crash-loops.md
+    #[arg(long, value_name = "ENTRY")]
+    fetch_snapshot: Vec<EntryId>,
+    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all members, and then start all
+    /// with this flag; see docs/crash-loops.md
+    #[arg(long, value_name = "ENTRY")]
+    skip_entry: Vec<EntryId>,
     /// Shut down cleanly when standard input closes
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
@@ -197,6 +205,7 @@ impl Args {
         let mut stop = StopSignals::listen()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
         let Settings { endpoints, redis, client_tls, mut serving, node: mut config } = settings;
+        (config.crash_loop.skipped, config.crash_loop.fetched) = (self.skip_entry, self.fetch_snapshot);
         config.tracer = traces.tracer(&config.name)?;
         let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
         let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;

@@ -25,6 +25,8 @@ use quorate_types::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
 const VERSION: u8 = 1;
+/// The body of an update that changes nothing.
+pub const EMPTY_UPDATE: Bytes = Bytes::from_static(&[VERSION]);
 /// Most updates and rows are shorter.
 const LIKELY_LEN_BYTES: usize = 128;
 const FLUSHED: u8 = 1;

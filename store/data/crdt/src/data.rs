@@ -42,6 +42,27 @@ pub struct DecodedUpdate {
     deltas: Vec<Delta>,
 }
 
+impl DecodedUpdate {
+    /// Reads an update for a replica with so many databases.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if `body` is damaged, or from a newer version.
+    pub fn new(dot: Dot, time: u64, body: &Bytes, databases: u16) -> Result<DecodedUpdate, DecodeError> {
+        let timestamp = Timestamp { time, replica: dot.replica };
+        let update = Stamp { timestamp, sequence: dot.sequence, position: 0 };
+        Ok(DecodedUpdate { time, deltas: codec::decode(body, update, databases)? })
+    }
+
+    /// The keys that it changes, some of them several times.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.deltas.iter().filter_map(|delta| match delta {
+            Delta::Flushed { .. } => None,
+            Delta::Deleted { key, .. } => Some(&*key.name),
+            Delta::Register { id, .. } => Some(&*id.key.name),
+        })
+    }
+}
+
 /// The Redis data of one replica.
 #[derive(Clone, Debug)]
 pub struct MergedData {
@@ -125,9 +146,7 @@ impl MergedData {
     /// # Errors
     /// [`DecodeError`] if `body` is damaged, or from a newer version.
     pub fn decode(&self, dot: Dot, time: u64, body: &Bytes) -> Result<DecodedUpdate, DecodeError> {
-        let timestamp = Timestamp { time, replica: dot.replica };
-        let update = Stamp { timestamp, sequence: dot.sequence, position: 0 };
-        Ok(DecodedUpdate { time, deltas: codec::decode(body, update, self.dataset.databases())? })
+        DecodedUpdate::new(dot, time, body, self.dataset.databases())
     }
 
     /// Whether [`MergedData::merge_rows`] can read these rows, and none has a time after `latest`.

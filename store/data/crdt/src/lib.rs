@@ -51,6 +51,7 @@ mod strings;
 mod value;
 mod write;
 
+pub use codec::EMPTY_UPDATE;
 pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
 pub use honored::refusal;
 pub use rows::{Piece, TABLES, rows_since};

@@ -120,7 +120,7 @@ pub enum Change {
 impl Change {
     /// The key that changes. `None` if all keys do.
     #[must_use]
-    pub(crate) fn key(&self) -> Option<&Bytes> {
+    pub fn key(&self) -> Option<&Bytes> {
         match self {
             Change::Flush => None,
             Change::Delete { key }

@@ -10,7 +10,8 @@ use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::traced::traced;
 use crate::tracer::micros;
 use crate::waiters::Completion;
-use quorate_node::{Input, Machine, MachineEffect, MachineInput, ToMachine};
+use quorate_consensus::raft::Entry;
+use quorate_node::{EntryGuard, EntrySummary, Input, Machine, MachineEffect, MachineInput, ToMachine};
 use quorate_redis_data::Request;
 use quorate_types::{GroupId, Time, TraceContext};
 use std::collections::BTreeMap;
@@ -173,6 +174,7 @@ impl Actor for SharedMachine {
 /// A state machine and the group that it reports to.
 pub struct Hosted {
     pub machine: Machine,
+    pub guard: EntryGuard,
     /// The part that other threads can see.
     pub group: Arc<GroupShared>,
 }
@@ -222,6 +224,44 @@ impl Applier {
     }
 
     fn step(&mut self, job: ApplyJob) {
+        match job.input {
+            MachineInput::Apply { entries } if self.guard().is_some_and(|guard| guard.is_active()) => {
+                self.apply_guarded(entries, job.sent_at);
+            }
+            _ => self.run(job),
+        }
+    }
+
+    fn guard(&mut self) -> Option<&mut EntryGuard> {
+        self.hosted.as_mut().map(|hosted| &mut hosted.guard)
+    }
+
+    /// Applies each watched entry alone, so that a crash at any step of it has only one cause.
+    #[cold]
+    fn apply_guarded(&mut self, entries: Vec<Entry>, sent_at: Instant) {
+        let apply = |applier: &mut Applier, entries: Vec<Entry>| {
+            if !entries.is_empty() {
+                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, room: None });
+            }
+        };
+        let mut unwatched = Vec::new();
+        for mut entry in entries {
+            let Some((id, command)) = self.guard().and_then(|guard| guard.screen(&mut entry)) else {
+                unwatched.push(entry);
+                continue;
+            };
+            apply(self, std::mem::take(&mut unwatched));
+            let summary = || EntrySummary::of_command(&command);
+            let Some(guard) = self.guard().cloned() else { return };
+            guard.enter(id, &command, &summary);
+            apply(self, vec![entry]);
+            // If the tables have failed, the disk is the cause, and not the entry.
+            guard.leave(id, self.hosted.is_some());
+        }
+        apply(self, unwatched);
+    }
+
+    fn run(&mut self, job: ApplyJob) {
         let now = self.clock.now();
         let traced = self.traced(&job);
         let Some(hosted) = &mut self.hosted else { return };

@@ -3,11 +3,11 @@
 use crate::proof::PeerSecret;
 use crate::tracer::Tracer;
 use quorate_membership::Member;
-use quorate_node::UpkeepOptions;
 use quorate_node::declaration::Declarations;
+use quorate_node::{EntryId, UpkeepOptions};
 use quorate_redis_data::MemoryMeter;
 use quorate_tls::TlsOptions;
-use quorate_types::{ClusterId, NodeId, RowHash, StateHash};
+use quorate_types::{Bytes, ClusterId, NodeId, RowHash, StateHash};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,12 +56,25 @@ pub struct NodeConfig {
     /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it had acknowledged
     /// from memory. For clusters whose members with these writes will never return.
     pub accepts_loss: bool,
+    /// How the node gets past log entries at which it dies.
+    pub crash_loop: CrashLoopOptions,
     /// Refuses Redis commands that create more data than there is memory for. `None`: there is no limit.
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
     /// How many files and sockets the node may open, without those of its clients. `None`: as many as it needs.
     pub open_files_max: Option<usize>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
+}
+
+/// How a node gets past log entries at which it dies; see `docs/crash-loops.md`.
+#[derive(Clone, Debug, Default)]
+pub struct CrashLoopOptions {
+    /// Entries that change nothing, in this run and all later ones. All members must skip the same entries.
+    pub skipped: Vec<EntryId>,
+    /// Entries whose result the node gets with a snapshot of the leader, instead of applying them.
+    pub fetched: Vec<EntryId>,
+    /// For tests: the node panics at each entry that contains these bytes. Not empty.
+    pub injected_bug: Option<Bytes>,
 }
 
 /// How a node uses its disk.

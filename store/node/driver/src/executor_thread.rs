@@ -72,7 +72,9 @@ impl ExecutorThread {
         let apply = ApplySender::new(shared_machine.clone(), runner);
         setup.connect(&mut machine, group.id(), &shared_machine.jobs, &self.inbox);
         let shared = Arc::new(GroupShared::new(group.status(), keyspace, &machine));
-        self.machines.push((Hosted { machine, group: shared.clone() }, shared_machine));
+        let replayed = group.raft().last_index().0.saturating_sub(group.raft().applied().0);
+        let guard = setup.crash_recovery.guard(group.id(), replayed);
+        self.machines.push((Hosted { machine, guard, group: shared.clone() }, shared_machine));
         self.add(Shard::Raft(Box::new(group)), shared, apply)
     }
 

@@ -7,8 +7,8 @@ use crate::config::NodeConfig;
 use crate::inbox::Inbox;
 use crate::shared::NodeShared;
 use quorate_membership::Bootstrapper;
-use quorate_node::Machine;
 use quorate_node::declaration::DEFAULT_GROUP;
+use quorate_node::{CrashRecovery, Machine};
 use quorate_redis_data::STEPS_MAX;
 use quorate_types::GroupId;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ pub struct MachineSetup<'a> {
     pub shared: Arc<NodeShared>,
     /// Records the members, and the first voters and replicas of new keyspaces.
     pub bootstrapper: Bootstrapper,
+    pub crash_recovery: CrashRecovery,
 }
 
 impl MachineSetup<'_> {

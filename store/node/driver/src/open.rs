@@ -6,6 +6,7 @@ use crate::node_identity::NodeIdentity;
 use quorate_consensus::raft::Config;
 use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
+use quorate_node::CrashRecovery;
 use quorate_node::declaration::Keyspace;
 use quorate_recovery::{OpenError, Opened, Plan, RestoreError, RestoredData};
 use quorate_storage::{Disk, DiskEngine, RealDisk, TableOptions};
@@ -23,12 +24,14 @@ pub fn open(
     disk: &Arc<dyn Disk>,
     own: &NodeIdentity,
     clock: Clock,
+    crash_recovery: CrashRecovery,
     seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
     let others = own.initial_voters.iter().copied().filter(|voter| *voter != own.me);
     let bootstrap = quorate_storage::BootstrapRecord::new(own.directory, others);
     let start = u32::try_from(clock.unix().0 / 1000).unwrap_or_default();
-    let plan = Plan { bootstrap, start, ..plan(config, own.cluster, own.me, &own.initial_voters) };
+    let plan =
+        Plan { bootstrap, start, crash_recovery, ..plan(config, own.cluster, own.me, &own.initial_voters) };
     let now = || clock.now();
     match &config.data_dir {
         Some(path) => quorate_recovery::open(&plan, disk, path, |dir| open_engine(config, dir), now, seed),
@@ -83,6 +86,7 @@ fn plan<'a>(config: &'a NodeConfig, cluster: ClusterId, me: NodeId, members: &'a
         machine: KvOptions::default(),
         segment_bytes: config.storage.unit_bytes,
         accepts_loss: config.accepts_loss,
+        crash_recovery: CrashRecovery::default(),
     }
 }
 

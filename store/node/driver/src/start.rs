@@ -2,6 +2,8 @@
 
 use crate::clock::Clock;
 use crate::config::NodeConfig;
+use crate::crash_file::CrashFile;
+use crate::crash_loop;
 use crate::disk_space::{CHECK_INTERVAL, release_ballast};
 use crate::executor::DiskThreads;
 use crate::executor_thread::ExecutorThread;
@@ -47,6 +49,8 @@ pub struct Running {
     disk: DiskThreads,
     /// Stops the thread that checks the free space.
     stop: std::sync::mpsc::Sender<()>,
+    /// Only with a data directory.
+    crash_file: Option<Arc<CrashFile>>,
     executors: Threads,
     others: Threads,
 }
@@ -78,19 +82,23 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
     let clock = Clock::start();
     let mut seeds = Rng::new(random()?);
-    let opened = open(&config, disk, &own, clock, || seeds.next_u64())?;
+    let now_s = u64::try_from(clock.unix().0 / 1000).unwrap_or_default();
+    let (crash_recovery, crash_file) = crash_loop::prepare(&config, disk.as_ref(), now_s)?;
+    let opened = open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64())?;
+    crash_loop::record_skipped(&config, disk.as_ref(), &crash_recovery)?;
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
     // A restored member may also have addresses to join, but there is no list yet that it could get there.
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
     let bootstrapper = Bootstrapper::new(own.me, initial.to_vec(), random()?.max(1), opened.other_groups())
         .with_replicas(opened.new_replicas());
 
-    let setup = MachineSetup { config: &config, clock, shared: shared.clone(), bootstrapper };
+    let setup = MachineSetup { config: &config, clock, shared: shared.clone(), bootstrapper, crash_recovery };
     let (executors, shards) = place((opened.groups, opened.replicas), listeners, &setup);
     let roster = Arc::new(Roster::new(own.me, &own.members, own.is_new).with_options(&config));
     roster.bootstrapping.begin(opened.bootstrap);
     let node = HandleInner::new(config, (own.cluster, own.me), roster, (clock, shared), shards);
-    Running::start(Handle { inner: Arc::new(node) }, peer_address, executors, opened.log, &security)
+    let handle = Handle { inner: Arc::new(node) };
+    Running::start(handle, peer_address, executors, opened.log, &security, crash_file)
 }
 
 fn check_members(config: &NodeConfig) -> Result<(), StartError> {
@@ -150,6 +158,7 @@ impl Running {
         mut executors: Vec<ExecutorThread>,
         mut log: Log,
         security: &PeerSecurity,
+        crash_file: Option<Arc<CrashFile>>,
     ) -> Result<Running, StartError> {
         let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
         let threads = || Threads::new(&node.config.name, &shared);
@@ -163,6 +172,7 @@ impl Running {
             inboxes: executors.iter().map(|executor| executor.inbox.clone()).collect(),
             runners: executors.iter().filter_map(|executor| executor.runner.clone()).collect(),
             disk: DiskThreads { log: LogSender::new(shared_log.clone()), maintenance },
+            crash_file,
             executors: threads(),
             others: threads(),
         };
@@ -216,6 +226,13 @@ impl Running {
         self.peer_address
     }
 
+    /// For each log entry at which this node has died, and which it is not past yet: who sent it, and what an operator
+    /// can do. The node has logged the same at its start.
+    #[must_use]
+    pub fn crash_reports(&self) -> Vec<String> {
+        self.crash_file.iter().flat_map(|file| file.reports()).collect()
+    }
+
     /// Transfers all leaderships, so that clients need not wait for elections. Then stops all threads.
     pub async fn shut_down(self) {
         let shards: Vec<_> =
@@ -258,6 +275,7 @@ impl Drop for Running {
         self.others.join();
         self.handle.inner.shared.waiters.close();
         let has_failed = self.handle.inner.shared.failure.borrow().is_some();
+        self.crash_file.iter().filter(|_| !has_failed).for_each(|file| file.end());
         self.handle.inner.roster.bootstrapping.end(!has_failed);
     }
 }

@@ -1,4 +1,5 @@
 use crate::transport::DiscoveryError;
+use quorate_node::EntryId;
 use quorate_recovery::OpenError;
 use quorate_tls::TlsError;
 
@@ -37,6 +38,16 @@ pub enum StartError {
     /// The node could not find itself in the cluster to join.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
+    /// An entry to skip or to fetch belongs to no declared keyspace.
+    #[error(
+        "log entry {id} belongs to no keyspace of this node: copy its id from the message of the node that crashed"
+    )]
+    UnknownEntry { id: EntryId },
+    /// An entry to fetch belongs to a keyspace without a leader.
+    #[error(
+        "log entry {id} belongs to a keyspace without a leader, which has no snapshots: see docs/crash-loops.md"
+    )]
+    NoSnapshots { id: EntryId },
     /// The data cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod crash_loop;
 pub mod declaration;
 mod division;
 mod forwarded;
@@ -31,6 +32,9 @@ mod staleness;
 mod status;
 mod wall_clocks;
 
+pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
+pub use crash_loop::summary::EntrySummary;
+pub use crash_loop::{CrashRecovery, EntryGuard, EntryRecorder};
 pub use division::{Division, Parts};
 pub use group::Group;
 pub use group::restore::{RecoveredLog, TablesBehindLog, restore};

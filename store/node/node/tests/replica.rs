@@ -4,8 +4,8 @@ use quorate_consensus::raft::{Entry, Payload};
 use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
 use quorate_membership::{ClusterVersion, Member as Listed, MemberCommand, Members};
 use quorate_node::{
-    Effect, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica, ReplicaOptions,
-    WallClocks,
+    Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
+    ReplicaOptions, WallClocks,
 };
 use quorate_redis_data::{Command, Request, Response, UnixMs};
 use quorate_resp::Reply;
@@ -52,7 +52,13 @@ fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time,
     let tables = engine.open("carts").expect("memory");
     Replica::open(
         options,
-        RecoveredReplica { tables, entries, may_lack_entries: !is_clean, start: 0 },
+        RecoveredReplica {
+            tables,
+            entries,
+            may_lack_entries: !is_clean,
+            start: 0,
+            guard: EntryGuard::default(),
+        },
         now,
         seed,
     )
@@ -65,7 +71,13 @@ fn a_replica_without_the_merged_rows_in_its_log_is_rejected() {
     let record = Record::RowsMerged(version).encoded();
     let named = Entry { term: Term(1), index: LogIndex(1), payload: Payload::Command(record.into()) };
     let tables = MemoryEngine::default().open("carts").expect("memory");
-    let recovered = RecoveredReplica { tables, entries: vec![named], may_lack_entries: false, start: 0 };
+    let recovered = RecoveredReplica {
+        tables,
+        entries: vec![named],
+        may_lack_entries: false,
+        start: 0,
+        guard: EntryGuard::default(),
+    };
     let protocol = Config::new(NodeId(1));
     let options = ReplicaOptions { id: GROUP, level: "causal", databases: 16, protocol };
     let refused = Replica::open(options, recovered, Time(0), 1).err();

@@ -1,6 +1,6 @@
 use quorate_consensus::raft::InvalidConfig;
 use quorate_membership::TooOld;
-use quorate_node::TablesBehindLog;
+use quorate_node::{EntryId, TablesBehindLog};
 use quorate_storage::{DataDirError, REPLACE_MEMBER, WalError};
 use quorate_table::TableError;
 
@@ -53,6 +53,12 @@ pub enum OpenError {
          move these keys with `MOVE`"
     )]
     HidesDatabase { keyspace: String, number: u16, taker: String },
+    /// The node should skip an entry that its tables contain.
+    #[error(
+        "keyspace {keyspace}: this node cannot skip log entry {id}, because it has already applied it. If other members \
+         skip the entry, keep this one stopped, and {REPLACE_MEMBER}. See docs/crash-loops.md"
+    )]
+    EntryApplied { keyspace: String, id: EntryId },
     /// The cluster was upgraded, and this version is older.
     #[error(transparent)]
     TooOld(#[from] TooOld),

@@ -24,6 +24,7 @@ mod log;
 mod open;
 mod opened;
 mod restored;
+mod skipped;
 mod spaces;
 mod undeclared;
 

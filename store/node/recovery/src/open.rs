@@ -3,7 +3,7 @@
 use crate::opened::{Opened, OpenedGroup, OpenedReplica};
 use crate::spaces::{self, Shard};
 use crate::undeclared::{self, Known};
-use crate::{Bootstrap, Log, OpenError, databases};
+use crate::{Bootstrap, Log, OpenError, databases, skipped};
 use quorate_consensus::raft::{
     CompactedTerms, Config, Configuration, Entry, HardState, LogWrite, Raft, Restored, SnapshotMeta,
 };
@@ -14,8 +14,8 @@ use quorate_node::declaration::{
     DEFAULT_GROUP, Data, Declarations, Durability, Keyspace, Level, SELECT_END, WRITE_COPIES,
 };
 use quorate_node::{
-    Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica, RedisMachine, RedisOptions,
-    Replica, ReplicaOptions, SoleLeader, StoredState, TablesBehindLog,
+    CrashRecovery, EntryId, Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica,
+    RedisMachine, RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TablesBehindLog,
 };
 use quorate_redis_data::{DatabaseSize, Eviction};
 use quorate_storage::{BootstrapRecord, DataDir, Disk, Gaps, Identity, RecoveredGroup, Wal, WalOptions};
@@ -54,6 +54,8 @@ pub struct Plan<'a> {
     /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
     /// acknowledged. An operator sets this if the members that may still have these entries will never return.
     pub accepts_loss: bool,
+    /// What the node does about log entries at which it may die.
+    pub crash_recovery: CrashRecovery,
 }
 
 /// Opens or creates everything in `plan`, in the directory `path` of `disk`. `open_engine` gets the directory of the
@@ -72,6 +74,7 @@ pub fn open(
     seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
     let mut data_dir = claim(plan, disk.as_ref(), path)?;
+    plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.start());
     let options = WalOptions { cluster: plan.cluster, node: plan.me, segment_bytes: plan.segment_bytes };
     let (wal, recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
     if let Some(torn) = &recovered.truncated_tail {
@@ -90,6 +93,7 @@ pub fn open(
         complete_since: BTreeMap::new(),
     };
     let (groups, replicas) = opener.keyspaces(now, seed)?;
+    skipped::check(&plan.crash_recovery.newly_skipped, &groups, &replicas)?;
     let mut log = opener.log;
     log.sync()?;
     data_dir.begin(disk.as_ref(), opener.complete_since)?;
@@ -258,7 +262,9 @@ impl Opener<'_> {
         let level = keyspace.level.name();
         let options = ReplicaOptions { id, level, databases: SELECT_END, protocol };
         let (may_lack_entries, start) = (!self.gaps.ended(), self.plan.start);
-        let recovered = RecoveredReplica { tables, entries, may_lack_entries, start };
+        let replayed = entries.iter().filter(|entry| entry.index > stored).count();
+        let guard = self.plan.crash_recovery.guard(id, replayed as u64);
+        let recovered = RecoveredReplica { tables, entries, may_lack_entries, start, guard };
         let replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
         if !self.is_declared(keyspace) && replica.database_sizes().any(|size| size.keys > 0) {
             return Err(undeclared::refuse(keyspace));
@@ -285,6 +291,14 @@ impl Opener<'_> {
         let had_log = self.recovered.contains_key(&id);
         let mut restored = self.restore(keyspace, id, &machine)?;
         restored.lacks_data = matches!(&machine, Machine::Redis(redis) if redis.lacks_data());
+        let is_ahead = |entry: &EntryId| matches!(entry, EntryId::Raft { group, index, .. } if *group == id && *index > restored.applied);
+        if self.plan.crash_recovery.fetched.iter().any(is_ahead) {
+            tracing::warn!(
+                keyspace = keyspace.name,
+                "this node applies no entries until a leader sends it a snapshot"
+            );
+            restored.lacks_data = true;
+        }
         let applied = restored.entries.partition_point(|entry| entry.index <= restored.applied);
         let unapplied = &restored.entries[applied..];
         if let Machine::Redis(redis) = &machine {

@@ -425,6 +425,7 @@ impl Host {
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
             accepts_loss: false,
+            crash_recovery: quorate_node::CrashRecovery::default(),
         };
         let engine: Arc<dyn Engine> = Arc::new(self.disk.tables().clone());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.files().clone());

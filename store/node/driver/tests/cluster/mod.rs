@@ -4,6 +4,7 @@
 #[expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 mod pki;
 
+mod crash_loops;
 mod divided;
 mod pubsub;
 mod redis;

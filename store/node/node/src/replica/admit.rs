@@ -1,5 +1,7 @@
 //! Which requests and updates a replica accepts.
 
+use super::merging;
+use crate::crash_loop::EntryGuard;
 use quorate_crdt::{DecodedUpdate, MergedData};
 use quorate_leaderless::{Body, Message};
 use quorate_redis_data::{Command, Request};
@@ -51,13 +53,18 @@ pub fn has_read(request: &Request) -> bool {
 /// Decodes the updates in a message. Drops invalid updates and those with a time after `latest`, and returns whether
 /// there were any. The sender may be newer than this node. Dropped updates do not count as received, so they are
 /// requested again until this node can read them.
-pub fn decode(data: &MergedData, latest: u64, message: &mut Message) -> (BTreeMap<Dot, DecodedUpdate>, bool) {
+pub fn decode(
+    data: &MergedData,
+    guard: &EntryGuard,
+    latest: u64,
+    message: &mut Message,
+) -> (BTreeMap<Dot, DecodedUpdate>, bool) {
     let mut decoded = BTreeMap::new();
     match &mut message.body {
         Body::Updates { request, updates } => {
             let count = updates.len();
-            updates.retain(|update| {
-                let read = data.decode(update.dot, update.time, &update.body);
+            updates.retain_mut(|update| {
+                let read = merging::decode(data, guard, update);
                 let read = read.ok().filter(|_| update.time <= latest);
                 let is_taken = read.is_some();
                 decoded.extend(read.map(|read| (update.dot, read)));

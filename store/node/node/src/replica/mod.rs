@@ -16,6 +16,7 @@ mod admit;
 mod execute;
 mod forwarding;
 mod log;
+mod merging;
 mod placement;
 mod requests;
 mod responses;
@@ -23,6 +24,7 @@ mod rows;
 pub mod status;
 mod wall_clock;
 
+use crate::crash_loop::EntryGuard;
 use crate::forwarded;
 use crate::input::{Effect, Impossible, Input};
 use crate::machine::redis::RedisStatus;
@@ -32,7 +34,7 @@ use forwarding::Forwarding;
 use quorate_consensus::raft::{Entry, LogWrite, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
 use quorate_leaderless::{
-    self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Record, Rows,
+    self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
 };
 use quorate_membership::MemberCommand;
 use quorate_redis_data::DatabaseSize;
@@ -75,6 +77,7 @@ pub struct RecoveredReplica {
     pub may_lack_entries: bool,
     /// See [`leaderless::Recovered::start`].
     pub start: u32,
+    pub guard: EntryGuard,
 }
 
 /// A replica of a keyspace without a leader.
@@ -83,6 +86,7 @@ pub struct Replica {
     level: &'static str,
     core: Leaderless,
     data: MergedData,
+    guard: EntryGuard,
     rows: RowStore,
     responses: Responses,
     wall_clock: WallClock,
@@ -115,21 +119,11 @@ impl Replica {
         seed: u64,
     ) -> Result<Replica, TableError> {
         let ReplicaOptions { id, level, databases, protocol } = options;
-        let RecoveredReplica { tables, entries, may_lack_entries, start } = recovered;
+        let RecoveredReplica { tables, entries, may_lack_entries, start, mut guard } = recovered;
         let (rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level)?;
         data.observe(stored.clock);
-        let mut records = Vec::with_capacity(entries.len());
-        for entry in entries.into_iter().filter(|entry| entry.index > stored.position) {
-            let index = entry.index;
-            let record = log::record(entry)?;
-            if let Record::Update(update) = &record {
-                let merged = data.merge(update.dot, update.time, &update.body);
-                merged.map_err(|error| log::corrupt(index, error))?;
-            }
-            rows::check_merged(&record, &stored)?;
-            records.push(record);
-        }
+        let records = log::replay(entries, &stored, &mut data, &mut guard)?;
         let recovered = leaderless::Recovered {
             version: stored.version,
             position: stored.position,
@@ -149,6 +143,7 @@ impl Replica {
             level,
             core,
             data,
+            guard,
             rows,
             responses,
             wall_clock: WallClock::default(),
@@ -320,7 +315,7 @@ impl Replica {
 
     fn on_message(&mut self, now: Time, from: NodeId, mut message: Message, out: &mut Vec<Effect>) {
         let latest = HybridClock::latest(self.wall_clock.unix_ms(now));
-        let (decoded, has_dropped) = admit::decode(&self.data, latest, &mut message);
+        let (decoded, has_dropped) = admit::decode(&self.data, &self.guard, latest, &mut message);
         if has_dropped {
             out.push(Effect::Ignored { group: self.id, from, what: Impossible::Command });
         }
@@ -351,11 +346,8 @@ impl Replica {
                 }
                 leaderless::Effect::Deliver { updates } => {
                     for update in updates {
-                        let decoded = self
-                            .decoded
-                            .remove(&update.dot)
-                            .map_or_else(|| self.data.decode(update.dot, update.time, &update.body), Ok);
-                        self.data.merge_decoded(decoded.expect("invalid updates were dropped before this"));
+                        let decoded = self.decoded.remove(&update.dot);
+                        merging::merge(&mut self.data, &mut self.guard, &update, decoded);
                     }
                     self.rows.on_changed(now, self.data.changed_rows());
                 }

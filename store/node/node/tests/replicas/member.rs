@@ -56,6 +56,7 @@ fn open(
         entries: log.to_vec(),
         may_lack_entries: !is_clean,
         start,
+        guard: quorate_node::EntryGuard::default(),
     };
     Replica::open(options.clone(), recovered, now, seed).expect("readable")
 }

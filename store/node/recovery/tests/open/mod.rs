@@ -40,6 +40,7 @@ fn plan(declarations: &Declarations) -> Plan<'_> {
         machine: KvOptions::default(),
         segment_bytes: 64 << 10,
         accepts_loss: false,
+        crash_recovery: quorate_node::CrashRecovery::default(),
     }
 }
 

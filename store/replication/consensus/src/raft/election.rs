@@ -105,6 +105,7 @@ impl Raft {
             && !self.disk.has_failed()
             && !self.disk.is_stalled(self.now, self.config.disk_stall_timeout)
             && !self.is_installing()
+            && !self.needs_snapshot()
     }
 
     /// Whether this member had a vote before the newest configuration, which is not known to be committed. Until it is,

@@ -194,6 +194,7 @@ pub struct Restored {
     /// acknowledge entries before they are on disk. Until the log ends in this term or a later one, the vote of this
     /// member does not prove what a quorum has. 0 if nothing can be lost.
     pub complete_since: Term,
-    /// Whether the state machine has deleted its data: see [`Input::DataDeleted`].
+    /// Whether the state machine needs a snapshot, because it has deleted its data (see [`Input::DataDeleted`]), or
+    /// cannot apply an entry. Until then, the member votes, but takes no entries and does not campaign.
     pub lacks_data: bool,
 }

@@ -95,6 +95,12 @@ pub(crate) fn peek(bytes: &Bytes) -> Result<(EntryKind, EntrySequence), DecodeEr
     head(&mut Reader::new(bytes.clone())).map(|(kind, _, sequence)| (kind, sequence))
 }
 
+/// The same entry without its effects. `None` if it is not a valid entry.
+pub(crate) fn without_effects(bytes: &Bytes) -> Option<Bytes> {
+    let (kind, at, sequence) = head(&mut Reader::new(bytes.clone())).ok()?;
+    Some(encode(kind, at, sequence, &[]))
+}
+
 impl RedisEntry {
     /// Whether the command of a log entry contains Redis effects.
     #[must_use]

@@ -30,8 +30,10 @@ mod status;
 mod used_keys;
 mod waiters;
 
+pub(crate) use entry::without_effects;
 pub use entry::{EntrySequence, RedisEntry};
 pub use local_reads::LocalReads;
+pub(crate) use outcomes::take_senders;
 pub use restored::{RestoredRedis, RestoredRedisError};
 pub(crate) use room::PASSED_ON_LEN_MAX_BYTES;
 pub use rows::{is_deleted, wall_clock_ahead_ms};

@@ -17,7 +17,7 @@ use crate::redis_messages::{Origin, Outcomes, OutcomesOfOthers, RedisRequest};
 use quorate_redis_data::{Change, Effect, Response};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, decode_whole};
 use quorate_types::{Bytes, NodeId, Term, bug};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// No library has a name that begins like this.
 const START: u8 = 0;
@@ -45,6 +45,14 @@ pub(super) fn effect(database: u16, responses: &[(RedisRequest, Response)]) -> E
         key.put_bytes(&encoded);
     }
     Effect { database, change: Change::Delete { key: key.into() } }
+}
+
+/// Removes the effect with the responses, and returns the members that have forwarded requests.
+pub(crate) fn take_senders(effects: &mut Vec<Effect>) -> Vec<NodeId> {
+    let mut kept = KeptResponses::new(NodeId::default(), true);
+    kept.take(effects.last().map_or(0, |effect| effect.database), effects);
+    let senders: BTreeSet<NodeId> = kept.responses.iter().map(|(member, ..)| *member).collect();
+    senders.into_iter().collect()
 }
 
 /// The responses in applied entries.
