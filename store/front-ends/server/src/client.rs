@@ -29,7 +29,7 @@ impl ClientId {
 }
 
 /// What a client cannot have many of.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Origin {
     /// An IP address. For IPv6, the rest of it is zero after [`NETWORK`], because whoever has one address has all of
     /// these.
