@@ -189,10 +189,8 @@ fn places(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
 }
 
 fn report(Suspect { crashes, id, description }: &Suspect, place: &str) -> String {
-    let event = match crashes {
-        1 => "has died twice in a row, the last time at".to_owned(),
-        _ => format!("has died {crashes} times at"),
-    };
+    // The first crash was not recorded.
+    let event = if *crashes == 1 { "has died twice in a row, the last time at" } else { "has died again at" };
     let copy = match id {
         EntryId::Raft { .. } => format!("start this node with --fetch-snapshot {id}"),
         EntryId::Update { .. } => "replace this member".to_owned(),
@@ -247,7 +245,7 @@ mod tests {
         assert!(without_quorum.reports()[0].contains(&format!("last time at log entry {}", entry(7))));
         without_quorum.end();
         run(dir.path(), 0, &[6], Some(7));
-        assert!(run(dir.path(), 0, &[6], None).reports()[0].contains("has died 2 times"));
+        assert!(run(dir.path(), 0, &[6], None).reports()[0].contains("has died again at"));
         assert_eq!(run(dir.path(), 0, &[6, 7], None).reports(), [""; 0]);
         assert_eq!(run(dir.path(), 0, &[], None).reports(), [""; 0]);
     }

@@ -5,7 +5,7 @@ use crate::support::lone::Lone;
 use crate::support::{entries, id};
 use quorate_consensus::raft::{
     Body, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload, ProgressState,
-    Restored, SnapshotMeta,
+    Restored, Role, SnapshotMeta,
 };
 use quorate_types::{Bytes, LogIndex, Term};
 
@@ -323,5 +323,17 @@ fn a_large_piece_gets_more_time_before_it_is_repeated() {
             leader.sent_to(3).iter().filter(|body| matches!(body, Body::SnapshotChunk { .. })).count(),
             pieces
         );
+    }
+}
+
+#[test]
+fn a_voter_that_needs_a_snapshot_does_not_campaign() {
+    for (lacks_data, expect) in [(false, Role::PreCandidate), (true, Role::Follower)] {
+        let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        let mut member = Lone::new(Restored { lacks_data, snapshot, ..Restored::default() });
+        member.now = member.raft.next_deadline().expect("the election timer runs");
+        member.step(Input::Tick);
+        assert_eq!(member.raft.role(), expect);
     }
 }
