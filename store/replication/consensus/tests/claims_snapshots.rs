@@ -337,3 +337,21 @@ fn a_voter_that_needs_a_snapshot_does_not_campaign() {
         assert_eq!(member.raft.role(), expect);
     }
 }
+
+/// If a quorum needs a snapshot, the leader cannot commit more, so it has no newer one.
+#[test]
+fn found_a_voter_that_needs_a_snapshot_takes_one_at_its_commit_index() {
+    let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
+    let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+    let meta = SnapshotMeta { index: LogIndex(2), term: Term(1), ..snapshot.clone() };
+    let (hard_state, entries) = (HardState { term: Term(1), vote: None }, entries(&[1, 1]));
+    let committed = LogIndex(2);
+    let restored =
+        Restored { lacks_data: true, hard_state, snapshot, entries, committed, ..Restored::default() };
+    let mut member = Lone::new(restored);
+    let body = Body::SnapshotChunk { meta, sequence: 0, data: Bytes::new(), last: true };
+    member.step(Input::Message { from: id(2), message: Message { term: Term(1), body } });
+    member.step(Input::SnapshotStored { index: LogIndex(2), sequence: 0 });
+    assert_eq!((member.raft.lacks_data(), member.raft.applied()), (false, LogIndex(2)));
+    assert!(!member.effects.iter().any(|effect| matches!(effect, Effect::Apply { .. })));
+}

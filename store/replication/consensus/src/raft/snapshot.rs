@@ -167,7 +167,8 @@ impl Raft {
         if self.disk.has_failed() || self.is_installing() {
             return;
         }
-        let mut is_old = meta.index <= self.commit;
+        // A state machine that needs a snapshot does not get the committed entries from the log.
+        let mut is_old = meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
         bug!(SnapshotOverNewer, is_old = false);
         if is_old {
             marks::SNAPSHOT_REFUSED.reach();
