@@ -68,8 +68,8 @@ pub(crate) struct Args {
     /// Nothing is lost. The node's log names the entry; see docs/crash-loops.md
     #[arg(long, value_name = "ENTRY")]
     fetch_snapshot: Vec<EntryId>,
-    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all members, and then start all
-    /// with this flag; see docs/crash-loops.md
+    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all members, and then start
+    /// all with this flag; see docs/crash-loops.md
     #[arg(long, value_name = "ENTRY")]
     skip_entry: Vec<EntryId>,
     /// Shut down cleanly when standard input closes

@@ -43,10 +43,10 @@ pub struct Saga {
     pub paused: bool,
     /// It is paused because a node has crashed at it. No node drives it until an operator changes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub parked: bool,
+    parked: bool,
     /// The user who started it, if access control was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
+    user: Option<String>,
     pub created_at_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
@@ -220,6 +220,29 @@ impl Saga {
             true => now_ms.saturating_sub(driver.since_ms) > FORGOTTEN_AFTER_MS,
             false => !drivers.contains(&driver.epoch),
         })
+    }
+
+    /// The user who started it, if access control was enabled.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    pub(crate) fn with_user(self, user: Option<String>) -> Saga {
+        Saga { user, ..self }
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        self.parked
+    }
+
+    pub(crate) fn park(&mut self, why: String) {
+        (self.paused, self.parked, self.needs_operator) = (true, true, Some(why));
+    }
+
+    /// After an operator's order, it is no longer parked.
+    pub(crate) fn set_paused(&mut self, paused: bool) {
+        (self.paused, self.parked) = (paused, false);
     }
 
     pub(crate) fn take_over(&mut self, driver: Driver) {

@@ -18,7 +18,9 @@ impl Coordinator {
     ) {
         let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
         let is_same = |live: &&mut Live| {
-            live.is_new() && live.saga.user == user && live.saga.is_started_by(definition, &input)
+            live.is_new()
+                && live.saga.user() == user.as_deref()
+                && live.saga.is_started_by(definition, &input)
         };
         if let Some(live) = self.sagas.get_mut(&id).filter(is_same) {
             live.requests.push(request);
@@ -30,9 +32,8 @@ impl Coordinator {
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
             _ if self.sagas.len() >= SAGAS_MAX => Refusal::Overloaded,
             Some((version, definition)) => {
-                let mut saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
-                saga.user = user;
-                match Live::begin(saga, definition, request) {
+                let saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
+                match Live::begin(saga.with_user(user), definition, request) {
                     Ok(live) => {
                         self.sagas.insert(id.clone(), live);
                         return self.save(now, &id, out);

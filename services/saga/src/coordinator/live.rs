@@ -381,7 +381,7 @@ impl Live {
             Order::Pause => "an operator pauses it".to_owned(),
             Order::Resume => "an operator resumes it".to_owned(),
         };
-        (self.saga.paused, self.saga.parked) = (*order == Order::Pause, false);
+        self.saga.set_paused(*order == Order::Pause);
         self.saga.forget_failures();
         self.saga.add_note(at_ms, note);
         Ok(())

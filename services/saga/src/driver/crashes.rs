@@ -1,9 +1,10 @@
 //! Parks sagas at which this node crashes.
 //!
-//! **Problem.** Other nodes take over the sagas of a node that has died. If a saga was the cause, it kills them all, again
-//! and again. **Idea.** A node writes the id of a saga that it has taken over to a file before it works on it. The file
-//! is not synced: the operating system keeps it, however the process dies. A saga that the node finds there after two
-//! crashes is parked. One crash proves nothing, because the node may have been killed at that moment. A panic does.
+//! **Problem.** Other nodes take over the sagas of a node that has died. If a saga was the cause, it kills them all,
+//! again and again. **Idea.** A node writes the id of a saga that it has taken over to a file before it works on it.
+//! The file is not synced: the operating system keeps it, however the process dies. A saga that the node finds there
+//! after two crashes is parked. One crash proves nothing, because the node may have been killed at that moment. A panic
+//! does.
 //!
 //! ```text
 //! first line     the saga that the node is working on, padded with spaces
@@ -122,7 +123,7 @@ async fn park(ledger: &impl Ledger, node: &str, id: &str) -> Result<(), LedgerEr
     // No driver has this epoch, so one that still works on the saga gives it up.
     saga.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms() });
     saga.add_note(now_ms(), why.clone());
-    (saga.paused, saga.parked, saga.needs_operator) = (true, true, Some(why));
+    saga.park(why);
     let value = serde_json::to_vec(&saga).expect("a record is plain data").into();
     let conditions = vec![Condition { key: key.clone(), revision: entry.revision }];
     let commit = Commit { conditions, writes: vec![Write::Put { key, value, lease: None }] };
@@ -132,7 +133,7 @@ async fn park(ledger: &impl Ledger, node: &str, id: &str) -> Result<(), LedgerEr
     tracing::error!(
         saga = id,
         definition = saga.definition,
-        user = saga.user,
+        user = saga.user(),
         started_on = through,
         "parked a saga at which this node crashes. Look at it with `quorate saga show`. Then change its input, cancel \
          it, or resume it with a fixed release. See docs/crash-loops.md"
@@ -180,16 +181,16 @@ mod tests {
         let inputs = [("good", json!({})), ("bad", json!({ "injected bug": true }))];
         let sagas = start(&Arc::default(), inputs).await;
         let get = async |id| sagas.get(id).await.unwrap().unwrap();
-        until(async || get("bad").await.parked).await;
+        until(async || get("bad").await.is_parked()).await;
         let bad = get("bad").await;
-        assert!(bad.needs_operator.unwrap().contains("node n1 has crashed") && bad.user.unwrap() == "ann");
+        assert!(bad.user() == Some("ann") && bad.needs_operator.unwrap().contains("node n1 has crashed"));
         until(async || sagas.counters().stuck.load(Ordering::Relaxed) >= 1).await;
         assert!(!get("good").await.paused);
 
         let order = Order::Edit { reason: "a bug".to_owned(), input: json!({}) };
         assert!(sagas.operate("bad", &Filter::default(), &order).await.unwrap());
         until(async || get("bad").await.repeated_because.is_some()).await;
-        assert!(!get("bad").await.parked);
+        assert!(!get("bad").await.is_parked());
     }
 
     #[tokio::test]
@@ -205,7 +206,11 @@ mod tests {
         for (killed_at, expect) in [("a", false), ("", false), ("b", false), ("a", true)] {
             Crashes::open(Some(dir.path())).record(killed_at);
             Crashes::open(Some(dir.path())).park(&*ledger, "n2").await.unwrap();
-            assert_eq!((get("a").await.parked, get("b").await.parked), (expect, false), "{killed_at}");
+            assert_eq!(
+                (get("a").await.is_parked(), get("b").await.is_parked()),
+                (expect, false),
+                "{killed_at}"
+            );
         }
         assert_eq!(*Crashes::open(Some(dir.path())).earlier.hold(), ["b"]);
     }

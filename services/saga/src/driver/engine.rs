@@ -271,7 +271,7 @@ impl<L: Ledger> Driver<L> {
             Request::Operate { saga, revision, order, pending } => {
                 self.pending.insert(number, pending);
                 // The next sweep counts the parked sagas again.
-                self.sweeps = self.sweeps.max(2 * u32::from(saga.parked));
+                self.sweeps = self.sweeps.max(2 * u32::from(saga.is_parked()));
                 self.step(Input::Operate { request: number, saga, revision, order });
             }
             Request::Look { id, revision, driven } => {

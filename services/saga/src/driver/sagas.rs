@@ -226,7 +226,7 @@ impl<L: Ledger> Sagas<L> {
             Some(refusal @ (Refusal::Exists | Refusal::NoValue(_))) => {
                 let saga = self.get(&id).await?;
                 // Otherwise, a user could find the input of another one's saga by trying.
-                let saga = saga.filter(|saga| self.may_read || saga.user == self.user);
+                let saga = saga.filter(|saga| self.may_read || saga.user() == self.user.as_deref());
                 if !saga.is_some_and(|saga| saga.is_started_by(definition, &input)) {
                     return Err(refusal.into());
                 }

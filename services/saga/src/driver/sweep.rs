@@ -51,7 +51,7 @@ pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, L
         let is_mine = is_driven(saga) || share(&saga.id, drivers.len()) == rank;
         is_mine && saga.may_be_orphan(&drivers, epoch, now_ms())
     });
-    let parked = running.extract_if(.., |(saga, _)| saga.parked).count();
+    let parked = running.extract_if(.., |(saga, _)| saga.is_parked()).count();
     Ok(Found { orphans: running, driven, parked })
 }
 

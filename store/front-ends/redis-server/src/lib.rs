@@ -36,6 +36,7 @@ mod store;
 mod table;
 mod threads;
 mod transaction;
+mod visible_topics;
 mod wire;
 
 pub use commands::sentinel::MASTER_NAME;

@@ -89,7 +89,8 @@ impl Mailbox {
         }
     }
 
-    /// Replaces the waiting messages about changed keys by one about all keys, because the user may no longer read them.
+    /// Replaces the waiting messages about changed keys by one about all keys, because the user may no longer read
+    /// them.
     pub(crate) fn hide_invalidated_keys(&self) {
         let mut queue = self.queue.hold();
         let count = queue.messages.len();

@@ -3,9 +3,9 @@
 //! They have the same columns as the data commands in `quorate-redis-data`. A command with subcommands has an entry,
 //! and each subcommand has one with both names: `client|kill`.
 
-use crate::commands::pubsub::VisibleTopics;
 use crate::facts::Facts;
 use crate::state::ConnectionState;
+use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;
 use quorate_redis_data::pubsub::Kind;
 use quorate_resp::Reply;

@@ -4,8 +4,8 @@
 //! its own address. **Idea.** Passwords are hashed on threads for blocking work, [`HASHING`] at a time. Addresses take
 //! turns, and so do the queues of an address. Each user name has two queues: one for the first attempt of a connection,
 //! and one for connections with an attempt that has not succeeded. A name without a user waits as long as others, but
-//! uses no thread that others wait for. So guesses for thousands of names delay nobody. A password that was right from an
-//! address needs no turn there again, on any port.
+//! uses no thread that others wait for. So guesses for thousands of names delay nobody. A password that was right from
+//! an address needs no turn there again, on any port.
 //!
 //! **Invariants.** No request overtakes another one in its queue. A name without a user takes as long as a wrong
 //! password. Passwords are neither logged nor stored. The cache has an HMAC of the address, the password and its bcrypt
@@ -34,7 +34,7 @@ const PASSWORD_LEN_MAX_BYTES: usize = 72;
 /// The size of the cache,
 const REMEMBERED_MAX: usize = 16_384;
 /// and how long an entry is valid after its last use.
-const REMEMBERED_TIME: Duration = Duration::from_hours(24);
+const REMEMBERED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The turn for setting passwords, which only authenticated users do.
 const SETTING: ClientId = ClientId { origin: Origin::Certificate(0), number: 0 };
 

@@ -1,8 +1,8 @@
 //! The file `running`: it shows that a node has crashed, and at which log entries.
 //!
-//! The file exists while the node runs. After a crash, each shard writes the entry that it [watches](quorate_node::CrashRecovery) to
-//! its own line. Nothing is synced: the operating system keeps what a process has written, however that process dies.
-//! Errors are ignored, because the node must also start on a full disk.
+//! The file exists while the node runs. After a crash, each shard writes the entry that it
+//! [watches](quorate_node::CrashRecovery) to its own line. Nothing is synced: the operating system keeps what a process
+//! has written, however that process dies. Errors are ignored, because the node must also start on a full disk.
 //!
 //! ```text
 //! first line     seconds since 1970 at the start, if the run before has crashed; otherwise empty

@@ -1,7 +1,7 @@
 //! Prepares a start that gets a node out of a crash loop.
 //!
-//! The file `skipped` lists the log entries that this node skips, one on each line. So it also skips them when it replays
-//! its log later, and it knows that its tables do not contain them.
+//! The file `skipped` lists the log entries that this node skips, one on each line. So it also skips them when it
+//! replays its log later, and it knows that its tables do not contain them.
 
 use crate::config::NodeConfig;
 use crate::crash_file::CrashFile;

@@ -1,21 +1,9 @@
 //! `PUBSUB`: the topics with subscribers on all nodes. A user sees only those that it may subscribe to.
 
+use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Broker, Kind, Topic};
+use quorate_redis_data::pubsub::{Kind, Topic};
 use quorate_resp::{Reply, glob_matches};
-
-/// The topics that the user of a connection may see.
-pub(crate) struct VisibleTopics<'a> {
-    pub(crate) broker: &'a Broker,
-    pub(crate) may_see: &'a dyn Fn(&Topic) -> bool,
-}
-
-impl VisibleTopics<'_> {
-    fn names(&self, kind: Kind) -> impl Iterator<Item = &Bytes> {
-        let names = self.broker.topics(kind).map(|(name, _)| name);
-        names.filter(move |name| (self.may_see)(&Topic { kind, name: (*name).clone() }))
-    }
-}
 
 fn names(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
     let pattern = match &arguments[2..] {

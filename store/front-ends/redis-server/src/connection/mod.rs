@@ -11,7 +11,6 @@ mod subscriptions;
 mod tracking;
 mod waiting;
 
-use crate::commands::pubsub::VisibleTopics;
 use crate::commands::{absent, client, cluster, config, is};
 use crate::failure::CommandFailure;
 use crate::held::Held;
@@ -20,6 +19,7 @@ use crate::state::{ConnectionState, Wanted};
 use crate::store::{Client, Session, Store};
 use crate::table::{self, Found};
 use crate::transaction::{Queued, Transaction};
+use crate::visible_topics::VisibleTopics;
 use crate::wire::{Room, Wire};
 use bytes::Bytes;
 use quorate_redis_data::{Command, Request, Response, Shortage, Spec, Watched, slot};

@@ -4,10 +4,11 @@
 //! dies again and again. It may have no chance to write anything as it dies.
 //!
 //! **Idea:** after a crash, the node *watches* the entries near the end of its log. It applies them one at a time, and
-//! records each one first. If it dies again, the record names the entry. An operator can then make all replicas skip it.
-//! A node that has not crashed watches nothing, so it pays nothing.
+//! records each one first. If it dies again, the record names the entry. An operator can then make all replicas skip
+//! it. A node that has not crashed watches nothing, so it pays nothing.
 //!
-//! **Invariant:** a node never skips an entry by itself, and a record never stops it. So a wrong suspicion does no harm.
+//! **Invariant:** a node never skips an entry by itself, and a record never stops it. So a wrong suspicion does no
+//! harm.
 
 pub(crate) mod entry_id;
 pub(crate) mod summary;
