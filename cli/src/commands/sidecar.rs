@@ -89,7 +89,7 @@ impl Args {
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
         let ledger = Arc::new(ledger);
-        let sagas = Sagas::start(format!("sidecar-{random:016x}"), ledger.clone(), self.hosts.clone());
+        let sagas = Sagas::start(format!("sidecar-{random:016x}"), ledger.clone(), self.hosts.clone(), None);
         let blocks = Arc::new(Blocks {
             sagas: sagas.map_err(serving::no_threads)?,
             limits: LedgerLimits::new(ledger.clone()),
@@ -143,7 +143,7 @@ impl<L: Ledger> Blocks<L> {
         } else if path.starts_with(limits::PREFIX) {
             self.limits.answer(request).await
         } else if path.starts_with(idempotency::PREFIX) {
-            idempotency::answer(&self.keys, request).await
+            idempotency::answer(&self.keys, request, true).await
         } else if path.starts_with(sagas::PATH) {
             sagas::answer(&self.sagas, request).await
         } else {
@@ -186,7 +186,7 @@ mod tests {
     async fn envoy_finds_its_service() {
         let ledger = Arc::new(MemoryLedger::default());
         let blocks = Arc::new(Blocks {
-            sagas: Sagas::start("n1".to_owned(), ledger.clone(), Vec::new()).expect("a thread"),
+            sagas: Sagas::start("n1".to_owned(), ledger.clone(), Vec::new(), None).expect("a thread"),
             limits: LedgerLimits::new(ledger.clone()),
             keys: Keys::new(ledger),
         });

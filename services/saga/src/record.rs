@@ -42,6 +42,12 @@ pub struct Saga {
     /// An operator has paused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// It is paused because a node has crashed at it. No node drives it until an operator changes it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    parked: bool,
+    /// The user who started it, if access control was enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
     pub created_at_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
@@ -157,6 +163,8 @@ impl Saga {
             next_attempt_at_ms: None,
             needs_operator: None,
             paused: false,
+            parked: false,
+            user: None,
             created_at_ms,
             ended_at_ms: None,
             notes: Vec::new(),
@@ -228,6 +236,29 @@ impl Saga {
         let signals = self.signals.values().map(Signal::memory_len_bytes);
         let notes = self.notes.iter().map(|note| note.text.len());
         values.map(memory_len_bytes).chain(signals).chain(notes).sum()
+    }
+
+    /// The user who started it, if access control was enabled.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    pub(crate) fn with_user(self, user: Option<String>) -> Saga {
+        Saga { user, ..self }
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        self.parked
+    }
+
+    pub(crate) fn park(&mut self, why: String) {
+        (self.paused, self.parked, self.needs_operator) = (true, true, Some(why));
+    }
+
+    /// After an operator's order, it is no longer parked.
+    pub(crate) fn set_paused(&mut self, paused: bool) {
+        (self.paused, self.parked) = (paused, false);
     }
 
     pub(crate) fn take_over(&mut self, driver: Driver) {

@@ -3,6 +3,7 @@
 use crate::driver::caller::Caller;
 use crate::driver::choreographies::Choreographies;
 use crate::driver::counters::Counters;
+use crate::driver::crashes::Crashes;
 use crate::driver::engine::{Engine, Pending, Request, Saved, find};
 use crate::driver::sweep::{each_definition, record_of};
 use crate::{DEFINITIONS, Definition, Filter, Order, Refusal, Saga, Summary, definition_key};
@@ -10,6 +11,7 @@ use quorate_http::parsed_len_bytes;
 use quorate_ledger::{Commit, Committed, Condition, Freshness, Ledger, LedgerError, Write};
 use quorate_types::Bytes;
 use serde_json::Value;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -44,12 +46,25 @@ pub struct Sagas<L> {
     pub(crate) choreographies: Arc<Choreographies>,
     requests: mpsc::Sender<Request>,
     counters: Arc<Counters>,
+    /// Who sends the requests; see [`Sagas::for_user`].
+    user: Option<String>,
+    pub(crate) may_read: bool,
+}
+
+impl<L> Sagas<L> {
+    /// A clone for the requests of a user. Sagas record who started them. If the user may not read sagas, responses of
+    /// the [API](super::api) contain nothing of their records.
+    #[must_use]
+    pub fn for_user(&self, user: Option<String>, may_read: bool) -> Self {
+        let (ledger, choreographies) = (self.ledger.clone(), self.choreographies.clone());
+        let (requests, counters) = (self.requests.clone(), self.counters.clone());
+        Sagas { ledger, choreographies, requests, counters, user, may_read }
+    }
 }
 
 impl<L> Clone for Sagas<L> {
     fn clone(&self) -> Self {
-        let (ledger, choreographies) = (self.ledger.clone(), self.choreographies.clone());
-        Sagas { ledger, choreographies, requests: self.requests.clone(), counters: self.counters.clone() }
+        self.for_user(self.user.clone(), self.may_read)
     }
 }
 
@@ -117,20 +132,34 @@ pub enum SagaError {
 
 impl<L: Ledger> Sagas<L> {
     /// Starts the thread that drives the sagas of `node`. `hosts` are the names of the hosts that it may call; `*`
-    /// means all.
+    /// means all. In a file in `dir`, the node records the saga at which it crashes. Without that, it parks only sagas
+    /// at which it panics.
     ///
     /// # Errors
     /// If the operating system has no more threads or files.
-    pub fn start(node: String, ledger: Arc<L>, hosts: Vec<String>) -> io::Result<Sagas<L>> {
+    pub fn start(
+        node: String,
+        ledger: Arc<L>,
+        hosts: Vec<String>,
+        dir: Option<&Path>,
+    ) -> io::Result<Sagas<L>> {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let caller = Arc::new(Caller::new(hosts));
         let counters = Arc::new(Counters::default());
         let (own, shared) = (ledger.clone(), counters.clone());
-        let engine = Engine { node, ledger: own, caller, requests: receiver, counters: shared };
+        let crashes = Arc::new(Crashes::open(dir));
+        let engine = Engine { node, ledger: own, caller, requests: receiver, counters: shared, crashes };
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        thread::Builder::new().name("sagas".to_owned()).spawn(move || runtime.block_on(engine.run()))?;
-        Ok(Sagas { ledger, choreographies: Arc::new(Choreographies::new()), requests, counters })
+        thread::Builder::new().name("sagas".to_owned()).spawn(move || engine.run(&runtime))?;
+        Ok(Sagas {
+            ledger,
+            choreographies: Arc::new(Choreographies::new()),
+            requests,
+            counters,
+            user: None,
+            may_read: true,
+        })
     }
 
     #[must_use]
@@ -209,7 +238,9 @@ impl<L: Ledger> Sagas<L> {
             // It may have been started before the definition changed.
             Some(refusal @ (Refusal::Exists | Refusal::NoValue(_))) => {
                 let saga = self.get(&id).await?;
-                if !saga.as_ref().is_some_and(|saga| saga.is_started_by(definition, &input)) {
+                // Otherwise, a user could find the input of another one's saga by trying.
+                let saga = saga.filter(|saga| self.may_read || saga.user() == self.user.as_deref());
+                if !saga.is_some_and(|saga| saga.is_started_by(definition, &input)) {
                     return Err(refusal.into());
                 }
             }
@@ -237,8 +268,9 @@ impl<L: Ledger> Sagas<L> {
         let ((saved, is_saved), (ended, end)) = (oneshot::channel(), oneshot::channel());
         let (definition, input) = (definition.to_owned(), input.clone());
         let pending = Pending { saved, ended: waits.then_some(ended) };
-        let (id, refusal) =
-            self.exchange(Request::Start { definition, id, input, pending }, is_saved).await?;
+        let (id, refusal) = self
+            .exchange(Request::Start { definition, id, input, user: self.user.clone(), pending }, is_saved)
+            .await?;
         Ok(Sent { id, refusal, end })
     }
 

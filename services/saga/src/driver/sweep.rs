@@ -34,6 +34,8 @@ pub(crate) struct Found {
     pub(crate) orphans: Vec<(Saga, i64)>,
     /// The sagas that it drives.
     pub(crate) driven: BTreeSet<String>,
+    /// How many sagas of its share are parked. It does not take them over.
+    pub(crate) parked: usize,
 }
 
 pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, LedgerError> {
@@ -51,13 +53,14 @@ pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, L
     let is_driven = |saga: &Running| saga.driver.as_ref().is_some_and(|driver| driver.epoch == epoch);
     let driven = running.iter().filter(|saga| is_driven(saga)).map(|saga| saga.id.clone()).collect();
     let Some(rank) = drivers.iter().position(|driver| *driver == epoch) else {
-        return Ok(Found { orphans: Vec::new(), driven });
+        return Ok(Found { orphans: Vec::new(), driven, parked: 0 });
     };
     running.retain(|saga| {
         let is_mine = is_driven(saga) || share(&saga.id, drivers.len()) == rank;
         is_mine && saga.driver.as_ref().is_none_or(|driver| driver.may_be_gone(&drivers, epoch, now_ms()))
     });
-    Ok(Found { orphans: records(ledger, running).await?, driven })
+    let parked = running.extract_if(.., |saga| saga.is_parked).count();
+    Ok(Found { orphans: records(ledger, running).await?, driven, parked })
 }
 
 /// What is kept of a running saga during a sweep. All records together can be larger than the memory.
@@ -65,6 +68,7 @@ struct Running {
     id: String,
     revision: i64,
     driver: Option<Driver>,
+    is_parked: bool,
 }
 
 impl Running {
@@ -74,7 +78,7 @@ impl Running {
             return None;
         };
         let driver = saga.driver().map(|driver| Driver { node: String::new(), ..*driver });
-        Some(Running { id: saga.id, revision: entry.revision, driver })
+        Some(Running { is_parked: saga.is_parked(), id: saga.id, revision: entry.revision, driver })
     }
 }
 

@@ -5,8 +5,9 @@
 
 use crate::facts::Facts;
 use crate::state::ConnectionState;
+use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{Broker, Kind};
+use quorate_redis_data::pubsub::Kind;
 use quorate_resp::Reply;
 
 /// The flags in `COMMAND INFO`, one bit each.
@@ -70,7 +71,7 @@ pub(crate) enum Run {
     /// Also uses the state of the node.
     Informed(fn(&ConnectionState, &Facts, &[Bytes]) -> Reply),
     /// Uses the subscriptions of the cluster.
-    Subscribed(fn(&Broker, &[Bytes]) -> Reply),
+    Subscribed(fn(&VisibleTopics<'_>, &[Bytes]) -> Reply),
     /// Subscribes to topics of this kind,
     Subscribe(Kind),
     /// ends these subscriptions,

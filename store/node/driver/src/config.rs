@@ -3,14 +3,17 @@
 use crate::proof::PeerSecret;
 use crate::tracer::Tracer;
 use quorate_membership::Member;
-use quorate_node::UpkeepOptions;
 use quorate_node::declaration::Declarations;
+use quorate_node::{EntryId, UpkeepOptions};
 use quorate_redis_data::MemoryMeter;
 use quorate_tls::TlsOptions;
-use quorate_types::{ClusterId, NodeId, RowHash, StateHash};
+use quorate_types::{Bytes, ClusterId, NodeId, RowHash, StateHash};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Maximum number of handshakes on the ports for peers. Anybody who reaches a port can begin one.
+const HANDSHAKES_MAX: usize = 64;
 
 /// The settings of one node. The default has no name and no members; both are required.
 #[derive(Clone, Debug, Default)]
@@ -53,10 +56,25 @@ pub struct NodeConfig {
     /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it had acknowledged
     /// from memory. For clusters whose members with these writes will never return.
     pub accepts_loss: bool,
+    /// How the node gets past log entries at which it dies.
+    pub crash_loop: CrashLoopOptions,
     /// Refuses Redis commands that create more data than there is memory for. `None`: there is no limit.
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
+    /// How many files and sockets the node may open, without those of its clients. `None`: as many as it needs.
+    pub open_files_max: Option<usize>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
+}
+
+/// How a node gets past log entries at which it dies; see `docs/crash-loops.md`.
+#[derive(Clone, Debug, Default)]
+pub struct CrashLoopOptions {
+    /// Entries that change nothing, in this run and all later ones. All members must skip the same entries.
+    pub skipped: Vec<EntryId>,
+    /// Entries whose result the node gets with a snapshot of the leader, instead of applying them.
+    pub fetched: Vec<EntryId>,
+    /// For tests: the node panics at each entry that contains these bytes. Not empty.
+    pub injected_bug: Option<Bytes>,
 }
 
 /// How a node uses its disk.
@@ -118,6 +136,17 @@ impl NodeConfig {
             urls.for_each(|url| *url = url.replacen("http://", "https://", 1));
         }
         self
+    }
+
+    /// How many handshakes each of so many ports for peers allows at a time.
+    pub(crate) fn handshakes_max(&self, ports: usize) -> usize {
+        let all = self.open_files_max.map_or(HANDSHAKES_MAX, |files| HANDSHAKES_MAX.min(files / 8));
+        (all / ports.max(1)).max(4)
+    }
+
+    /// How many files the tables keep open, if they want so many.
+    pub(crate) fn table_files_max(&self, wanted: usize) -> usize {
+        self.open_files_max.map_or(wanted, |files| wanted.min(files * 2 / 5).max(8))
     }
 
     #[must_use]
