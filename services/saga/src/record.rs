@@ -3,6 +3,10 @@
 //! It contains everything that another node needs to continue. Its size is limited by the definition, however often a
 //! service is called.
 
+mod driver;
+
+pub use driver::Driver;
+
 use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::signal::{NoSignal, Signal};
 use crate::sizes::memory_len_bytes;
@@ -15,8 +19,6 @@ use std::collections::BTreeMap;
 
 /// How many drivers a record lists. Beyond that, it lacks some between the first and the last one.
 const DRIVERS_MAX: usize = 16;
-/// After this time, a driver looks whether it has forgotten a saga.
-const FORGOTTEN_AFTER_MS: u64 = 30_000;
 /// How many notes it has. Beyond that, the oldest ones are removed.
 const NOTES_MAX: usize = 32;
 
@@ -83,27 +85,6 @@ quorate_types::named! {
         Completed = "completed",
         /// Every step that was done is undone.
         Compensated = "compensated",
-    }
-}
-
-/// A node that drives sagas.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Driver {
-    pub node: String,
-    /// The revision at which it registered. A restarted node gets a new one.
-    pub epoch: i64,
-    /// Since when it has driven this saga.
-    #[serde(default)]
-    pub since_ms: u64,
-}
-
-impl Driver {
-    /// See [`Saga::may_be_orphan`].
-    pub(crate) fn may_be_gone(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
-        match self.epoch == own {
-            true => now_ms.saturating_sub(self.since_ms) > FORGOTTEN_AFTER_MS,
-            false => !drivers.contains(&self.epoch),
-        }
     }
 }
 

@@ -62,7 +62,7 @@ fn execute(request: &quorate_kv::TxnRequest) {
     let view = kv.commit().expect("memory does not fail").view;
     quorate_kv::verify(&view).expect("the store is intact");
     if quorate_kv::is_read_only(request) {
-        drop(view.read_txn(request));
+        drop(view.read_txn(request, quorate_kv::Cost::ANY));
     }
 }
 

@@ -31,7 +31,8 @@ fn answer(text: &str) -> Answer {
 
 fn drive(definition: Definition, input: Value, mut answers: impl Iterator<Item = Answer>) {
     let (mut coordinator, mut now) = (Coordinator::new("node".to_owned(), 1, 1), Time::from_millis(1 << 40));
-    let start = Input::Start { request: 1, id: None, definition: definition.name().to_owned(), input };
+    let start =
+        Input::Start { request: 1, id: None, user: None, definition: definition.name().to_owned(), input };
     let mut inputs = VecDeque::from([Input::Definition { definition, version: 1 }]);
     for revision in 1..INPUTS_MAX {
         if inputs.is_empty() {

@@ -6,12 +6,13 @@ use crate::honored::refusal;
 use crate::show::{effect, registers};
 use crate::stamp::Stamp;
 use crate::state::{Changed, MergedState};
+use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::Value;
 use crate::write::Writer;
 use quorate_redis_data::pubsub::{Audience, Message};
 use quorate_redis_data::{
-    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Group, Lookups, MemoryMeter,
-    Outcome, RequestLimit, UnixMs,
+    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Lookups, MemoryMeter, Outcome,
+    RequestLimit, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_types::codec::DecodeError;
@@ -19,22 +20,8 @@ use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionV
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum size of the update of a request. It must fit into one message, which can have up to 64 MiB.
-pub const UPDATE_LEN_MAX_BYTES: usize = 48 << 20;
-/// The approximate size of an argument in the update, in addition to its own bytes.
-const ARGUMENT_LEN_BYTES: usize = 64;
 /// Shorter replies need so little memory that they are not compared with that of the node.
 const SHORT_LEN_BYTES: usize = 64 << 10;
-
-/// About how large the update and the rows of a command are. The row of each element contains its key.
-#[must_use]
-pub fn update_len_bytes(command: &Command) -> usize {
-    let arguments = command.arguments();
-    let has_elements =
-        matches!(command.spec().group, Group::Hash | Group::Set | Group::SortedSet | Group::Leaderboard);
-    let key_len = if has_elements && !command.spec().is_read() { arguments[1].len() } else { 0 };
-    arguments.iter().map(|argument| argument.len() + key_len.max(ARGUMENT_LEN_BYTES)).sum()
-}
 
 /// The result of [`MergedData::evaluate`].
 #[derive(Clone, PartialEq, Debug)]
@@ -377,7 +364,7 @@ impl MergedData {
 
     /// Evaluates a command that can write, and adds its deltas to the update.
     fn write(&mut self, seed: u64, command: &Command, update: &mut UpdateBuilder) -> Reply {
-        let by_name = match self.removal_by_name(update.now, command).transpose() {
+        let by_name = match removal_by_name(&self.dataset, update.now, command).transpose() {
             Ok(by_name) => by_name,
             Err(refusal) => return refusal,
         };
@@ -412,35 +399,6 @@ impl MergedData {
             (Reply::Double(_), Some(Value::Score(sum))) => Reply::Double(sum.get()),
             (reply, _) => reply,
         }
-    }
-
-    /// Replaces `ZREMRANGEBY…` by `ZREM` with the members that are in the range on this replica. The error is the
-    /// reply if they are too many to read.
-    fn removal_by_name(&self, now: UnixMs, command: &Command) -> Option<Result<Command, Reply>> {
-        let range = match command.spec().name {
-            "zremrangebyrank" => "zrange",
-            "zremrangebyscore" => "zrangebyscore",
-            "zremrangebylex" => "zrangebylex",
-            _ => return None,
-        };
-        let [_, key, bounds @ ..] = command.arguments() else { return None };
-        let parse = |name: &'static str, behind: &[Bytes]| {
-            let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], behind].concat();
-            Command::parse(arguments, command.database()).ok()
-        };
-        let found = match self.dataset.read(now, 0, &parse(range, bounds)?) {
-            Reply::Array(found) => found,
-            Reply::Kept(kept) => {
-                if let Reply::Array(found) = kept.reply() {
-                    found.clone()
-                } else {
-                    return None;
-                }
-            }
-            refusal => return Some(Err(refusal)),
-        };
-        let member = |reply| if let Reply::Bulk(member) = reply { Some(member) } else { None };
-        parse("zrem", &found.into_iter().filter_map(member).collect::<Vec<_>>()).map(Ok)
     }
 
     /// Adds the deltas of `write` to the state and to the update. The dataset must already show them.

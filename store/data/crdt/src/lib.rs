@@ -48,10 +48,12 @@ mod show;
 mod stamp;
 mod state;
 mod strings;
+mod update_size;
 mod value;
 mod write;
 
 pub use codec::EMPTY_UPDATE;
-pub use data::{DecodedUpdate, Evaluated, MergedData, UPDATE_LEN_MAX_BYTES, Update, update_len_bytes};
+pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
 pub use honored::refusal;
 pub use rows::{Piece, TABLES, rows_since};
+pub use update_size::{UPDATE_LEN_MAX_BYTES, update_len_bytes};

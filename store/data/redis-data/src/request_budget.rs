@@ -19,6 +19,8 @@ use std::sync::Arc;
 pub(crate) const STEP_LEN_BYTES: usize = 32;
 /// The steps to find a name in a table.
 pub(crate) const LOOKUP_STEPS: usize = 10;
+/// The work to change a part of a string, which includes the digest of the bytes around it.
+pub(crate) const EDIT_STEPS: usize = 50;
 /// The memory for an element of a reply or of an intermediate result, without content that is shared.
 pub(crate) const ELEMENT_LEN_BYTES: usize = 64;
 /// A request gets this much memory without asking the meter,

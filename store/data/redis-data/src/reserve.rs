@@ -10,7 +10,7 @@ use crate::command::Shortage;
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::failure::Failure;
-use crate::request_budget::ELEMENT_LEN_BYTES;
+use crate::request_budget::{EDIT_STEPS, ELEMENT_LEN_BYTES};
 use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Spec;
 use crate::value::Value;
@@ -20,8 +20,6 @@ use bytes::Bytes;
 const LONG_LEN_BYTES: usize = 1 << 20;
 /// The charge for an effect includes a copy of a shorter string.
 const COPIED_MIN_BYTES: usize = 256;
-/// The work to change a part of a string, which includes the digest of the bytes around it.
-pub(crate) const EDIT_STEPS: usize = 50;
 
 pub(crate) const ENTRY_FULL: Failure = Failure::fixed(
     "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)",

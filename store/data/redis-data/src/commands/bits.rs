@@ -6,7 +6,7 @@ use crate::context::{Edit, View};
 use crate::dataset::EFFECT_LEN_BYTES;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::reserve::EDIT_STEPS;
+use crate::request_budget::EDIT_STEPS;
 use crate::spec::Answer;
 use crate::value::Form;
 use bytes::Bytes;
