@@ -351,7 +351,7 @@ impl<L: Ledger> Driver<L> {
             Event::Definitions(definitions, waiting) => {
                 self.learn(definitions);
                 for done in waiting {
-                    // Whoever asked may have left.
+                    // The caller may have stopped waiting.
                     let _ = done.send(());
                 }
                 if let Some(next) = self.refreshing.take().filter(|next| !next.is_empty()) {

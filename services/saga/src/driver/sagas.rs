@@ -46,7 +46,7 @@ pub struct Sagas<L> {
     pub(crate) choreographies: Arc<Choreographies>,
     requests: mpsc::Sender<Request>,
     counters: Arc<Counters>,
-    /// Who sends the requests; see [`Sagas::for_user`].
+    /// The user who sends the requests; see [`Sagas::for_user`].
     user: Option<String>,
     pub(crate) may_read: bool,
 }

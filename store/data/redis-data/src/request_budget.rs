@@ -50,7 +50,7 @@ pub struct RequestLimit {
 }
 
 impl Default for RequestLimit {
-    /// 256 MiB, which is enough for a reply with four million elements, and about two seconds.
+    /// 256 MiB, which is enough for a reply with four million elements, and 200 million steps.
     fn default() -> RequestLimit {
         RequestLimit { memory_bytes: 256 << 20, steps: 200_000_000 }
     }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 /// Decoding many operations of a longer transaction would delay the other connections of the thread.
 const TXN_DECODED_AT_ONCE_LEN_BYTES: usize = 64 << 10;
-/// So many operations of a transaction need no budget.
+/// A transaction with up to this number of operations needs no budget.
 const FREE_OPERATIONS: usize = 16;
 /// A response in progress.
 pub(crate) type Answering = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;

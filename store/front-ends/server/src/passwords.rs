@@ -55,7 +55,7 @@ pub(crate) struct Passwords {
 
 type Queue = tokio::sync::Mutex<()>;
 
-/// Who tries to log in.
+/// An attempt to log in.
 #[derive(Clone, Copy)]
 pub(crate) struct Claim<'a> {
     pub(crate) user: &'a str,

@@ -11,7 +11,7 @@ use quorate_types::{Bytes, LeaseId};
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 
-/// So many keys are checked without sorting the permissions.
+/// The maximum number of keys that are checked without sorting the permissions.
 const UNSORTED_CHECKS_MAX: usize = 8;
 
 /// Whether all keys of a lease pass a check.

@@ -6,7 +6,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Va
 use quorate_proto::ratelimit::rate_limit_descriptor::Entry;
 use quorate_proto::ratelimit::{RateLimitDescriptor, RateLimitRequest};
 
-/// So many items are allowed in a list, also if that is nested in another one of this length.
+/// A number of items that a list may have, even inside another list of this length.
 pub(super) const MANY: usize = 32;
 /// The longest message that a node accepts by default, without its margin.
 const LONGEST_BYTES: usize = 3 << 19;

@@ -23,7 +23,7 @@ use tokio::time::{Sleep, sleep};
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A message has at most this many objects. Each needs up to a kilobyte during the conversion.
 const OBJECTS_MAX: usize = 1 << 15;
-/// So many long messages are converted at once.
+/// Limits how many long messages are converted at once.
 static CONVERSIONS: Semaphore = Semaphore::const_new(2);
 
 /// A conversion on another thread.
