@@ -2,8 +2,8 @@
 
 use crate::failure::Failure;
 use crate::upkeep::duration;
+use quorate_api::ServerOptions;
 use quorate_driver::StorageOptions;
-use quorate_server::ServerOptions;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl LimitArgs {
 #[cfg(test)]
 mod tests {
     use super::LimitArgs;
-    use quorate_server::ServerOptions;
+    use quorate_api::ServerOptions;
     use std::time::Duration;
 
     #[test]

@@ -1,7 +1,7 @@
 //! The addresses on which a node listens for clients, and what each port serves.
 
 use crate::failure::Failure;
-use quorate_server::{Port, ServerOptions};
+use quorate_api::{Port, ServerOptions};
 use quorate_tls::Acceptor;
 use serde::{Deserialize, Serialize};
 use std::io;

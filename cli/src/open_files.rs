@@ -4,8 +4,8 @@
 //! process raises its soft limit at startup. It reserves some files for the log, the tables and the other members, and
 //! allows client connections with the rest.
 
+use quorate_api::Connections;
 use quorate_redis_server::Config;
-use quorate_server::Connections;
 
 /// For the tables and the log of a node, its listeners and connections to members,
 const RESERVED_PER_NODE: usize = 640;

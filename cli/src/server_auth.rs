@@ -1,7 +1,7 @@
 //! Authentication options, as flags and in a file. Names and meanings are etcd's.
 
 use crate::failure::Failure;
-use quorate_server::AuthOptions;
+use quorate_api::AuthOptions;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 
 use crate::failure::Failure;
 use crate::redis_port::RedisPort;
+use quorate_api::{AuthOptions, RedisStore, ServerOptions, serve};
 use quorate_driver::{Handle, NodeFailure};
 use quorate_node::declaration::Declarations;
-use quorate_server::{AuthOptions, RedisStore, ServerOptions, serve};
 use quorate_tls::Acceptor;
 use std::io;
 use std::net::TcpListener;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The workspace of the history checkers.
-pub const CHECKERS: &str = "testing/check";
+pub const CHECKERS: &str = "tools/check";
 
 /// Runs the tests of the main workspace.
 ///

@@ -79,12 +79,10 @@ async fn answer(lab: Arc<Lab>, request: Request) -> Response<Body> {
                 None => json_error(StatusCode::NOT_FOUND, "nothing was checked yet"),
             }
         }
-        (&Method::GET, path) => {
-            match quorate_server::console::page(if path.is_empty() { PAGE } else { path }) {
-                Some(file) => response(StatusCode::OK, file.content_type, file.text),
-                None => json_error(StatusCode::NOT_FOUND, "there is no such page"),
-            }
-        }
+        (&Method::GET, path) => match quorate_api::console::page(if path.is_empty() { PAGE } else { path }) {
+            Some(file) => response(StatusCode::OK, file.content_type, file.text),
+            None => json_error(StatusCode::NOT_FOUND, "there is no such page"),
+        },
         _ => json_error(StatusCode::METHOD_NOT_ALLOWED, "there is no such action"),
     };
     whole.map(|body| Full::new(body).boxed_unsync())

@@ -26,7 +26,7 @@ mod membership;
 mod once;
 mod orders;
 mod pauses;
-#[path = "../../../store/base/tls/tests/pki/mod.rs"]
+#[path = "../../../base/tls/tests/pki/mod.rs"]
 #[expect(dead_code, reason = "these tests give options on command lines, not as values")]
 mod pki;
 mod process;

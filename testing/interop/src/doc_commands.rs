@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// Files of the repository that commands in documents use.
-const USED: [&str; 5] = ["clients", "keyspaces.toml", "services", "store", "testing"];
+const USED: [&str; 6] = ["clients", "keyspaces.toml", "services", "store", "testing", "tools"];
 /// Other programs. Blocks that need a missing one are skipped.
 const TOOLS: [&str; 10] = [
     "curl",

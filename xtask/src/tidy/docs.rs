@@ -7,8 +7,20 @@ use crate::tree::Tree;
 const EXPECTED: [&str; 6] =
     ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/glossary.md", "docs/testing.md", ".ci/run"];
 /// Prefixes of repository paths in backticks.
-const ROOTS: [&str; 9] =
-    ["store/", "services/", "tools/", "testing/", "clients/", "cli/", "docs/", "xtask/", ".ci/"];
+const ROOTS: [&str; 12] = [
+    "base/",
+    "server/",
+    "lab/",
+    "store/",
+    "services/",
+    "tools/",
+    "testing/",
+    "clients/",
+    "cli/",
+    "docs/",
+    "xtask/",
+    ".ci/",
+];
 /// Where the commands of `cargo xtask` are defined.
 const XTASK_TABLES: [&str; 2] = ["xtask/src/commands.rs", "xtask/src/interop.rs"];
 /// Lines of `ARCHITECTURE.md`.

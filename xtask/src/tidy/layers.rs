@@ -3,36 +3,42 @@
 use super::Violation;
 use crate::tree::Tree;
 
-/// Each folder with crates, and the folders that these may use. Crates in one folder may use each other.
-const FOLDERS: [(&str, &[&str]); 11] = [
-    ("store/base", &[]),
-    ("store/replication", &["store/base"]),
-    ("store/data", &["store/base", "store/replication"]),
-    ("store/disk", &["store/base", "store/replication", "store/data"]),
-    ("store/node", &["store/base", "store/replication", "store/data", "store/disk"]),
-    ("store/front-ends", &["store", "services"]),
-    ("services", &["store/base"]),
-    ("clients", &["store/base", "services"]),
-    ("tools", &["store/base", "services", "clients"]),
-    ("testing", &["store", "services", "clients", "xtask"]),
-    ("cli", &["store", "services", "clients", "tools", "testing"]),
+/// The folders with crates, from the bottom up. A crate may use its own folder and the lower ones.
+const FOLDERS: [&str; 13] = [
+    "base",
+    "store/replication",
+    "store/data",
+    "store/disk",
+    "store/node",
+    "services",
+    "clients",
+    "server",
+    "tools",
+    "lab",
+    "cli",
+    "xtask",
+    "testing",
 ];
 
-/// Crates that may use less than their folder.
-const NARROWER: [(&str, &[&str]); 4] = [
-    ("store/base/proto", &[]),
-    ("store/front-ends/redis-server", &["store/base", "store/data"]),
-    ("testing/check", &["store/base/page"]),
+/// Folders and crates that may use only some of the lower folders. The first match counts.
+const NARROWER: [(&str, &[&str]); 8] = [
+    ("base/proto", &[]),
+    ("services", &["base", "services"]),
+    ("clients", &["base", "services"]),
+    ("server/redis-server", &["base", "store/data"]),
+    ("tools/chaos", &["base"]),
+    ("tools/check", &["base/page"]),
     ("tools/diagnose", &[]),
+    ("tools/gateway", &["base", "services", "clients"]),
 ];
 
 /// Folders and crates that are pure. They may use each other and the listed libraries, none of which does any I/O. The
 /// module `driver` of such a crate is not pure, so the crate may use other libraries, too.
 const PURE: [&str; 13] = [
-    "store/base/types",
-    "store/base/resp",
-    "store/base/table",
-    "store/base/page",
+    "base/types",
+    "base/resp",
+    "base/table",
+    "base/page",
     "store/replication",
     "store/data",
     "store/node/node",
@@ -40,10 +46,10 @@ const PURE: [&str; 13] = [
     "services/limits",
     "services/resilience",
     "services/saga",
-    "testing/check",
-    "testing/sim/src/protocols",
+    "tools/check",
+    "tools/sim/src/protocols",
 ];
-/// See [`PURE`].
+/// The libraries that pure crates may use.
 const PURE_LIBRARIES: [&str; 15] = [
     "bytes",
     "crc",
@@ -70,7 +76,7 @@ const DRIVER: &str = "/src/driver";
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let crates = tree.crates();
     let mut found = Vec::new();
-    for dir in crates.values().filter(|dir| *dir != "xtask") {
+    for dir in crates.values() {
         let path = format!("{dir}/Cargo.toml");
         let is_pure_crate = is_pure(dir) && !tree.paths.contains(&format!("{dir}{DRIVER}"));
         let Some((folder, usable)) = usable_by(dir) else {
@@ -102,10 +108,10 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
 }
 
 /// The folder of the crate in `dir`, and what it may use.
-fn usable_by(dir: &str) -> Option<(&'static str, Vec<&'static str>)> {
-    let (folder, below) = FOLDERS.iter().find(|(folder, _)| is_in(dir, folder))?;
-    let narrower = NARROWER.iter().find(|(name, _)| *name == dir);
-    Some((folder, narrower.map_or_else(|| [below, &[*folder][..]].concat(), |(_, usable)| usable.to_vec())))
+fn usable_by(dir: &str) -> Option<(&'static str, &'static [&'static str])> {
+    let layer = FOLDERS.iter().position(|folder| is_in(dir, folder))?;
+    let narrower = NARROWER.iter().find(|(folder, _)| is_in(dir, folder));
+    Some((FOLDERS[layer], narrower.map_or(&FOLDERS[..=layer], |(_, usable)| usable)))
 }
 
 pub fn is_pure(path: &str) -> bool {
@@ -138,8 +144,8 @@ mod tests {
     fn objections(dir: &str, dependencies: &str) -> usize {
         let manifest = |name: &str, rest: &str| format!("[package]\nname = \"quorate-{name}\"\n{rest}");
         let others = [
-            "store/base/types",
-            "store/base/tls",
+            "base/types",
+            "base/tls",
             "store/replication/consensus",
             "store/disk/storage",
             "store/node/node",
@@ -160,7 +166,7 @@ mod tests {
     fn lower_folders_and_siblings_may_be_used() {
         for (dir, dependencies) in [
             ("store/replication/new", "quorate-types.workspace = true\nquorate-consensus.workspace = true"),
-            ("store/front-ends/new", "quorate-driver.workspace = true\nquorate-saga.workspace = true"),
+            ("server/new", "quorate-driver.workspace = true\nquorate-saga.workspace = true"),
             ("store/node/new", "quorate-storage.workspace = true\ntokio.workspace = true"),
             ("cli", "quorate-driver.workspace = true"),
         ] {
@@ -173,7 +179,7 @@ mod tests {
         for (dir, dependencies) in [
             ("store/disk/new", "quorate-node.workspace = true"),
             ("services/new", "quorate-driver.workspace = true"),
-            ("store/front-ends/redis-server", "quorate-driver.workspace = true"),
+            ("server/redis-server", "quorate-driver.workspace = true"),
             ("tools/diagnose", "quorate-types.workspace = true"),
             ("store/new", ""),
         ] {

@@ -67,7 +67,7 @@ fn read(path: &str) -> Result<String, String> {
 fn version() -> String {
     format!(
         "etcd Version: {}\nQuorate Version: {}\nOS/Arch: {}/{}",
-        quorate_server::COMPATIBILITY_VERSION,
+        quorate_api::COMPATIBILITY_VERSION,
         env!("CARGO_PKG_VERSION"),
         std::env::consts::OS,
         std::env::consts::ARCH

@@ -2,6 +2,7 @@
 
 use super::collector::{Collector, listen};
 use crate::otlp::{ExportOptions, export};
+use quorate_api::{ServerOptions, serve};
 use quorate_driver::{
     Freshness, Member, NodeConfig, RequestOptions, Running, SpanSender, Tracer, node_id, start,
 };
@@ -9,7 +10,6 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::traces::Span;
 use quorate_proto::traces::any_value::Value;
-use quorate_server::{ServerOptions, serve};
 use quorate_tls::TlsOptions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Spans for a collector that uses TLS and requires a client certificate.
 
 #[expect(dead_code, reason = "what is revoked or runs out is tested elsewhere")]
-#[path = "../../../../store/base/tls/tests/pki/mod.rs"]
+#[path = "../../../../base/tls/tests/pki/mod.rs"]
 mod pki;
 
 use super::collector::{Collector, listen};

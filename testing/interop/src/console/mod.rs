@@ -9,7 +9,7 @@ use std::process::Command;
 use xtask::{binary, packages, steps};
 
 const LIBRARIES: [&str; 3] = ["puppeteer-core@23.11.1", "axe-core@4.10.2", "typescript@5.9.3"];
-const PAGES: &str = "store/front-ends/server/console";
+const PAGES: &str = "server/api/console";
 /// The options of the TypeScript compiler, which only checks.
 const TYPES: [&str; 13] = [
     "--allowJs",

@@ -23,7 +23,7 @@ struct Family {
 
 /// All metrics, in the order in which nodes and relays serve them.
 fn families() -> Vec<Family> {
-    let text = [quorate_server::METRICS, &relay::metrics_text()].concat();
+    let text = [quorate_api::METRICS, &relay::metrics_text()].concat();
     let helps = text.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let family = |((name, help), (_, kind)): ((&str, &str), (&str, &str))| Family {

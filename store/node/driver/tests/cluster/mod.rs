@@ -1,6 +1,6 @@
 //! Tests with three nodes on loopback, through the public interface.
 
-#[path = "../../../../base/tls/tests/pki/mod.rs"]
+#[path = "../../../../../base/tls/tests/pki/mod.rs"]
 #[expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 mod pki;
 

@@ -1,0 +1,217 @@
+//! What users may do with Redis' data and the connections beside their own.
+
+use super::*;
+use quorate_api::RedisStore;
+use quorate_redis_data::pubsub::{Kind, Topic};
+use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_server::{Client, CommandFailure, Config, Session, Store};
+use quorate_resp::Reply;
+use std::net::{Ipv4Addr, SocketAddr};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+const REDIS: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+
+#[tokio::test]
+async fn only_who_has_all_keys_administers_and_nobody_watches_what_he_may_not_read() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let mut session = redis.session(&Client { id: 1, address, certificate_name: None });
+    assert!(session.user().is_none() && !session.may_administer());
+    session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
+    assert!(session.user() == Some("ann") && !session.may_administer());
+    session.execute(Request::Watch(vec![(0, "a".into())])).await.unwrap();
+    let refused = session.execute(Request::Watch(vec![(0, "a".into()), (0, "z".into())])).await.unwrap_err();
+    assert_eq!(refused, CommandFailure::KeyNotPermitted);
+    session.authenticate(&"root".into(), &"rootpw".into()).await.unwrap();
+    assert!(session.may_administer());
+    session.execute(Request::Watch(vec![(0, "z".into())])).await.unwrap();
+    guarded.close().await;
+}
+
+/// Notifications have those of the keys that they are about.
+#[tokio::test]
+async fn channels_have_the_permissions_of_keys() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let mut session = redis.session(&Client { id: 1, address, certificate_name: None });
+    session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
+    let check = |kind, names: &[&'static str], expect| {
+        for name in names {
+            let topic = Topic { kind, name: (*name).into() };
+            assert_eq!(session.may_subscribe(&topic), expect, "{topic:?}");
+        }
+    };
+    check(Kind::Channel, &["a", "b1", "__keyspace@0__:a"], true);
+    check(Kind::Channel, &["z", "", "__keyspace@0__:z", "__keyevent@0__:del"], false);
+    check(Kind::Pattern, &["a*", "b?c", "__keyspace@0__:a*"], true);
+    check(Kind::Pattern, &["*", "z*", "[ab]*", "_*", "__key*", "__keyspace@0__:*"], false);
+    assert!(session.may_publish(&"a".into()) && !session.may_publish(&"z".into()));
+    guarded.close().await;
+}
+
+/// Its scores lie under `a@…`, which may be somebody else's.
+#[tokio::test]
+async fn whoever_has_one_key_declares_no_leaderboard_there() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let one_key = by(&guarded.root, grant("a", Type::Readwrite, "a", ""));
+    guarded.auth().await.role_grant_permission(one_key).await.unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let certificate_name = Some("someone".to_owned());
+    let mut session = redis.session(&Client { id: 1, address, certificate_name });
+    let ask = |line: &str| {
+        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
+        Request::Commands(vec![Command::parse(words, 0).unwrap()])
+    };
+    let create = || ask("LB.CREATE a");
+    // The rules lie in a hash, which a backup's loader writes.
+    for line in ["LB.CREATE a", "HSET a field 1 leaderboard weekly", "HSETNX a leaderboard weekly"] {
+        let refused = session.execute(ask(line)).await.unwrap();
+        assert_eq!(refused, Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]), "{line}");
+    }
+    session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
+    assert_eq!(session.execute(create()).await.unwrap(), Response::Replies(vec![Reply::OK]));
+    guarded.close().await;
+}
+
+/// The elements of a list can be the names of keys that the user may not read.
+#[tokio::test]
+async fn sorting_by_other_keys_needs_permission_to_read_all() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let mut session = redis.session(&Client { id: 1, address, certificate_name: None });
+    let mut check = async |user: &'static str, password: &'static str, line: &str, expect| {
+        session.authenticate(&user.into(), &password.into()).await.unwrap();
+        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
+        let replies =
+            session.execute(Request::Commands(vec![Command::parse(words, 0).unwrap()])).await.unwrap();
+        assert_eq!(replies, Response::Replies(vec![expect]), "{user}: {line}");
+    };
+    let refused = || CommandFailure::KeyNotPermitted.reply();
+    let array = |texts: &[&'static str]| Reply::Array(texts.iter().map(|text| Reply::text(text)).collect());
+    check("root", "rootpw", "SET z secret", Reply::OK).await;
+    check("ann", "annpw", "RPUSH a z", Reply::Integer(1)).await;
+    for line in
+        ["SORT a BY nosort GET *", "SORT_RO a GET # GET *", "SORT a ALPHA BY *", "SORT a GET * STORE b"]
+    {
+        check("ann", "annpw", line, refused()).await;
+    }
+    check("ann", "annpw", "SORT a BY nosort GET #", array(&["z"])).await;
+    check("root", "rootpw", "SORT a BY nosort GET *", array(&["secret"])).await;
+    guarded.close().await;
+}
+
+/// A connection of a Redis client.
+struct Line(TcpStream);
+
+impl Line {
+    async fn open(address: SocketAddr, login: &str) -> Line {
+        let mut line = Line(TcpStream::connect(address).await.unwrap());
+        assert_eq!(line.ask(login).await, "+OK\r\n");
+        line
+    }
+
+    async fn send(&mut self, command: &str) {
+        self.0.write_all(format!("{command}\r\n").as_bytes()).await.unwrap();
+    }
+
+    /// The next reply, which is short; empty if the connection was closed.
+    async fn reply(&mut self) -> String {
+        let mut reply = vec![0; 1024];
+        let read = self.0.read(&mut reply).await.unwrap_or(0);
+        String::from_utf8_lossy(&reply[..read]).into_owned()
+    }
+
+    async fn ask(&mut self, command: &str) -> String {
+        self.send(command).await;
+        self.reply().await
+    }
+
+    /// Returns when this many clients wait.
+    async fn until_waiting(&mut self, count: usize) {
+        while !self.ask("INFO clients").await.contains(&format!("blocked_clients:{count}\r\n")) {}
+    }
+}
+
+#[tokio::test]
+async fn who_waits_gets_nothing_once_the_permission_or_the_user_is_gone() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let serving = tokio::spawn(redis.serve(listener, Config::default(), std::future::pending()));
+    let mut root = Line::open(address, "AUTH root rootpw").await;
+    let mut ann = Line::open(address, "AUTH ann annpw").await;
+    let mut auth = guarded.auth().await;
+
+    ann.send("BLPOP a 0").await;
+    root.until_waiting(1).await;
+    let user = || "ann".to_owned();
+    let role = pb::AuthUserRevokeRoleRequest { name: user(), role: "ab".into() };
+    auth.user_revoke_role(by(&guarded.root, role)).await.unwrap();
+    assert_eq!(root.ask("RPUSH a x").await, ":1\r\n");
+    let refusal = ann.reply().await;
+    assert!(refusal.starts_with("-NOPERM"), "{refusal}");
+    assert_eq!(root.ask("LRANGE a 0 -1").await, "*1\r\n$1\r\nx\r\n");
+
+    let role = pb::AuthUserGrantRoleRequest { user: user(), role: "ab".into() };
+    auth.user_grant_role(by(&guarded.root, role)).await.unwrap();
+    let mut idle = Line::open(address, "AUTH ann annpw").await;
+    ann.send("BLPOP b 0").await;
+    root.until_waiting(1).await;
+    auth.user_delete(by(&guarded.root, pb::AuthUserDeleteRequest { name: user() })).await.unwrap();
+    assert_eq!(root.ask("RPUSH b x").await, ":1\r\n");
+    assert!(!ann.reply().await.contains('x') && ann.reply().await.is_empty(), "it is closed");
+    assert_eq!(idle.reply().await, "");
+    assert_eq!(root.ask("LRANGE b 0 -1").await, "*1\r\n$1\r\nx\r\n");
+    serving.abort();
+    guarded.close().await;
+}
+
+/// Messages about changed keys arrive in order. So if the first one is about the last change, there was no other.
+#[tokio::test]
+async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
+    const FLUSH: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
+    let serving = tokio::spawn(redis.serve(listener, Config::default(), std::future::pending()));
+    let mut root = Line::open(address, "AUTH root rootpw").await;
+    let mut ann = Line::open(address, "AUTH ann annpw").await;
+    let mut subscriber = Line::open(address, "AUTH root rootpw").await;
+    for channel in ["a", "z"] {
+        subscriber.ask(&format!("SUBSCRIBE {channel}")).await;
+    }
+    assert_eq!(ann.ask("PUBSUB CHANNELS").await, "*1\r\n$1\r\na\r\n");
+    assert_eq!(ann.ask("PUBSUB NUMSUB z").await, "*2\r\n$1\r\nz\r\n:0\r\n");
+
+    ann.ask("HELLO 3").await;
+    assert_eq!(ann.ask("CLIENT TRACKING on").await, "+OK\r\n");
+    for line in ["GET z", "MGET a z", "EVAL_RO x 1 z", "WATCH z", "MONITOR"] {
+        assert!(ann.ask(line).await.starts_with("-NOPERM"), "{line}");
+    }
+    for line in ["MULTI", "GET a", "GET z"] {
+        ann.ask(line).await;
+    }
+    assert!(ann.ask("EXEC").await.starts_with("-NOPERM"));
+    assert_eq!(ann.ask("GET b").await, "_\r\n");
+    for key in ["z", "a", "b"] {
+        assert_eq!(root.ask(&format!("SET {key} 1")).await, "+OK\r\n");
+    }
+    assert_eq!(ann.reply().await, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nb\r\n");
+
+    assert_eq!(ann.ask("GET b").await, "$1\r\n1\r\n");
+    let role = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
+    guarded.auth().await.user_revoke_role(by(&guarded.root, role)).await.unwrap();
+    assert_eq!(ann.reply().await, FLUSH);
+    assert_eq!(root.ask("SET b 2").await, "+OK\r\n");
+    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
+    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
+    serving.abort();
+    guarded.close().await;
+}

@@ -1,0 +1,115 @@
+//! What strangers, and users who may only write, learn from responses.
+
+use super::*;
+use quorate_api::start_sagas;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const KEYSPACES: &str = r#"
+    [[keyspace]]
+    name = "orders"
+    level = "sequential"
+    [[keyspace]]
+    name = "carts"
+    level = "linearizable"
+    data = "redis"
+"#;
+
+/// The status and the body of the response. Each of the `headers` ends with a line break.
+async fn http(front: &Front, line: &str, headers: &str, body: &str) -> (u16, String) {
+    let mut socket = TcpStream::connect(front.address).await.unwrap();
+    let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+    socket.write_all(format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").as_bytes()).await.unwrap();
+    let mut text = String::new();
+    socket.read_to_string(&mut text).await.unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+#[tokio::test]
+async fn a_stranger_gets_the_same_response_whatever_exists() {
+    let guarded = Guarded::with(KEYSPACES, TTL).await;
+    let root = format!("Authorization: {}\r\n", guarded.root);
+    let rules = r#"{"descriptors": []}"#;
+    assert_eq!(http(&guarded.front, "PUT /v1/limits/carts", &root, rules).await.0, 200);
+    let lines = [
+        "GET /v1/keyspaces/NAME/keys/a",
+        "GET /v1/keyspaces/NAME/keys/a?reads=2",
+        "GET /v1/keyspaces/NAME/siblings/a",
+        "GET /v1/keyspaces/NAME/commands",
+        "GET /v1/leaderboards/NAME",
+        "GET /v1/sagas/NAME",
+        "POST /v1/idempotency/NAME",
+        "GET /v1/limits/NAME",
+        "POST /v1/limits/NAME?user=ann",
+        "POST /v3/kv/range",
+        "POST /v3/lease/timetolive",
+        "POST /v3/maintenance/snapshot",
+        "POST /v3/watch",
+    ];
+    for line in lines {
+        for token in ["", "Authorization: wrong\r\n"] {
+            let mut responses = Vec::new();
+            for name in ["missing", "orders", "carts", "default"] {
+                let headers =
+                    format!("{token}quorate-keyspace: {name}\r\nquorate-consistency: linearizable\r\n");
+                responses.push(http(&guarded.front, &line.replace("NAME", name), &headers, "").await);
+            }
+            let (status, text) = &responses[0];
+            assert!(matches!(status, 400 | 401) && !text.contains("carts"), "{line}: {status} {text}");
+            assert!(responses.iter().all(|response| *response == responses[0]), "{line}: {responses:?}");
+        }
+    }
+    let (status, text) = http(&guarded.front, "GET /v1/keyspaces/missing/keys/a", &root, "").await;
+    assert!(status == 404 && text.contains("carts"), "{text}");
+    guarded.close().await;
+}
+
+#[tokio::test]
+async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
+    let guarded = Guarded::start().await;
+    for (key, end) in [("sagas/", "sagas0"), ("idempotency/", "idempotency0")] {
+        let permission = by(&guarded.root, grant("ab", Type::Write, key, end));
+        guarded.auth().await.role_grant_permission(permission).await.unwrap();
+    }
+    let sagas = Some(start_sagas(guarded.node.handle(), Vec::new()).unwrap());
+    let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
+    let mut client = auth(&front).await;
+    let mut headers =
+        async |name| format!("Authorization: {}\r\nIdempotency-Key: k\r\n", log_in(&mut client, name).await);
+    let (root, ann) = (headers("root").await, headers("ann").await);
+    let definition = r#"{"saga": {"name": "o"}, "step": [{"name": "a", "kind": "wait", "signal": true}]}"#;
+    let secret = r#"{"card": "secret"}"#;
+    assert_eq!(http(&front, "PUT /v1/sagas/definitions/o", &root, definition).await.0, 200);
+    assert_eq!(http(&front, "POST /v1/sagas/o?id=s1", &root, secret).await.0, 202);
+    let (_, begun) = http(&front, "POST /v1/idempotency/shop", &root, r#"{"fingerprint": "f"}"#).await;
+    let mut finish: serde_json::Value = serde_json::from_str(&begun).unwrap();
+    finish["response"] = serde_json::json!({ "status": 200, "body": "secret" });
+    assert_eq!(http(&front, "PUT /v1/idempotency/shop", &root, &finish.to_string()).await.0, 200);
+
+    for (line, body, expect) in [
+        ("GET /v1/sagas/s1", "", 403),
+        ("POST /v1/sagas/o?id=s1", secret, 422),
+        ("POST /v1/sagas/o?id=s1", "{}", 422),
+        ("POST /v1/sagas?operation=pause&search=secret", "", 403),
+        ("POST /v1/sagas/s1/pause", "", 200),
+        ("POST /v1/sagas/s1/resume", "", 200),
+        ("POST /v1/sagas/s1/signal/b", "", 409),
+        ("POST /v1/sagas/s1/signal/a", "", 200),
+        ("POST /v1/sagas/o?id=own", secret, 202),
+        ("POST /v1/sagas/o?id=own&wait=0", secret, 202),
+        ("POST /v1/idempotency/shop", r#"{"fingerprint": "f"}"#, 403),
+        ("POST /v1/idempotency/shop", r#"{"fingerprint": "other"}"#, 403),
+        ("POST /v1/idempotency/other", r#"{"fingerprint": "f"}"#, 200),
+    ] {
+        let (status, text) = http(&front, line, &ann, body).await;
+        assert!(
+            status == expect && !text.contains("secret") && !text.contains("steps"),
+            "{line}: {status} {text}"
+        );
+    }
+    let (_, text) = http(&front, "GET /v1/sagas/own", &root, "").await;
+    assert!(text.contains("secret") && text.contains(r#""user":"ann""#), "{text}");
+    front.close().await;
+    guarded.close().await;
+}

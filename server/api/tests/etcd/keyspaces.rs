@@ -1,0 +1,168 @@
+//! Keys of a causal keyspace over HTTP.
+
+use super::json_api::send;
+use super::{Fixture, put, with};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use quorate_api::RedisStore;
+use quorate_client::{Client, Config, Error};
+use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_server::{Session, Store};
+use quorate_resp::Reply;
+use std::net::{Ipv4Addr, SocketAddr};
+
+const KEYSPACES: &str = r#"
+    [[keyspace]]
+    name = "redis"
+    level = "linearizable"
+    data = "redis"
+    [[keyspace]]
+    name = "my-carts"
+    level = "causal"
+    data = "redis"
+    select = 2
+"#;
+
+#[tokio::test]
+async fn our_client_uses_a_causal_keyspace() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let client = Client::connect(Config::new([fixture.front.address.to_string()])).unwrap();
+    let carts = client.keyspace("my-carts");
+    assert_eq!(carts.get("a/b").await.unwrap(), None);
+    for value in [&b"apples"[..], &[0xff, 0]] {
+        carts.put("a/b", value.to_vec()).await.unwrap();
+        assert_eq!(carts.get("a/b").await.unwrap().as_deref(), Some(value));
+    }
+    assert!(carts.delete("a/b").await.unwrap() && !carts.delete("a/b").await.unwrap());
+    let refused = client.keyspace("default").get("a").await;
+    assert!(matches!(&refused, Err(Error::Refused { .. })), "{refused:?}");
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn invalid_paths_and_options_are_refused() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let check = async |line: &str, status: u16| {
+        let answer = send(fixture.front.address, line, "", "").await;
+        assert_eq!(answer.status, status, "{line}: {}", answer.body);
+    };
+    check("GET /v1/keyspaces/my-carts", 404).await;
+    check("GET /v1/keyspaces/my-carts/keys/", 404).await;
+    check("GET /v1/keyspaces/my-carts/keys/a?reads=0", 400).await;
+    check("PUT /v1/keyspaces/my-carts/keys/a?writes=1", 200).await;
+    check("DELETE /v1/keyspaces/my-carts/keys/a?writes=1", 200).await;
+    check("POST /v1/keyspaces/my-carts/keys/a", 405).await;
+    check("GET /v1/keyspaces/my-carts/keys/a", 404).await;
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn commands_run_over_http() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let check = async |body: &str, status: u16, expect: &str| {
+        let answer = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
+        assert_eq!((answer.status, answer.body.trim()), (status, expect), "{body}");
+    };
+    check(r#"["SET", "a", 1]"#, 200, r#"{"result":"OK"}"#).await;
+    check(r#"[["GET", "a"], ["HGET", "a", "b"], ["TTL", "a"]]"#, 200, concat!(
+        r#"[{"result":"1"},{"error":"WRONGTYPE Operation against a key holding the wrong kind of value"},"#,
+        r#"{"result":-1}]"#
+    ))
+    .await;
+    check(
+        r#"["HGET", "a", "b"]"#,
+        409,
+        r#"{"error":"WRONGTYPE Operation against a key holding the wrong kind of value"}"#,
+    )
+    .await;
+    check("[[]]", 200, r#"[{"error":"a command needs a name"}]"#).await;
+    check("[]", 200, "[]").await;
+    let malformed =
+        r#"{"error":"send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands"}"#;
+    check("GET a", 400, malformed).await;
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn concurrent_values_stay_until_a_client_has_seen_them() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let path = "/v1/keyspaces/my-carts/siblings/list";
+    let ask = async |method: &str, context: &str, body: &str, status: u16| {
+        let header =
+            if context.is_empty() { String::new() } else { format!("quorate-context: {context}\r\n") };
+        let answer = send(fixture.front.address, &format!("{method} {path}"), &header, body).await;
+        assert_eq!(answer.status, status, "{method}: {}", answer.body);
+        let json = answer.json();
+        let values = json["siblings"].as_array().cloned().unwrap_or_default();
+        let mut values: Vec<String> =
+            values.iter().map(|value| value["value"].as_str().expect("text").to_owned()).collect();
+        values.sort_unstable();
+        (values, json["context"].as_str().unwrap_or_default().to_owned())
+    };
+    ask("GET", "", "", 404).await;
+    let (_, first) = ask("PUT", "", "apples", 200).await;
+    for _ in 0..2 {
+        let header = "idempotency-key: e1\r\n";
+        let answer = send(fixture.front.address, &format!("PUT {path}"), header, "pears").await;
+        assert_eq!(answer.status, 200, "a repetition adds no value");
+    }
+    let (values, both) = ask("GET", "", "", 200).await;
+    assert_eq!(values, ["apples", "pears"]);
+    // A third client has seen only the first value.
+    ask("PUT", &first, "plums", 200).await;
+    ask("PUT", &both, "apples and pears", 200).await;
+    let (values, all) = ask("GET", "", "", 200).await;
+    assert_eq!(values, ["apples and pears", "plums"]);
+    ask("DELETE", "", "", 428).await;
+    ask("DELETE", "what?", "", 400).await;
+    ask("DELETE", &all, "", 200).await;
+    ask("GET", "", "", 404).await;
+    send(fixture.front.address, "PUT /v1/keyspaces/my-carts/keys/list", "", "a string").await;
+    for method in ["GET", "PUT"] {
+        ask(method, "", "apples", 409).await;
+        ask(method, &all, "apples", 409).await;
+    }
+    ask("DELETE", &all, "", 409).await;
+    fixture.close().await;
+}
+
+#[tokio::test]
+async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
+    let fixture = Fixture::with(KEYSPACES).await;
+    let http = async |line: &str, token: &str| {
+        let answer =
+            send(fixture.front.address, line, &format!("quorate-session: {token}\r\n"), "apples").await;
+        assert_eq!(answer.status, 200, "{line}: {}", answer.body);
+        (answer.session().to_owned(), answer.body)
+    };
+    // What was seen of a keyspace for etcd clients stays in the token wherever it goes.
+    let has_default = |token: &str| {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(token).unwrap();
+        bytes.windows(7).any(|name| name == b"default")
+    };
+    let written = fixture.kv().await.put(with(put("a", "1"), "quorate-session", "")).await.unwrap();
+    let token = written.metadata().get("quorate-session").unwrap().to_str().unwrap().to_owned();
+    assert!(has_default(&token));
+    let (token, _) = http("PUT /v1/keyspaces/my-carts/keys/a", &token).await;
+    assert!(has_default(&token));
+    let redis = RedisStore::new(fixture.node.handle(), 4).unwrap();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let client = |id| quorate_redis_server::Client { id, address, certificate_name: None };
+    let (mut first, mut second) = (redis.session(&client(1)), redis.session(&client(2)));
+    let ask = |line: &str, database| {
+        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
+        Request::Commands(vec![Command::parse(words, database).unwrap()])
+    };
+    first.resume(token.as_bytes()).unwrap();
+    first.execute(ask("SET a pears", 2)).await.unwrap();
+    first.execute(ask("INCR orders", 0)).await.unwrap();
+    let token = first.token().await.unwrap();
+    assert!(has_default(std::str::from_utf8(&token).unwrap()));
+    assert!(second.resume(b"nonsense").is_err_and(|refusal| refusal.is_error()));
+    second.resume(&token).unwrap();
+    let read = second.execute(ask("GET a", 2)).await.unwrap();
+    assert_eq!(read, Response::Replies(vec![Reply::text("pears")]));
+    let (_, body) = http("GET /v1/keyspaces/my-carts/keys/a", std::str::from_utf8(&token).unwrap()).await;
+    assert!(body.contains("pears"), "{body}");
+    fixture.close().await;
+}

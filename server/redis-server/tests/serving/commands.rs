@@ -1,0 +1,110 @@
+//! What `COMMAND` tells is what Redis tells, except for sentences.
+
+use bytes::Bytes;
+use quorate_redis_oracle::Connection;
+use quorate_resp::{Protocol, Reply};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+/// Sentences, which are our own; what a command costs, which depends on who does it; subcommands, of which Redis has
+/// more: those that there are here are compared by themselves.
+const LEFT_OUT: [&str; 6] = ["summary", "complexity", "history", "replaced_by", "notes", "subcommands"];
+
+/// What `COMMAND INFO` says of a command before it lists its subcommands.
+const INFO_ITEMS: usize = 9;
+
+/// These are single commands here, and Redis keeps their keys with their subcommands. Only for the last one, Redis says
+/// that it is a system command.
+const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
+
+/// How commands begin that Redis does not have.
+const OWN: [&[u8]; 7] = [b"cache.", b"cl.", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
+
+/// The reply without sentences, and with what has no order in one.
+fn plain(reply: Reply) -> Reply {
+    match reply {
+        Reply::Array(items) => Reply::Array(items.into_iter().map(plain).collect()),
+        Reply::Set(items) => {
+            let mut items: Vec<_> = items.into_iter().map(plain).collect();
+            items.sort_by_key(|item| format!("{item:?}"));
+            Reply::Set(items)
+        }
+        Reply::Map(pairs) => {
+            let is_left_out = |name: &Reply| LEFT_OUT.iter().any(|out| *name == Reply::text(out));
+            let pairs = pairs.into_iter().filter(|(name, _)| !is_left_out(name));
+            Reply::Map(pairs.map(|(name, value)| (name, plain(value))).collect())
+        }
+        other => other,
+    }
+}
+
+/// What is compared of an answer about one command.
+fn comparable(reply: Reply) -> Reply {
+    match plain(reply) {
+        Reply::Array(mut rows) => match rows.pop() {
+            Some(Reply::Array(mut items)) => {
+                items.truncate(INFO_ITEMS);
+                Reply::Array(items)
+            }
+            other => panic!("{other:?} tells nothing"),
+        },
+        docs => docs,
+    }
+}
+
+fn ask(connection: &mut Connection, words: &[&[u8]]) -> Reply {
+    connection.ask(&words.iter().map(|word| Bytes::copy_from_slice(word)).collect::<Vec<_>>())
+}
+
+/// Compares what is told of each command that there is here.
+pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
+    let (mut theirs, mut ours) =
+        (Connection::open(redis, Protocol::Resp3), Connection::open(endpoint, Protocol::Resp3));
+    let Reply::Array(names) = ask(&mut ours, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    let mut compared = 0;
+    for name in names {
+        let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
+        if DIFFERS.contains(&&name[..]) || OWN.iter().any(|own| name.starts_with(own)) {
+            continue;
+        }
+        for what in [&b"INFO"[..], b"DOCS"] {
+            let request = [b"COMMAND", what, &name];
+            let (theirs, ours) =
+                (comparable(ask(&mut theirs, &request)), comparable(ask(&mut ours, &request)));
+            assert_eq!(theirs, ours, "{name:?}");
+        }
+        compared += 1;
+    }
+    assert!(compared > 100, "only {compared} commands were compared");
+}
+
+/// The page about compatibility lists every command of Redis that does not exist here.
+pub fn check_missing(redis: SocketAddr, endpoint: SocketAddr) {
+    let page = include_str!("../../../../docs/redis-compatibility.md");
+    let table = page.split("| missing commands | reason |").nth(1).unwrap().split("\n\n").next().unwrap();
+    let listed = table.lines().filter_map(|line| line.split(" | ").next()?.strip_prefix("| "));
+    let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(", ")).collect();
+    let mut missing = BTreeSet::new();
+    let mut theirs = Connection::open(redis, Protocol::Resp2);
+    let Reply::Array(names) = ask(&mut theirs, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    for name in names {
+        let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
+        let words: Vec<&[u8]> = name.split(|byte| *byte == b'|').collect();
+        let mut ours = Connection::open(endpoint, Protocol::Resp2);
+        let is_missing = match &words[..] {
+            [name] => {
+                let info = ask(&mut ours, &[b"COMMAND", b"INFO", name]);
+                matches!(&info, Reply::Array(rows) if matches!(rows[..], [Reply::Null | Reply::NullArray]))
+            }
+            // Without arguments, most are refused for that.
+            words => {
+                let Reply::Error(text) = ask(&mut ours, words) else { continue };
+                text.starts_with(b"ERR unknown subcommand")
+            }
+        };
+        if is_missing {
+            missing.insert(String::from_utf8(words.join(&b' ')).unwrap());
+        }
+    }
+    assert_eq!(listed, missing.iter().map(String::as_str).collect());
+}
