@@ -26,7 +26,7 @@ const COMMANDS: [Command; 7] = [
     },
     Command {
         name: "fix",
-        about: "format, apply clippy's suggestions, update the size ratchet",
+        about: "format, and apply clippy's suggestions",
         run: |root, _| steps::fix(root),
     },
     Command {

@@ -52,20 +52,6 @@ pub fn without_tests(code: &str) -> String {
     String::from_utf8(out).expect("blanked code without its tests ends on character borders")
 }
 
-/// How many lines the file has outside of its test items.
-pub fn line_count_without_tests(text: &str) -> usize {
-    let code = blank(text);
-    let mut count = text.lines().count();
-    let mut from = 0;
-    while let Some(found) = code[from..].find("#[cfg(test)]") {
-        let start = from + found;
-        let end = item_end(code.as_bytes(), start + "#[cfg(test)]".len());
-        count -= text[start..end].lines().count();
-        from = end;
-    }
-    count
-}
-
 /// The functions with bodies in blanked code, inner ones too.
 pub fn functions(code: &str) -> Vec<Function> {
     let bytes = code.as_bytes();
@@ -82,19 +68,6 @@ pub fn functions(code: &str) -> Vec<Function> {
         });
     }
     found
-}
-
-/// The items `keyword HEAD { BODY }` in blanked code: their positions, heads and bodies.
-pub fn blocks<'a>(code: &'a str, keyword: &'a str) -> impl Iterator<Item = (usize, &'a str, &'a str)> + 'a {
-    let begins_item = |at: &usize| {
-        let before = code[..*at].rsplit('\n').next().unwrap_or_default().trim_start();
-        before.is_empty() || before.starts_with("pub")
-    };
-    words(code, keyword).filter(begins_item).filter_map(move |at| {
-        let open = body_start(code.as_bytes(), at)?;
-        let end = matching_brace(code.as_bytes(), open);
-        Some((at, &code[at + keyword.len()..open], &code[open..end]))
-    })
 }
 
 /// Where `word` stands as a whole word.
@@ -222,7 +195,7 @@ fn matching_brace(bytes: &[u8], open: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Function, blank, functions, is_test_path, line_count_without_tests, without_tests};
+    use super::{Function, blank, functions, is_test_path, without_tests};
 
     #[test]
     fn comments_and_literals_become_blanks() {
@@ -245,7 +218,6 @@ mod tests {
         let code = without_tests(&blank(text));
         assert!(code.contains("fn a") && code.contains("fn c"));
         assert!(!code.contains("fn b") && !code.contains("use x"));
-        assert_eq!(line_count_without_tests(text), 2);
     }
 
     #[test]

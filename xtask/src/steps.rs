@@ -1,6 +1,5 @@
 //! The steps of the commands.
 
-use crate::tidy;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
@@ -74,8 +73,7 @@ pub fn fix(root: &Path) -> Result<(), String> {
         &["clippy", "--fix", "--workspace", "--all-targets", "--allow-dirty", "--allow-staged"],
         &[],
     )?;
-    cargo(root, &["fmt", "--all"], &[])?;
-    tidy::shrink_ratchet(root).map_err(|source| format!("cannot write the ratchet: {source}"))
+    cargo(root, &["fmt", "--all"], &[])
 }
 
 /// The compiler that `cargo clippy` uses.

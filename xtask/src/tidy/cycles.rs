@@ -5,7 +5,6 @@
 //! below them may depend on each other only in one direction.
 
 use super::Violation;
-use super::ratchet::{self, Excess};
 use crate::source::{blank, is_test_path, without_tests, words};
 use crate::tree::Tree;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,19 +14,12 @@ type Module = Vec<String>;
 /// Each sibling with those that it uses.
 type Edges = BTreeMap<Module, BTreeSet<Module>>;
 
-/// Contains `"directory" = number of modules in cycles` in the ratchet.
-pub const SECTION: &str = "cycles";
-
+/// Reports, for each parent module, the children that are in cycles.
 pub fn check(tree: &Tree) -> Vec<Violation> {
-    ratchet::check(tree, SECTION, circles(tree))
+    tree.crates().values().flat_map(|dir| cycles_below(tree, &format!("{dir}/src"))).collect()
 }
 
-/// For each parent, the children in cycles.
-pub fn circles(tree: &Tree) -> Vec<Excess> {
-    tree.crates().values().flat_map(|dir| circles_below(tree, &format!("{dir}/src"))).collect()
-}
-
-fn circles_below(tree: &Tree, root: &str) -> Vec<Excess> {
+fn cycles_below(tree: &Tree, root: &str) -> Vec<Violation> {
     let sources = format!("{root}/");
     let files: Vec<_> = tree
         .ending(".rs")
@@ -50,12 +42,12 @@ fn circles_below(tree: &Tree, root: &str) -> Vec<Excess> {
             by_parent.entry(parent).or_default().push(name);
         }
     }
-    by_parent.into_iter().map(|(parent, modules)| excess(parent, &modules)).collect()
+    by_parent.into_iter().map(|(parent, modules)| violation(&parent, &modules)).collect()
 }
 
-fn excess(parent: String, modules: &[&str]) -> Excess {
+fn violation(parent: &str, modules: &[&str]) -> Violation {
     let what = format!("{} modules depend on each other in a cycle: {}", modules.len(), modules.join(", "));
-    Excess { name: parent.clone(), path: parent, line: 0, measure: modules.len(), what }
+    Violation::new(parent, 0, what)
 }
 
 fn module_of(path: &str) -> Module {

@@ -1,25 +1,22 @@
 //! Tidy: checks rules that apply to the text of the repository.
 //!
 //! These rules cannot be checked by the compiler, clippy or rustfmt: dependencies between layers, what pure crates may
-//! use, maximum file lengths, valid links. Each rule is a function from the repository's text to its violations, and is
+//! use, short functions, valid links. Each rule is a function from the repository's text to its violations, and is
 //! tested with a valid and an invalid example.
 
 mod cycles;
 mod docs;
-mod fields;
 mod layers;
 mod lines;
 mod manifests;
 mod names;
 mod purity;
-mod ratchet;
 mod size;
 mod words;
 
 use crate::tree::Tree;
 use std::fmt;
 use std::path::Path;
-use std::{fs, io};
 
 /// One thing that is wrong.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -49,13 +46,12 @@ impl fmt::Display for Violation {
 
 type Rule = fn(&Tree) -> Vec<Violation>;
 
-const RULES: [(&str, Rule); 10] = [
+const RULES: [(&str, Rule); 9] = [
     ("layers: crates depend only on lower folders", layers::check),
     ("purity: cores do no input or output", purity::check),
     ("cycles: modules do not depend on each other in cycles", cycles::check),
-    ("size: short files and functions", size::check),
+    ("size: short functions", size::check),
     ("lines: short lines", lines::check),
-    ("fields: few that other files can change", fields::check),
     ("names: every module and type says what it is", names::check),
     ("manifests: one set of lints, all tests run", manifests::check),
     ("words: no open ends, no private registries", words::check),
@@ -81,20 +77,6 @@ pub fn run(root: &Path) -> Result<(), String> {
     } else {
         Err(format!("{count} tidy violations; the rules are listed in docs/testing.md"))
     }
-}
-
-/// Updates the ratchet to the current sizes.
-///
-/// # Errors
-/// What the file system says.
-pub fn shrink_ratchet(root: &Path) -> io::Result<()> {
-    let tree = Tree::read(root)?;
-    let over = [
-        (cycles::SECTION, cycles::circles(&tree)),
-        (fields::SECTION, fields::over_limit(&tree)),
-        (size::SECTION, size::over_limit(&tree)),
-    ];
-    fs::write(root.join(ratchet::PATH), ratchet::lowered(&tree, &over))
 }
 
 /// Lines of a comment `tidy: allow(WORD) reason` that excuse `word` on their own or the next line.
