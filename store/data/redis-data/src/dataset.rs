@@ -305,11 +305,7 @@ impl Dataset {
     #[must_use]
     pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
         let (meter, is_shard) = (self.budget.meter().map(|meter| &**meter), self.slots().is_some());
-        let others = || match meter.filter(|_| is_shard).map(|meter| meter.reserve(0)) {
-            Some(all) => all.grown + all.running.saturating_sub(self.budget.reserved_bytes()),
-            None => 0,
-        };
-        self.room.reserve(&self.state, meter, (more, copied), others)
+        self.room.reserve(&self.state, meter, more, copied, self.budget.reserved_bytes(), is_shard)
     }
 
     /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is used to interpret

@@ -107,11 +107,12 @@ impl Edit<'_> {
 mod tests {
     use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
     use crate::cache_budget::ProcessMemory;
-    use crate::room::MemoryMeter;
+    use crate::room::{MemoryMeter, Reservations};
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};
     use bytes::Bytes;
     use quorate_resp::Reply;
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     #[derive(Debug)]
     struct Meter(ProcessMemory);
@@ -163,6 +164,50 @@ mod tests {
         assert_eq!(error(&mut dataset, "del small"), None);
         assert_eq!(error(&mut dataset, "setbit x 60000000 1"), None);
         assert_eq!(error(&mut dataset, "copy x y"), full);
+    }
+
+    #[test]
+    fn small_commands_do_not_pass_between_the_measurements_of_a_full_node() {
+        let mut dataset = Dataset::new(1);
+        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 100 << 20, used: 100 << 20 }))));
+        let passed = (0..100).filter(|key| error(&mut dataset, &format!("setrange {key} 30000 x")).is_none());
+        assert_eq!(passed.count(), 4, "only those before the first measurement");
+    }
+
+    /// Measures a process that never grows, like the leader of shards whose other replicas are behind.
+    #[derive(Debug, Default)]
+    struct Growth(AtomicU64);
+
+    impl MemoryMeter for Growth {
+        fn measure(&self) -> Option<ProcessMemory> {
+            Some(ProcessMemory { max: 100 << 20, used: 10 << 20 })
+        }
+
+        fn reserve(&self, running: u64) -> Reservations {
+            Reservations { running, grown: self.0.load(Ordering::Relaxed) }
+        }
+
+        fn release(&self, _: u64, grown_bytes: u64) {
+            self.0.fetch_add(grown_bytes, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn small_commands_in_many_shards_share_the_memory_of_the_node() {
+        for len in [20_000, 100_000, 200_000] {
+            let meter = Arc::new(Growth::default());
+            let mut created = 0;
+            for _ in 0..32 {
+                let mut shard = Dataset::new(1);
+                shard.set_memory_meter(Some(meter.clone()));
+                shard.set_slots(Some(0..=16383));
+                for key in 0..4_000_000 / len {
+                    shard.begin_entry();
+                    created += error(&mut shard, &format!("setrange {key} {len} x")).map_or(len, |_| 0);
+                }
+            }
+            assert!((8 << 20..16 << 20).contains(&created), "{created} bytes in strings of {len}");
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub const ENTRY_LEN_MAX_BYTES: usize = 48 << 20;
 pub struct Reservations {
     /// Of the requests that are being evaluated.
     pub running: u64,
-    /// Of the data that large requests have just added to shards.
+    /// Of the data that requests have just added to shards.
     pub grown: u64,
 }
 
@@ -45,13 +45,11 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
 }
 
 /// The memory of the process is measured each time commands have reserved this much.
-const MEASURED_BYTES: u64 = 1 << 20;
+const MEASURED_BYTES: u64 = 128 << 10;
 /// A row is copied into a page, and from there into a file.
 const ROW_COPIES: usize = 2;
 /// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
 const OVERDRAFT_SHARE: u64 = 8;
-/// From this size on, new data in a shard competes with that in other shards.
-const LARGE_BYTES: u64 = 128 << 10;
 /// What other shards add on this node counts this many times. Each of the three replicas of a shard leads other
 /// shards, and may add as much at the same moment. All of that is copied to write its rows.
 const SHARDS_FACTOR: u64 = 3 * (1 + ROW_COPIES as u64);
@@ -94,24 +92,29 @@ impl Room {
     }
 
     /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them. Usually this
-    /// only counts. Returns whether there is enough. `others`: what is reserved for the other shards of the keyspace.
+    /// only counts. Returns whether there is enough. A refusal is not forgotten: the next call measures again.
+    ///
+    /// `reserved_bytes` is what the current request has reserved with the meter. `is_shard` says whether other shards
+    /// of the keyspace may grow at the same time.
     pub(crate) fn reserve(
         &mut self,
         state: &ReplicatedState,
         meter: Option<&dyn MemoryMeter>,
-        (more, copied): (usize, usize),
-        others: impl FnOnce() -> u64,
+        more: usize,
+        copied: usize,
+        reserved_bytes: u64,
+        is_shard: bool,
     ) -> bool {
         let (more, unmeasured) = (more as u64, self.unmeasured_bytes + more as u64);
-        let is_measured = unmeasured + copied as u64 >= MEASURED_BYTES || more >= LARGE_BYTES;
-        self.unmeasured_bytes = if is_measured { 0 } else { unmeasured };
-        if !is_measured {
+        if unmeasured + (copied as u64) < MEASURED_BYTES {
+            self.unmeasured_bytes = unmeasured;
             return true;
         }
         if self.eviction.is_some_and(|eviction| !eviction.fits(state, more)) {
             return false;
         }
-        let Some(ProcessMemory { max, used }) = meter.and_then(MemoryMeter::measure) else {
+        let Some((meter, ProcessMemory { max, used })) = meter.and_then(|meter| Some((meter, meter.measure()?))) else {
+            self.unmeasured_bytes = 0;
             return true;
         };
         let (copies, memory_bytes) = ((ROW_COPIES * copied) as u64, state.memory_bytes());
@@ -119,9 +122,18 @@ impl Room {
         let free = (max.saturating_sub(used) + reusable).min(max.saturating_sub(memory_bytes));
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
-        let others = if more >= LARGE_BYTES { SHARDS_FACTOR * others() } else { 0 };
-        unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
-            || evicts && added + more + copies + others <= max / OVERDRAFT_SHARE
+        let all = is_shard.then(|| meter.reserve(0));
+        let others = all.map_or(0, |all| SHARDS_FACTOR * (all.grown + all.running.saturating_sub(reserved_bytes)));
+        let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
+            || evicts && added + more + copies + others <= max / OVERDRAFT_SHARE;
+        if fits {
+            self.unmeasured_bytes = 0;
+            // A request with a reservation reports its growth when it ends. Smaller ones are reported together.
+            if is_shard && reserved_bytes == 0 {
+                meter.release(0, unmeasured);
+            }
+        }
+        fits
     }
 
     /// The next effects go into a new log entry.

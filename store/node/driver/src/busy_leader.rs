@@ -210,9 +210,10 @@ impl ScriptSupervisor for BusyLeader {
         else {
             return EndedScript::default();
         };
-        self.shared.script_memory.give_back(memory_bytes);
+        let took = began_at.elapsed();
+        self.shared.script_memory.give_back(memory_bytes, took);
         let is_postponed = must_stop && others.is_none();
-        EndedScript { is_postponed, others: others.unwrap_or_default(), took: began_at.elapsed() }
+        EndedScript { is_postponed, others: others.unwrap_or_default(), took }
     }
 }
 

@@ -6,9 +6,12 @@
 use quorate_redis_data::MemoryMeter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// No interpreter uses more.
 const SHARE_MAX_BYTES: u64 = 128 << 20;
+/// A shorter script cannot fill more than a few megabytes.
+const MEASURED_AFTER: Duration = Duration::from_millis(1);
 
 pub struct ScriptMemory {
     meter: Option<Arc<dyn MemoryMeter>>,
@@ -32,7 +35,12 @@ impl ScriptMemory {
         share(before)
     }
 
-    pub fn give_back(&self, share_bytes: u64) {
+    /// Returns the share of a script that ran for `took`. The thread of its shard keeps the freed memory for a while,
+    /// so the next script needs a new measurement.
+    pub fn give_back(&self, share_bytes: u64, took: Duration) {
+        if let Some(meter) = self.meter.as_ref().filter(|_| took >= MEASURED_AFTER) {
+            meter.measure();
+        }
         self.taken_bytes.fetch_sub(share_bytes, Ordering::Relaxed);
     }
 }
@@ -57,7 +65,30 @@ mod tests {
         let shares: Vec<u64> = (0..128).map(|_| memory.take()).collect();
         assert_eq!(shares[0], SHARE_MAX_BYTES);
         assert!(shares.iter().sum::<u64>() <= 500 << 20);
-        shares.into_iter().for_each(|share| memory.give_back(share));
+        shares.into_iter().for_each(|share| memory.give_back(share, Duration::ZERO));
         assert_eq!(memory.take(), SHARE_MAX_BYTES);
+    }
+
+    /// A process that has grown since its last measurement.
+    #[derive(Debug, Default)]
+    struct Grown(AtomicU64);
+
+    impl MemoryMeter for Grown {
+        fn measure(&self) -> Option<ProcessMemory> {
+            self.0.store(680 << 20, Ordering::Relaxed);
+            self.last_measured()
+        }
+
+        fn last_measured(&self) -> Option<ProcessMemory> {
+            Some(ProcessMemory { max: 600 << 20, used: self.0.load(Ordering::Relaxed) })
+        }
+    }
+
+    #[test]
+    fn the_next_script_sees_the_memory_that_a_long_one_left() {
+        let memory = ScriptMemory::new(Some(Arc::new(Grown::default())));
+        memory.give_back(memory.take(), Duration::ZERO);
+        memory.give_back(memory.take(), MEASURED_AFTER);
+        assert_eq!(memory.take(), 10 << 20);
     }
 }
