@@ -24,11 +24,7 @@ const COMMANDS: [Command; 7] = [
         about: "check rules that the compiler and clippy cannot check",
         run: |root, _| tidy::run(root),
     },
-    Command {
-        name: "fix",
-        about: "format, and apply clippy's suggestions",
-        run: |root, _| steps::fix(root),
-    },
+    Command { name: "fix", about: "format, and apply clippy's suggestions", run: |root, _| steps::fix(root) },
     Command {
         name: "sim",
         about: "simulate clusters under faults; `--smoke`: as in CI, `--inject-bug NAME`: find a known bug, `--all-bugs`: find all",

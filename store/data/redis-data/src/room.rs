@@ -113,7 +113,9 @@ impl Room {
         if self.eviction.is_some_and(|eviction| !eviction.fits(state, more)) {
             return false;
         }
-        let Some((meter, ProcessMemory { max, used })) = meter.and_then(|meter| Some((meter, meter.measure()?))) else {
+        let Some((meter, ProcessMemory { max, used })) =
+            meter.and_then(|meter| Some((meter, meter.measure()?)))
+        else {
             self.unmeasured_bytes = 0;
             return true;
         };
@@ -123,7 +125,8 @@ impl Room {
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
         let all = is_shard.then(|| meter.reserve(0));
-        let others = all.map_or(0, |all| SHARDS_FACTOR * (all.grown + all.running.saturating_sub(reserved_bytes)));
+        let others =
+            all.map_or(0, |all| SHARDS_FACTOR * (all.grown + all.running.saturating_sub(reserved_bytes)));
         let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
             || evicts && added + more + copies + others <= max / OVERDRAFT_SHARE;
         if fits {

@@ -3,7 +3,7 @@
 use crate::inbox::{Event, Inbox};
 use crate::roster::Roster;
 use crate::shared::{NodeFailure, NodeShared};
-use quorate_membership::{ClusterVersion, Members};
+use quorate_membership::Members;
 use quorate_node::Input;
 use std::sync::Arc;
 
@@ -26,7 +26,6 @@ impl MembersChanged {
         let members = list.present.values().map(|member| format!("{}={}", member.id, member.name)).collect();
         tracing::info!(members = names(members), version = %list.version, "the cluster's list of members");
         self.shared.wall_clocks().set_members(list);
-        self.shared.pubsub.send_pauses(list.version >= ClusterVersion::PAUSES);
         self.roster.set_list(list.clone());
         for inbox in &self.executors {
             inbox.complete(Event::MembersChanged);

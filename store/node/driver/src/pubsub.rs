@@ -115,11 +115,6 @@ impl PubSub {
         self.known(number).await;
     }
 
-    /// See [`Broker::send_pauses`].
-    pub(crate) fn send_pauses(&self, do_all_know: bool) {
-        self.change(|broker, _, _| broker.send_pauses(do_all_know));
-    }
-
     /// How long a command must wait, if clients are paused.
     #[must_use]
     pub fn pause_left(&self, is_read: bool) -> Option<Duration> {

@@ -82,17 +82,12 @@ impl Parts {
         self.have_leaders && self.count > 1 && matches!(command.spec().name, "flushall" | "flushdb")
     }
 
-    /// Finds the part that executes a request, in a keyspace with leaders. If the keys are in several parts and
-    /// `can_commit` returns true, the last of these parts executes it together with the others. So it does if they
-    /// [are flushed](Parts::are_flushed), which needs cluster version 6.
+    /// Finds the part that executes a request. In a keyspace with leaders, the keys can be in several parts: the last
+    /// of these executes the request together with the others. The same applies to `FLUSHALL` and `FLUSHDB`.
     ///
     /// # Errors
     /// The reply, if the keys cannot be used together.
-    pub fn place(
-        self,
-        request: Request,
-        can_commit: impl FnOnce() -> bool,
-    ) -> Result<(usize, Request), Reply> {
+    pub fn place(self, request: Request) -> Result<(usize, Request), Reply> {
         let refusal = match &request {
             Request::Commands(commands) if matches!(&commands[..], [only] if self.are_flushed(only)) => {
                 return Ok((self.count - 1, Request::Across(Box::new(request))));
@@ -107,7 +102,7 @@ impl Parts {
         let Some(refusal) = refusal else {
             return Ok((request.key().map_or(0, |key| self.of(key)), request));
         };
-        match self.last_of(&request).filter(|_| can_commit()) {
+        match self.last_of(&request).filter(|_| self.have_leaders) {
             Some(part) => Ok((part, Request::Across(Box::new(request)))),
             None => Err(refusal),
         }
@@ -466,13 +461,13 @@ mod tests {
         };
         let number = Reply::Integer;
         check("del bar {bar}2", &[(1, "del bar {bar}2")], &[number(2)], number(2));
-        let place = |lines: &[&str], can_commit| {
+        let place = |lines: &[&str], have_leaders| {
             let commands: Vec<Command> = lines.iter().copied().map(command).collect();
             let request = match &commands[..] {
                 [_] => Request::Commands(commands),
                 _ => Request::Transaction { watched: Vec::new(), commands },
             };
-            let placed = WITH_LEADERS.place(request, || can_commit);
+            let placed = Parts { have_leaders, ..WITH_LEADERS }.place(request);
             placed.ok().map(|(part, request)| (part, matches!(request, Request::Across(_))))
         };
         assert_eq!(place(&["mset foo 1 bar 2"], true), Some((2, true)));

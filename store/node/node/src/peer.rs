@@ -36,14 +36,13 @@ pub enum PeerMessage {
         /// How many bytes of values one delete may remove.
         max_delete_len_bytes: u64,
     },
-    /// The time of the sender's wall clock, from [`ClusterVersion::WALL_CLOCKS`] on. No shard handles it.
+    /// The time of the sender's wall clock. No shard handles it.
     WallClock {
         unix: UnixMs,
         /// Whether the receiver must respond with its own time at once.
         asks: bool,
     },
-    /// Requests the receiver's samples after this Unix time, in seconds. From [`ClusterVersion::WALL_CLOCKS`] on. No
-    /// shard handles it.
+    /// Requests the receiver's samples after this Unix time, in seconds. No shard handles it.
     HistoryRequest { after_s: u64 },
     /// The response, in the encoding of the driver. No shard handles it.
     History { samples: Bytes },

@@ -13,7 +13,7 @@
 //!
 //! **Source:** Mills et al., RFC 5905 (NTP): the message with the shortest round trip has the smallest error.
 
-use quorate_membership::{ClusterVersion, Members};
+use quorate_membership::Members;
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time, bug};
 use std::collections::BTreeMap;
@@ -71,14 +71,13 @@ impl WallClocks {
         WallClocks { me, started_at: now, sent_at: None, own_epoch_ms: 0, others, reported }
     }
 
-    /// Sets the members of the cluster. They send their time from [`ClusterVersion::WALL_CLOCKS`] on.
+    /// Sets the members of the cluster.
     pub fn set_members(&mut self, list: &Members) {
-        let send_time = list.version >= ClusterVersion::WALL_CLOCKS;
-        let others = list.present.keys().copied().filter(|id| send_time && *id != self.me);
+        let others = list.present.keys().copied().filter(|id| *id != self.me);
         self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect();
     }
 
-    /// The other members that send their time.
+    /// The other members.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
         self.others.keys().copied()
     }
@@ -167,21 +166,21 @@ impl WallClocks {
 #[cfg(test)]
 mod tests {
     use super::WallClocks;
-    use quorate_membership::{ClusterVersion, Member, Members};
+    use quorate_membership::{Member, Members};
     use quorate_redis_data::UnixMs;
     use quorate_types::{NodeId, Time};
 
     const UNIX_MS: i64 = 1_700_000_000_000;
 
-    fn members(count: u64, version: ClusterVersion) -> Members {
+    fn members(count: u64) -> Members {
         let member = |id| Member { id: NodeId(id), ..Member::default() };
-        Members { version, ..Members::of((1..=count).map(member), 1) }
+        Members::of((1..=count).map(member), 1)
     }
 
     /// A node that was started at 10 s and knows these clocks. The first one is its own.
     fn clocks(ahead_ms: &[i64]) -> WallClocks {
         let mut clocks = WallClocks::new(NodeId(1), Time::from_millis(10_000));
-        clocks.set_members(&members(ahead_ms.len() as u64, ClusterVersion::WALL_CLOCKS));
+        clocks.set_members(&members(ahead_ms.len() as u64));
         hear(&mut clocks, 10_010, ahead_ms);
         clocks
     }
@@ -226,9 +225,7 @@ mod tests {
     #[test]
     fn a_node_that_starts_waits_for_the_clocks_of_others() {
         let mut clocks = WallClocks::new(NodeId(1), Time::from_millis(10_000));
-        clocks.set_members(&members(3, ClusterVersion(1)));
-        assert_eq!(clocks.receivers(Time::from_millis(10_000)), [], "an old member could not read it");
-        clocks.set_members(&members(3, ClusterVersion::WALL_CLOCKS));
+        clocks.set_members(&members(3));
         assert_eq!(common_ms(&mut clocks, 10_900, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 11_000, 6_000), Some(6_000), "it is alone");
         assert_eq!(clocks.receivers(Time::from_millis(11_000)), [(NodeId(2), true), (NodeId(3), true)]);

@@ -2,7 +2,7 @@
 
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
-use quorate_membership::{ClusterVersion, Member as Listed, MemberCommand, Members};
+use quorate_membership::{Member as Listed, MemberCommand, Members};
 use quorate_node::{
     Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
     ReplicaOptions, WallClocks,
@@ -297,7 +297,7 @@ fn count_with_wrong_clocks() -> Reply {
     let mut cluster = Cluster::new();
     let compare = |id| {
         let mut clocks = WallClocks::new(id, Time(0));
-        clocks.set_members(&Members { version: ClusterVersion::WALL_CLOCKS, ..(*cluster.list).clone() });
+        clocks.set_members(&cluster.list);
         (id, clocks)
     };
     cluster.clocks = NODES.map(NodeId).map(compare).into();

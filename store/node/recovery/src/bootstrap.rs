@@ -83,7 +83,7 @@ impl Bootstrap {
                 self.replace(record)?;
                 Ok(Registration::Recorded)
             }
-            // After the bootstrap, all initial members are known, except if an older version completed it.
+            // After the bootstrap, all initial members are known.
             _ => Ok(Registration::StartedBefore),
         }
     }

@@ -34,7 +34,6 @@ mod message;
 mod reads;
 mod recent;
 mod replicas;
-pub mod ring;
 mod session;
 mod wire;
 

@@ -9,7 +9,6 @@
 use crate::command::MemberCommand;
 use crate::list::Members;
 use crate::member::Member;
-use crate::version::ClusterVersion;
 use quorate_types::{GroupId, NodeId, Time};
 use std::time::Duration;
 
@@ -92,13 +91,9 @@ impl Bootstrapper {
             return Some(MemberCommand::Bootstrap { members, bootstrap_id });
         }
         self.retry_at = None;
-        // Older members cannot read where groups are placed, and those without the declaration cannot keep them. Until
-        // they are upgraded or have started with it, all members are voters. The first voters are recorded at once:
-        // later, new members could be among them.
-        let can_place = |group: GroupId| {
-            list.version >= ClusterVersion::PLACED_GROUPS
-                && list.voters().all(|id| !list.present[&id].lacks(group))
-        };
+        // Members without the declaration cannot keep a group. Until they have started with it, all members are voters.
+        // The first voters are recorded at once: later, new members could be among them.
+        let can_place = |group: GroupId| list.voters().all(|id| !list.present[&id].lacks(group));
         let next = |(group, copies): &(GroupId, Option<u8>)| match list.groups.contains_key(group) {
             true if copies.is_some() && !can_place(*group) => None,
             true => Some(*copies),
@@ -127,12 +122,13 @@ impl Bootstrapper {
 #[cfg(test)]
 mod tests {
     use super::{Bootstrapper, RETRY};
-    use crate::{ClusterVersion, Member, MemberCommand, Members};
+    use crate::{Member, MemberCommand, Members};
     use quorate_types::{GroupId, NodeId, Time};
 
     #[test]
     fn a_leader_records_members_and_then_groups() {
-        let member = Member { id: NodeId(1), ..Member::default() };
+        let groups = [5, 6].map(GroupId).into();
+        let member = Member { id: NodeId(1), name: "n1".to_owned(), groups, ..Member::default() };
         let mut bootstrapper =
             Bootstrapper::new(NodeId(1), vec![member], 7, vec![(GroupId(5), None), (GroupId(7), Some(3))])
                 .with_replicas(vec![(GroupId(6), None)]);
@@ -154,9 +150,9 @@ mod tests {
         assert_eq!(list.groups[&GroupId(5)].voters, [NodeId(1)]);
         assert!(step(Time(2) + RETRY, true, &mut list), "what is next need not wait");
         assert!(list.replicas[&GroupId(6)].replicas.current.contains_key(&NodeId(1)));
-        assert!(!step(Time(3) + 5 * RETRY, true, &mut list), "a member cannot read what would be next");
+        assert!(!step(Time(3) + 5 * RETRY, true, &mut list), "a member does not declare the next group");
         assert_eq!(list.groups[&GroupId(7)].placement, None, "all members keep it until then");
-        let member = Member { id: NodeId(1), version: ClusterVersion::PLACED_GROUPS, ..Member::default() };
+        let member = Member { groups: [5, 6, 7].map(GroupId).into(), ..list.present[&NodeId(1)].clone() };
         list = list.apply(&MemberCommand::Publish { member }).expect("allowed");
         assert!(step(Time(3) + 5 * RETRY, true, &mut list));
         assert_eq!(list.placement(GroupId(7)).expect("it is placed").leader, NodeId(1));

@@ -10,9 +10,17 @@
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
 
-use quorate_leaderless::ring::RingMember;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A member that can hold replicas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) node: NodeId,
+    pub(crate) region: String,
+    /// Its share of the data, relative to other members.
+    pub(crate) weight: u16,
+}
 
 /// One part of a keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,7 +51,7 @@ impl Fullness {
 }
 
 struct Shares<'a, F> {
-    places: BTreeMap<NodeId, &'a RingMember>,
+    places: BTreeMap<NodeId, &'a Candidate>,
     /// The number of parts that each one keeps.
     loads: BTreeMap<NodeId, u64>,
     can_keep: F,
@@ -53,11 +61,11 @@ struct Shares<'a, F> {
 
 /// Moves as few copies of `parts` as needed. `can_keep` says whether a member can keep a part.
 pub(crate) fn place_evenly(
-    places: &[RingMember],
+    places: &[Candidate],
     parts: &mut [Part],
     can_keep: impl Fn(GroupId, NodeId) -> bool,
 ) {
-    let places: BTreeMap<NodeId, &RingMember> = places.iter().map(|place| (place.node, place)).collect();
+    let places: BTreeMap<NodeId, &Candidate> = places.iter().map(|place| (place.node, place)).collect();
     let loads = places.keys().map(|node| (*node, 0)).collect();
     let keyspace = parts.first().map_or(0, |part| keyspace(part.group));
     let mut members = Shares { places, loads, can_keep, keyspace };
@@ -178,13 +186,12 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Part, place_evenly};
-    use quorate_leaderless::ring::RingMember;
+    use super::{Candidate, Part, place_evenly};
     use quorate_types::{GroupId, NodeId};
     use std::collections::BTreeSet;
 
-    fn places(weights: &[u16], regions: u64) -> Vec<RingMember> {
-        let place = |(id, weight): (u64, &u16)| RingMember {
+    fn places(weights: &[u16], regions: u64) -> Vec<Candidate> {
+        let place = |(id, weight): (u64, &u16)| Candidate {
             node: NodeId(id),
             region: format!("region {}", id % regions),
             weight: *weight,
@@ -196,8 +203,8 @@ mod tests {
         (0..count).map(|id| Part { group: GroupId(256 + id), copies, nodes: BTreeSet::new() }).collect()
     }
 
-    fn loads(places: &[RingMember], parts: &[Part]) -> Vec<usize> {
-        let load = |place: &RingMember| parts.iter().filter(|part| part.nodes.contains(&place.node)).count();
+    fn loads(places: &[Candidate], parts: &[Part]) -> Vec<usize> {
+        let load = |place: &Candidate| parts.iter().filter(|part| part.nodes.contains(&place.node)).count();
         places.iter().map(load).collect()
     }
 

@@ -3,9 +3,9 @@
 //! The groups of a keyspace are placed [evenly](crate::even_placement), and so are their leaders. Each group's Raft
 //! configuration follows its placement ([`crate::MembershipReconciler`]).
 
+use crate::even_placement::Candidate;
 use crate::list::{GroupPlacement, InitialVoters, Members};
 use crate::member::Member;
-use quorate_leaderless::ring::RingMember;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ impl Members {
             return;
         }
         let can_vote = |member: &&Member| !member.is_learner && member.has_started();
-        let places: Vec<RingMember> = self.present.values().filter(can_vote).map(Member::place).collect();
+        let places: Vec<Candidate> = self.present.values().filter(can_vote).map(Member::place).collect();
         for (group, placement) in self.place_with_leaders(&places, placed) {
             self.groups.get_mut(&group).expect("it was there").placement = Some(placement);
         }
@@ -57,7 +57,7 @@ impl Members {
     /// can keep.
     fn place_with_leaders(
         &self,
-        places: &[RingMember],
+        places: &[Candidate],
         groups: Vec<(GroupId, u8, Option<GroupPlacement>)>,
     ) -> Vec<(GroupId, GroupPlacement)> {
         let copies: BTreeMap<GroupId, u8> =
@@ -83,7 +83,7 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use crate::{ClusterVersion, Member, MemberCommand, Members};
+    use crate::{Member, MemberCommand, Members};
     use quorate_types::{GroupId, NodeId};
 
     fn member(id: u64) -> Member {
@@ -91,15 +91,12 @@ mod tests {
             id: NodeId(id),
             name: format!("n{id}"),
             peer_urls: vec![format!("http://host{id}:2380")],
-            version: ClusterVersion::PLACED_GROUPS,
             ..Member::default()
         }
     }
 
     fn started(nodes: u64, copies: u8) -> Members {
-        let mut list = Members::of((1..=nodes).map(member), 7);
-        list.raise_version();
-        start(&list, nodes, copies)
+        start(&Members::of((1..=nodes).map(member), 7), nodes, copies)
     }
 
     fn start(list: &Members, nodes: u64, copies: u8) -> Members {

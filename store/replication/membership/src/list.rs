@@ -1,10 +1,9 @@
 //! The list of members.
 
-use crate::even_placement::{Part, keyspace, place_evenly};
+use crate::even_placement::{Candidate, Part, keyspace, place_evenly};
 use crate::member::Member;
 use crate::version::{ClusterVersion, TooOld};
 use quorate_leaderless::Placement;
-use quorate_leaderless::ring::{Ring, RingMember};
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +90,7 @@ impl Members {
 
     /// Records the first replicas of `groups`. If there are some, only their number changes.
     pub(crate) fn start_replicas(&mut self, groups: &[GroupId], nodes: &[NodeId], copies: Option<u8>) {
-        let places: Vec<RingMember> =
+        let places: Vec<Candidate> =
             nodes.iter().filter_map(|id| self.present.get(id)).map(Member::place).collect();
         if places.is_empty() {
             return;
@@ -126,7 +125,7 @@ impl Members {
     }
 
     /// The members that can keep data. Those that have never been started cannot.
-    fn places(&self) -> Vec<RingMember> {
+    fn places(&self) -> Vec<Candidate> {
         self.present.values().filter(|member| member.has_started()).map(Member::place).collect()
     }
 
@@ -150,18 +149,10 @@ impl Members {
     /// should be now. Without a number, all members that `can_keep` a group keep it.
     pub(crate) fn place(
         &self,
-        places: &[RingMember],
+        places: &[Candidate],
         groups: Vec<(GroupId, Option<u8>, BTreeSet<NodeId>)>,
         can_keep: impl Fn(GroupId, NodeId) -> bool,
     ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
-        if self.version < ClusterVersion::EVEN_PLACEMENT {
-            let ring = Ring::new(places);
-            let replicas = |group: GroupId, copies: Option<u8>| {
-                let copies = copies.map_or(usize::MAX, usize::from);
-                ring.replicas(group.0.into(), copies, |node| can_keep(group, node)).into_iter().collect()
-            };
-            return groups.into_iter().map(|(group, copies, _)| (group, replicas(group, copies))).collect();
-        }
         let part = |(group, copies, nodes): (GroupId, Option<u8>, _)| Part {
             group,
             copies: copies.map_or(usize::MAX, usize::from),

@@ -1,7 +1,7 @@
 //! One member of the cluster.
 
+use crate::even_placement::Candidate;
 use crate::version::ClusterVersion;
-use quorate_leaderless::ring::RingMember;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
@@ -71,8 +71,8 @@ impl Member {
     }
 
     /// How parts of the data are placed on it.
-    pub(crate) fn place(&self) -> RingMember {
-        RingMember { node: self.id, region: self.region.clone(), weight: self.weight }
+    pub(crate) fn place(&self) -> Candidate {
+        Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
     }
 
     /// A member whose peers reach it at `peer_addresses`: `host:port`, or several of them, comma-separated. Empty:

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_placed_evenly_once_all_members_support_it() {
+    fn parts_are_placed_evenly() {
         let mut list = Members::of((1..=8).map(member), 7);
         let (groups, nodes) = ((256..288).map(GroupId).collect(), (1..=8).map(NodeId).collect());
         let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(3) };
@@ -302,16 +302,7 @@ mod tests {
                 |id| list.replicas.values().filter(move |placement| placement.target.contains(&NodeId(id)));
             (1..=8).map(|id| keeps(id).count()).collect::<Vec<_>>()
         };
-        let by_ring = loads(&list);
-        assert_ne!(by_ring, [12; 8]);
-        for id in 1..=8 {
-            assert_eq!(loads(&list), by_ring, "an older member still uses the ring");
-            let member = Member { version: ClusterVersion::EVEN_PLACEMENT, ..member(id) };
-            assert!(change(&mut list, &MemberCommand::Publish { member }).is_ok());
-        }
         assert_eq!(loads(&list), [12; 8]);
-        let is_moving = list.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
-        assert!(is_moving > 0, "their data moves as always");
     }
 
     fn keeping(list: &Members, group: u32) -> Vec<u64> {

@@ -10,35 +10,15 @@
 
 use std::fmt;
 
-/// Counts changes of what members write to the log or send to each other. 0 as long as a member has not said what it
+/// Counts changes of what members write to the log or send to each other. 0 until a member has published what it
 /// supports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct ClusterVersion(pub u32);
 
-/// See [`ClusterVersion::SUPPORTED`]. `docs/upgrades.md` says when it must grow.
-const RELEASE: u32 = 7;
+/// The version of this release. `docs/upgrades.md` says when it must grow.
+const RELEASE: u32 = 1;
 
 impl ClusterVersion {
-    /// From this version on, members send each other the time of their wall clocks.
-    pub const WALL_CLOCKS: ClusterVersion = ClusterVersion(2);
-    /// From this version on, the parts of a keyspace are placed evenly. Before, a hash ring decides.
-    pub const EVEN_PLACEMENT: ClusterVersion = ClusterVersion(2);
-    /// From this version on, a leader tells other members that it still runs the scripts of their clients.
-    pub const LONG_SCRIPTS: ClusterVersion = ClusterVersion(2);
-    /// From this version on, transactions can use keys in several parts of a keyspace with leaders.
-    pub const ACROSS_PARTS: ClusterVersion = ClusterVersion(3);
-    /// From this version on, a few members can keep a group.
-    pub const PLACED_GROUPS: ClusterVersion = ClusterVersion(3);
-    /// From this version on, a part evaluates commands with the values of others.
-    pub const DRY_RUNS: ClusterVersion = ClusterVersion(4);
-    /// `CLIENT PAUSE` concerns all nodes.
-    pub const PAUSES: ClusterVersion = ClusterVersion(4);
-    /// From this version on, an entry of Redis data can demand the disk, or mark the moment of a backup.
-    pub const ENTRY_KINDS: ClusterVersion = ClusterVersion(5);
-    /// From this version on, a promise to another part can lock all keys, so `FLUSHALL` is a transaction.
-    pub const ATOMIC_FLUSH: ClusterVersion = ClusterVersion(6);
-    /// From this version on, a follower that is short of memory asks the leader of a cache to evict keys.
-    pub const SHRINKING_CACHES: ClusterVersion = ClusterVersion(7);
     /// The newest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
 }

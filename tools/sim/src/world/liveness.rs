@@ -12,7 +12,7 @@ use crate::scenario::{Keyspace, Settings};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, PutRequest};
-use quorate_membership::{ClusterVersion, GroupPlacement};
+use quorate_membership::GroupPlacement;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::time::Duration;
@@ -270,7 +270,7 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     let members = env.checks.members();
     let is_right = |id: &&NodeId| hosts[id].wall_clock.is_right();
     let is_known = 2 * core.iter().filter(is_right).count() > members.present.len();
-    if !is_known || members.version < ClusterVersion::WALL_CLOCKS {
+    if !is_known {
         return;
     }
     let times = core.iter().filter_map(|id| {

@@ -82,9 +82,9 @@ impl World {
     /// Passes a new member list from the state machine of the default keyspace to the whole node.
     pub(super) fn on_members(&mut self, id: NodeId, list: &Arc<Members>) {
         if !list.present.is_empty() {
+            let is_upgraded = self.upgraded_at(id).is_some();
             let running = self.host(id).up();
-            let before = running.known.list().version;
-            if before > ClusterVersion::default() && before < list.version {
+            if is_upgraded && running.known.list().version < list.version {
                 marks::CLUSTER_UPGRADED.reach();
             }
             running.known.set_list(list.clone());

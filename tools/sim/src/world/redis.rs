@@ -10,7 +10,6 @@ use super::requests::{PROBE_TIMEOUT, Requests, due};
 use super::sessions::{Sessions, durability_seen};
 use crate::client::{RequestId, Response};
 use crate::scenario::Keyspace;
-use quorate_membership::ClusterVersion;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Command, Request};
 use quorate_resp::Reply;
@@ -55,7 +54,7 @@ impl<'a> RedisFrontEnd<'a> {
         if !self.hosts.is_up(node) {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let (group, body, seen, max_staleness) = match self.place(node, body) {
+        let (group, body, seen, max_staleness) = match self.place(body) {
             Ok((group, body)) if self.env.keyspaces.shards(Keyspace::Redis).len() == 1 => {
                 (group, body, seen, max_staleness)
             }
@@ -113,20 +112,13 @@ impl<'a> RedisFrontEnd<'a> {
         self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
     }
 
-    /// The group that executes a request at `node`, as in production.
-    fn place(&self, node: NodeId, body: Request) -> Result<(GroupId, Request), Reply> {
+    /// The group that executes a request, as in production.
+    fn place(&self, body: Request) -> Result<(GroupId, Request), Reply> {
         let shards = self.env.keyspaces.shards(Keyspace::Redis);
         if shards.len() == 1 {
             return Ok((shards[0], body));
         }
-        let running = self.hosts.running(node).expect("the node is up");
-        let declared = self.env.keyspaces.declarations.get(Keyspace::Redis.name()).expect("it has shards");
-        let (version, parts) = (running.known.list().version, self.env.keyspaces.parts(Keyspace::Redis));
-        let flushes = matches!(&body, Request::Commands(all) if all.iter().any(|one| parts.are_flushed(one)));
-        if flushes && version < ClusterVersion::ATOMIC_FLUSH {
-            return Err(Reply::error("CROSSSLOT the parts would be flushed one by one"));
-        }
-        let (part, body) = parts.place(body, || declared.commits_across_parts(version))?;
+        let (part, body) = self.env.keyspaces.parts(Keyspace::Redis).place(body)?;
         Ok((shards[part], body))
     }
 
@@ -134,7 +126,7 @@ impl<'a> RedisFrontEnd<'a> {
     fn put_back(&mut self, request: RequestId, (node, command): (NodeId, Command), answered: RedisResponse) {
         if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
-            let (group, body) = self.place(node, body).expect("the element was taken from one key");
+            let (group, body) = self.place(body).expect("the element was taken from one key");
             let requests = vec![execution(request, body, deadline)];
             self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
         }

@@ -198,11 +198,6 @@ impl Broker {
         self.exchange.pause()
     }
 
-    /// Older releases do not know pauses, and must not receive them during an upgrade.
-    pub fn send_pauses(&mut self, do_all_know: bool) {
-        self.exchange.sends_pauses = do_all_know;
-    }
-
     /// Sets it for all nodes. Returns the number of the change for [`Broker::known_until`].
     pub fn set_pause(&mut self, now: Time, pause: Pause) -> u64 {
         self.exchange.set_pause(now, pause);

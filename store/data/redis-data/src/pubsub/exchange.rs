@@ -129,8 +129,6 @@ pub(crate) struct Exchange {
     notifications: Setting<Notifications>,
     pause: Setting<Pause>,
     paused_until: Time,
-    /// Whether all nodes know about pauses.
-    pub(crate) sends_pauses: bool,
     peers: BTreeMap<NodeId, Peer>,
     heard: BTreeMap<NodeId, Heard>,
 }
@@ -139,8 +137,7 @@ impl Exchange {
     pub(crate) fn new(incarnation: u64) -> Exchange {
         let (notifications, pause) = Default::default();
         let (peers, heard) = (BTreeMap::new(), BTreeMap::new());
-        let (round, paused_until, sends_pauses) = (0, Time(0), true);
-        Exchange { incarnation, round, notifications, pause, paused_until, sends_pauses, peers, heard }
+        Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, heard }
     }
 
     pub(crate) fn notifications(&self) -> Notifications {
@@ -244,9 +241,6 @@ impl Exchange {
         let left_ms = self.paused_until.since(now).as_millis() as u64;
         let (notifications, mut pause) = (self.notifications, self.pause);
         pause.value.left_ms = left_ms;
-        if !self.sends_pauses {
-            pause = Setting::default();
-        }
         for (id, peer) in &mut self.peers {
             if let Some(since) = peer.silent_since {
                 peer.is_late |= now.since(since) > LATE;

@@ -3,10 +3,10 @@
 //! ```text
 //! ┌─────────┬─────────────────────────────────────────────────────────────────────────────────────────────┐
 //! │ 1: kind │ 1 → 1: kind of channel, bytes: channel, bytes: payload                                      │
-//! │         │ 2 → varints: incarnation, round, after, until, notifications with their version; count,     │
-//! │         │     then for each topic 1: kind, bytes: name, varint: subscribers                           │
+//! │         │ 2 → varints: incarnation, round, after, until, notifications with their version, version    │
+//! │         │     of the pause, twice its ms plus 1 if only writes wait; count, then for each topic       │
+//! │         │     1: kind, bytes: name, varint: subscribers                                               │
 //! │         │ 3 → varints: incarnation, round, until                                                      │
-//! │         │ 4 → as 2, before the count: version of the pause, twice its ms, plus 1 if only writes wait  │
 //! └─────────┴─────────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
@@ -18,8 +18,6 @@ use quorate_types::codec::{DecodeError, Reader, Write};
 const PUBLISHED: u8 = 1;
 const SUBSCRIBERS: u8 = 2;
 const RECEIVED: u8 = 3;
-/// Only once clients have been paused, because older releases do not know it.
-const SUBSCRIBERS_WITH_PAUSE: u8 = 4;
 
 impl PeerMessage {
     /// The approximate encoded size.
@@ -43,13 +41,11 @@ impl PeerMessage {
             }
             PeerMessage::Subscribers(news) => {
                 let Subscribers { incarnation, round, after, until, notifications, pause, counts } = news;
-                let has_pause = pause.version > 0;
-                out.put_u8(if has_pause { SUBSCRIBERS_WITH_PAUSE } else { SUBSCRIBERS });
+                out.put_u8(SUBSCRIBERS);
                 let bits = notifications.value.bits().into();
                 let numbers = [*incarnation, *round, *after, *until, notifications.version, bits];
                 let Pause { left_ms, only_writes } = pause.value;
                 let pause = [pause.version, left_ms << 1 | u64::from(only_writes)];
-                let pause = pause.into_iter().filter(|_| has_pause);
                 let numbers = numbers.into_iter().chain(pause).chain([counts.len() as u64]);
                 numbers.for_each(|number| out.put_varint(number));
                 for (topic, count) in counts {
@@ -78,18 +74,15 @@ impl PeerMessage {
                 }
                 PeerMessage::Published(Message { kind, channel: reader.bytes()?, payload: reader.bytes()? })
             }
-            form @ (SUBSCRIBERS | SUBSCRIBERS_WITH_PAUSE) => {
+            SUBSCRIBERS => {
                 let (incarnation, round) = (reader.varint()?, reader.varint()?);
                 let (after, until, version) = (reader.varint()?, reader.varint()?, reader.varint()?);
                 let bits = u16::try_from(reader.varint()?);
                 let bits = bits.map_err(|_| DecodeError::Invalid { field: "notifications" })?;
                 let notifications = Setting { version, value: Notifications::from_bits(bits) };
-                let mut pause = Setting::default();
-                if form == SUBSCRIBERS_WITH_PAUSE {
-                    let (version, value) = (reader.varint()?, reader.varint()?);
-                    let value = Pause { left_ms: value >> 1, only_writes: value & 1 == 1 };
-                    pause = Setting { version, value };
-                }
+                let (version, value) = (reader.varint()?, reader.varint()?);
+                let pause =
+                    Setting { version, value: Pause { left_ms: value >> 1, only_writes: value & 1 == 1 } };
                 let count = reader.varint()?;
                 let mut counts = Vec::new();
                 for _ in 0..count {

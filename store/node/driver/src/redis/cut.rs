@@ -3,7 +3,6 @@
 use super::RedisOptions;
 use crate::keyspace::{Keyspace, RequestOptions};
 use futures_util::future::{join_all, try_join_all};
-use quorate_membership::ClusterVersion;
 use quorate_node::{Origin, Quorum, RedisRequest, RedisResponse};
 use quorate_redis_data::{CutRequest, Request, Response};
 use quorate_resp::Reply;
@@ -22,8 +21,6 @@ const RETRY_MAX_MS: u64 = 2_000;
 pub enum CutError {
     #[error("{0}")]
     Request(#[from] RequestFailure),
-    #[error("a backup of a keyspace with parts needs cluster version 5: upgrade and start all members")]
-    OldVersion,
     #[error("not all parts paused within a second: try again when the cluster is less busy")]
     NoMoment,
     #[error("a part no longer has the rows of this backup, because its nodes have changed: try again")]
@@ -45,9 +42,6 @@ impl Keyspace {
     /// # Errors
     /// [`CutError`].
     pub async fn cut(&self) -> Result<Vec<PartCut>, CutError> {
-        if self.node.roster.known(|known| known.list().version) < ClusterVersion::ENTRY_KINDS {
-            return Err(CutError::OldVersion);
-        }
         for _ in 0..ATTEMPTS_MAX {
             // A part without a leader must not let the others pause.
             try_join_all(self.shards().map(async |part| part.redis_position().await)).await?;

@@ -5,7 +5,6 @@ use super::RedisOptions;
 use super::ReplyRoom;
 use crate::keyspace::{Keyspace, RequestOptions};
 use futures_util::future::{join_all, try_join_all};
-use quorate_membership::ClusterVersion;
 use quorate_node::{Division, Optimistic, Parts, Progress, Quorum, RedisResponse};
 use quorate_redis_data::{Command, Group, MissingKeys, ProcessMemory, Request, Response, Watched};
 use quorate_resp::Reply;
@@ -37,15 +36,6 @@ impl Keyspace {
         Parts { count: self.shards.len(), have_leaders: self.level().has_leader() }
     }
 
-    fn version(&self) -> ClusterVersion {
-        self.node.roster.known(|known| known.list().version)
-    }
-
-    /// Whether a transaction can use keys in several parts.
-    fn commits_across_parts(&self) -> bool {
-        self.declaration().commits_across_parts(self.version())
-    }
-
     /// Executes commands of a Redis client that arrived together, in all parts at the same time. Each part executes its
     /// commands in order. Returns the outcome of each command.
     pub async fn execute_each(
@@ -57,8 +47,7 @@ impl Keyspace {
         let (mut outcomes, mut apart) = (Vec::with_capacity(commands.len()), Vec::new());
         let room = &self.reply_room();
         for command in commands {
-            let flushes = parts.are_flushed(&command) && self.version() >= ClusterVersion::ATOMIC_FLUSH;
-            if !flushes && !parts.are_spanned(&command) {
+            if !parts.are_flushed(&command) && !parts.are_spanned(&command) {
                 apart.push(command);
                 continue;
             }
@@ -91,7 +80,7 @@ impl Keyspace {
         let response = if let Some(begun) = self.begin_optimistic(&request) {
             self.execute_optimistically(begun).await?
         } else {
-            match self.parts().place(request, || self.commits_across_parts()) {
+            match self.parts().place(request) {
                 Err(refusal) => return Ok(refusal),
                 Ok((position, request)) => {
                     self.part(position).execute_once(request, RedisOptions::default()).await?.body
@@ -101,12 +90,8 @@ impl Keyspace {
         Ok(only_reply(response))
     }
 
-    fn has_dry_runs(&self) -> bool {
-        self.commits_across_parts() && self.version() >= ClusterVersion::DRY_RUNS
-    }
-
     fn begin_optimistic(&self, request: &Request) -> Option<(Optimistic, Vec<Request>)> {
-        Optimistic::begin_if_needed(request, self.parts()).filter(|_| self.has_dry_runs())
+        Optimistic::begin_if_needed(request, self.parts()).filter(|_| self.level().has_leader())
     }
 
     /// Whether a part may refuse these commands with [`MissingKeys`].
@@ -125,7 +110,7 @@ impl Keyspace {
                  the names of its keys. This is logged only once"
             );
         });
-        match Optimistic::begin(request, self.parts()).filter(|_| self.has_dry_runs()) {
+        match Optimistic::begin(request, self.parts()) {
             // It is rare, and its future is large.
             Some(begun) => Box::pin(self.execute_optimistically(begun)).await,
             None => Ok(Response::Replies(vec![MissingKeys::reply()])),
@@ -329,7 +314,7 @@ impl Keyspace {
                 let replies = outcomes.into_iter().collect::<Result<Vec<Reply>, _>>()?;
                 return Ok(response(Response::Replies(replies)));
             }
-            Request::Watch(keys) if parts.have_leaders && self.commits_across_parts() => {
+            Request::Watch(keys) if parts.have_leaders => {
                 return Ok(response(self.watch_apart(keys).await?));
             }
             request => request,
@@ -343,7 +328,7 @@ impl Keyspace {
                 refusal.map_or(Ok((request.key().map_or(0, |key| parts.of(key)), request)), Err)
             }
             _ if !parts.have_leaders => Ok((request.key().map_or(0, |key| parts.of(key)), request)),
-            _ => parts.place(request, || self.commits_across_parts()),
+            _ => parts.place(request),
         };
         let (position, mut request) = match placed {
             Ok(placed) => placed,

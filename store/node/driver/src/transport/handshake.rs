@@ -26,7 +26,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Increases if older nodes cannot decode the frames of newer ones.
-pub const PROTOCOL_VERSION: u16 = 7;
+pub const PROTOCOL_VERSION: u16 = 1;
 const MAGIC_LEN_BYTES: usize = 6;
 const HEAD_LEN_BYTES: usize = MAGIC_LEN_BYTES + 2;
 const FIXED_LEN_BYTES: usize = 8 + 8 + 8 + 8 + 4 + 1 + PROOF_LEN_BYTES + 2;

@@ -6,7 +6,6 @@
 use super::{
     DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Durability, Keyspace, Level, WRITE_COPIES,
 };
-use quorate_membership::ClusterVersion;
 use quorate_redis_data::{SLOTS, slot};
 use quorate_types::{GroupId, RowHash, StateHash};
 use std::ops::RangeInclusive;
@@ -31,15 +30,6 @@ impl Keyspace {
     #[must_use]
     pub fn is_divided(&self) -> bool {
         self.replicas.is_some() || self.parts.is_some()
-    }
-
-    /// Whether a transaction can use keys in several parts, with this cluster version in force. Earlier versions could
-    /// lose a promise with durability in memory, or evict its keys.
-    #[must_use]
-    pub fn commits_across_parts(&self, version: ClusterVersion) -> bool {
-        let keeps_all = self.durability == Durability::Disk && self.eviction().is_none();
-        let needed = if keeps_all { ClusterVersion::ACROSS_PARTS } else { ClusterVersion::ENTRY_KINDS };
-        self.is_divided() && self.level.has_leader() && version >= needed
     }
 
     /// The shards of the keyspace: one, or one per part. Each shard has its own members and replication. The ids do not

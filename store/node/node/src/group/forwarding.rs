@@ -102,10 +102,6 @@ pub(crate) struct Forwarding {
     canceled: VecDeque<(NodeId, u64)>,
     /// Until when clients of other members may wait at this leader.
     waiting_members: BTreeMap<NodeId, Time>,
-    /// Whether all members understand [`RedisMessage::ScriptRuns`].
-    pub confirms_scripts: bool,
-    /// Whether all members understand [`quorate_redis_data::Request::Shrink`].
-    pub shrinks_caches: bool,
     /// When requests are checked next.
     pub check_at: Option<Time>,
     /// The leader that the machine knows.
@@ -132,8 +128,6 @@ impl Forwarding {
             seen: Default::default(),
             canceled: VecDeque::new(),
             waiting_members: BTreeMap::new(),
-            confirms_scripts: false,
-            shrinks_caches: false,
             check_at: None,
             known_leader: None,
             proposing: None,

@@ -34,7 +34,6 @@ impl Group {
         if let Some(preferred) = &mut self.preferred_leader {
             preferred.set_members(list, self.id);
         }
-        self.set_redis_version(list.version);
         // After a crash, the list can be older than the group. It does not say yet which nodes keep the group then.
         let mut is_listed = self.id == DEFAULT_GROUP || list.groups.contains_key(&self.id);
         bug!(UnlistedGroupSpread, is_listed = true);

@@ -9,7 +9,6 @@ use crate::machine::redis::SoleLeader;
 use crate::marks;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
-use quorate_membership::ClusterVersion;
 use quorate_redis_data::Request;
 use quorate_types::{NodeId, Term, Time, UNANSWERED};
 
@@ -30,14 +29,6 @@ impl Group {
         }
     }
 
-    /// `version` is in force now.
-    pub(crate) fn set_redis_version(&mut self, version: ClusterVersion) {
-        if let Some(forwarding) = &mut self.forwarding {
-            forwarding.confirms_scripts = version >= ClusterVersion::LONG_SCRIPTS;
-            forwarding.shrinks_caches = version >= ClusterVersion::SHRINKING_CACHES;
-        }
-    }
-
     fn forwarding_context(&self, now: Time) -> Context {
         let (term, leader) = self.leader();
         Context { now, me: self.me, group: self.id, term, leader }
@@ -51,12 +42,11 @@ impl Group {
     pub(super) fn on_redis_requests(
         &mut self,
         now: Time,
-        mut requests: Vec<RedisRequest>,
+        requests: Vec<RedisRequest>,
         out: &mut Vec<Effect>,
     ) {
         let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
-        requests.retain(|request| forwarding.shrinks_caches || !matches!(request.body, Request::Shrink(_)));
         forwarding.forward(context, requests, out);
         self.schedule_forwarding_check(now);
     }
@@ -79,9 +69,7 @@ impl Group {
                 out.push(Effect::Redis { group: self.id, message });
             }
             ToGroup::ScriptRuns { to, number } => {
-                if forwarding.confirms_scripts {
-                    forwarded::send(self.id, to, RedisMessage::ScriptRuns { number }, out);
-                }
+                forwarded::send(self.id, to, RedisMessage::ScriptRuns { number }, out);
             }
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {

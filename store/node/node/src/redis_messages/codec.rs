@@ -20,8 +20,7 @@ pub enum RedisMessage {
     Response { number: u64, response: Result<RedisResponse, RequestFailure> },
     /// The client of this request has disconnected.
     Cancel { number: u64 },
-    /// The leader still runs the script of this request. From
-    /// [`ClusterVersion::LONG_SCRIPTS`](quorate_membership::ClusterVersion::LONG_SCRIPTS) on.
+    /// The leader still runs the script of this request.
     ScriptRuns { number: u64 },
     /// The sender leads the group in this term. For nodes without a copy of it, so only if groups are placed on a few
     /// nodes, like the next two.

@@ -17,8 +17,7 @@ use std::time::Duration;
 /// The first row: position, clock, version, replicas, and `true` while the data is being deleted.
 const STORED: TableId = TableId(29);
 const STORED_KEY: &[u8] = b"stored";
-/// Another row: the updates whose tombstones may be deleted. It is not part of the first one, because older releases
-/// could not read that.
+/// Another row: the updates whose tombstones may be deleted.
 const STABLE_KEY: &[u8] = b"stable";
 /// The delay before a changed row is written, because it may change again.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ const HEAD_LEN_BYTES: usize = 32;
 const EFFECT_LEN_BYTES: usize = 48;
 
 /// What an entry means besides its effects. All kinds except the first wait for the disks of a quorum, even with
-/// durability in memory, and need [`ENTRY_KINDS`](quorate_membership::ClusterVersion::ENTRY_KINDS).
+/// durability in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum EntryKind {
     #[default]

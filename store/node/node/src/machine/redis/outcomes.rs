@@ -6,8 +6,7 @@
 //! request either has its response there, or it was never executed and can be sent to the next leader. **Invariant:** a
 //! leader executes a forwarded request only in the term that the request names.
 //!
-//! The responses are the key of an effect that changes nothing: it deletes a library of functions that cannot exist. So
-//! older versions can apply the entry, and an entry without this effect is from an older leader.
+//! The responses are the key of an effect that changes nothing: it deletes a library of functions that cannot exist.
 //!
 //! ```text
 //! key  =  0 | (member | number | response, empty if it is too long)*
@@ -251,7 +250,7 @@ mod tests {
         let mut kept = KeptResponses::new(NodeId(2), false);
         kept.take(LIBRARIES, &mut vec![deletion()]);
         let unknown = Outcomes { unknown_upto: u64::MAX, ..Outcomes::default() };
-        assert_eq!(kept.enter(Term(1)), Some((unknown, None)), "an older version leads");
+        assert_eq!(kept.enter(Term(1)), Some((unknown, None)), "an entry lacks the responses");
         for number in 0..KEPT_MAX as u64 + 5 {
             let response = answered(Origin::Member(NodeId(2), number), &[b"INCR", b"a"], Reply::OK);
             kept.take(LIBRARIES, &mut vec![effect(LIBRARIES, &[response])]);

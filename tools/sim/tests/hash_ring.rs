@@ -1,38 +1,36 @@
-//! Which nodes keep which part of the data.
+//! Compares the even placement of the product with consistent hashing.
 //!
-//! Problem: when a node joins or leaves, little data should move, and all nodes must agree without messages. Idea:
-//! consistent hashing. Each node has many points on a ring of hashes, and each part of the data has one. The nearest
-//! nodes clockwise keep the part, but nodes in a region without a copy come first.
-//!
-//! **Invariant:** the same places give the same replicas, in every version of this program.
+//! With consistent hashing, each node has many points on a ring of hashes, and each part of the data has one. The
+//! nearest nodes clockwise keep the part, but nodes in a region without a copy come first. Little data moves when a
+//! node joins, but the fullest node has much more than the average.
 //!
 //! Source: DeCandia et al.: "Dynamo" (2007), §4.2 and §6.2, strategy 2.
 
-use quorate_types::{NodeId, StateHash};
-use std::collections::BTreeSet;
+use quorate_membership::{Member, MemberCommand, Members};
+use quorate_types::{GroupId, NodeId, StateHash};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Points on the ring per node and unit of weight. More points distribute the data more evenly.
 const POINTS: u64 = 64;
 
 /// A node that can keep data.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RingMember {
-    pub node: NodeId,
-    pub region: String,
+struct RingMember {
+    node: NodeId,
+    region: String,
     /// Its share of the data, relative to other nodes.
-    pub weight: u16,
+    weight: u16,
 }
 
 /// All points of some nodes.
-pub struct Ring<'a> {
+struct Ring<'a> {
     /// Each node with its points, in order.
     members: Vec<(&'a RingMember, Vec<u64>)>,
 }
 
 impl<'a> Ring<'a> {
     /// Costs a hash per point. So one ring should serve all parts.
-    #[must_use]
-    pub fn new(members: &'a [RingMember]) -> Self {
+    fn new(members: &'a [RingMember]) -> Self {
         let points = |member: &RingMember| {
             let numbers = 0..POINTS * u64::from(member.weight.max(1));
             let mut points: Vec<u64> = numbers.map(|number| hash(member.node.0, number)).collect();
@@ -42,15 +40,14 @@ impl<'a> Ring<'a> {
         Ring { members: members.iter().map(|member| (member, points(member))).collect() }
     }
 
-    /// The nodes that keep `part`, nearest first: `copies` of those that `can_keep` it, or all if there are fewer.
-    #[must_use]
-    pub fn replicas(&self, part: u64, copies: usize, can_keep: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+    /// The nodes that keep `part`, nearest first: `copies` of them, or all if there are fewer.
+    fn replicas(&self, part: u64, copies: usize) -> Vec<NodeId> {
         let start = hash(0, part);
         let distance = |points: &[u64]| {
             let next = points.get(points.partition_point(|point| *point < start)).or(points.first());
             next.map(|point| point.wrapping_sub(start))
         };
-        let members = self.members.iter().filter(|(member, _)| can_keep(member.node));
+        let members = self.members.iter();
         let mut clockwise: Vec<(Option<u64>, &RingMember)> =
             members.map(|(member, points)| (distance(points), *member)).collect();
         clockwise.sort_unstable_by_key(|(distance, member)| (*distance, member.node));
@@ -70,12 +67,6 @@ fn hash(owner: u64, number: u64) -> u64 {
     hash.0 as u64
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{Ring, RingMember};
-    use quorate_types::NodeId;
-    use std::collections::{BTreeMap, BTreeSet};
-
     const PARTS: u64 = 256;
     const COPIES: usize = 3;
 
@@ -86,7 +77,7 @@ mod tests {
     }
 
     fn replicas(part: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
-        Ring::new(members).replicas(part, copies, |_| true)
+        Ring::new(members).replicas(part, copies)
     }
 
     #[test]
@@ -133,11 +124,26 @@ mod tests {
         assert_eq!(replicas(1, &[], COPIES), []);
     }
 
-    #[test]
-    fn a_ring_stays_as_it_is() {
-        let all: Vec<Vec<u64>> = (0..4)
-            .map(|part| replicas(part, &members(5, 1), COPIES).iter().map(|node| node.0).collect())
-            .collect();
-        assert_eq!(all, [[5, 4, 3], [2, 1, 5], [2, 1, 5], [5, 4, 2]]);
+#[test]
+fn the_fullest_node_of_a_ring_has_more_than_with_the_even_placement() {
+    for count in [8, 20, 60] {
+        let member = |id: u64| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
+        let groups = (256..256 + PARTS as u32).map(GroupId).collect();
+        let nodes = (1..=count).map(NodeId).collect();
+        let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(COPIES as u8) };
+        let list = Members::of((1..=count).map(member), 1).apply(&start).expect("allowed");
+        let even = fullest(list.replicas.values().flat_map(|placement| placement.target.iter().copied()));
+        let members = members(count, 1);
+        let ring = Ring::new(&members);
+        let hashed = fullest((0..PARTS).flat_map(|part| ring.replicas(part, COPIES)));
+        assert_eq!(even, (PARTS * COPIES as u64).div_ceil(count), "{count} nodes");
+        assert!(hashed > even + even / 20, "{count} nodes: {hashed} on a ring, {even} when placed evenly");
     }
+}
+
+/// How often the most frequent node occurs.
+fn fullest(replicas: impl Iterator<Item = NodeId>) -> u64 {
+    let mut counts = BTreeMap::new();
+    replicas.for_each(|node| *counts.entry(node).or_insert(0) += 1);
+    counts.into_values().max().unwrap_or(0)
 }
