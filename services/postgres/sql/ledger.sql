@@ -48,6 +48,4 @@ BEGIN
         SET value = excluded.value, revision = excluded.revision, lease = excluded.lease;
 END $$;
 -- Processes replace a function with a lower version.
-COMMENT ON FUNCTION quorate_commit IS 'version 2';
--- The first version left rows behind when their leases expired.
-DELETE FROM quorate_ledger WHERE lease IS NOT NULL AND NOT EXISTS (SELECT FROM quorate_lease WHERE id = lease);
+COMMENT ON FUNCTION quorate_commit IS 'version 1';

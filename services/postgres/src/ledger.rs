@@ -10,7 +10,7 @@ use tokio_postgres::{Config, Row};
 /// Creates the tables of [`PostgresLedger`], or updates them.
 pub const LEDGER_SQL: &str = include_str!("../sql/ledger.sql");
 /// The version of the function in [`LEDGER_SQL`]. Raise both with each change.
-const VERSION: i32 = 2;
+const VERSION: i32 = 1;
 
 const CONNECTIONS_MAX: usize = 16;
 /// Each statement reads or writes a few rows. The database ends it before its caller gives up: so what is unknown then

@@ -85,20 +85,17 @@ async fn keys_are_deleted_with_their_lease() {
     let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
     let config = database.parse().unwrap();
     let client = connect(&config, &TlsOptions::default()).await.unwrap();
-    // The first version had no comment. It left rows behind.
+    // The installed function is older than this release.
     client.batch_execute(LEDGER_SQL).await.unwrap();
-    let first = "COMMENT ON FUNCTION quorate_commit IS NULL;
-        INSERT INTO quorate_ledger VALUES ('a', '', 1, 1000000)";
-    client.batch_execute(first).await.unwrap();
+    client.batch_execute("COMMENT ON FUNCTION quorate_commit IS 'version 0'").await.unwrap();
     // Only the owner can update it.
     client.batch_execute("CREATE ROLE guest LOGIN; GRANT CREATE ON SCHEMA public TO guest").await.unwrap();
     let guest = database.replace("postgres@", "guest@").parse().unwrap();
     let refused = PostgresLedger::open(guest, TlsOptions::default()).await.err().unwrap().to_string();
     assert!(refused.contains("start it once as their owner"), "{refused}");
     let ledger = PostgresLedger::open(config, TlsOptions::default()).await.unwrap();
-    assert_eq!(client.query_one(STRANDED, &[]).await.unwrap().get::<_, i64>(0), 0);
 
-    // Even such a row does not prevent anything.
+    // A row whose lease does not exist does not prevent anything.
     client.batch_execute("INSERT INTO quorate_ledger VALUES ('a', '', 1, 1000000)").await.unwrap();
     assert_eq!(ledger.get("a").await.unwrap(), None);
     written(&ledger, &[("a", 0)], vec![put("a", "", None)]).await;

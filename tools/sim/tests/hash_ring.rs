@@ -67,62 +67,57 @@ fn hash(owner: u64, number: u64) -> u64 {
     hash.0 as u64
 }
 
-    const PARTS: u64 = 256;
-    const COPIES: usize = 3;
+const PARTS: u64 = 256;
+const COPIES: usize = 3;
 
-    fn members(count: u64, regions: u64) -> Vec<RingMember> {
-        let member =
-            |id| RingMember { node: NodeId(id), region: format!("region {}", id % regions), weight: 1 };
-        (1..=count).map(member).collect()
-    }
+fn members(count: u64, regions: u64) -> Vec<RingMember> {
+    let member = |id| RingMember { node: NodeId(id), region: format!("region {}", id % regions), weight: 1 };
+    (1..=count).map(member).collect()
+}
 
-    fn replicas(part: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
-        Ring::new(members).replicas(part, copies)
-    }
+fn replicas(part: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
+    Ring::new(members).replicas(part, copies)
+}
 
-    #[test]
-    fn a_node_takes_its_share_and_nothing_moves_between_others() {
-        for (count, regions) in (4..12).flat_map(|count| [(count, 1), (count, 2), (count, 5)]) {
-            let (before, after) = (members(count - 1, regions), members(count, regions));
-            let mut taken = 0;
-            for part in 0..PARTS {
-                let old: BTreeSet<NodeId> = replicas(part, &before, COPIES).into_iter().collect();
-                let new: BTreeSet<NodeId> = replicas(part, &after, COPIES).into_iter().collect();
-                assert!(
-                    new.difference(&old).all(|node| *node == NodeId(count)),
-                    "only the new node takes data"
-                );
-                taken += u64::from(new.contains(&NodeId(count)));
-            }
-            let fair = PARTS * COPIES as u64 / count;
-            let is_fair = taken > fair * 2 / 3 && taken < fair * 3 / 2;
-            assert!(is_fair || regions > 1, "node {count} takes {taken}, fair is {fair}");
-        }
-    }
-
-    #[test]
-    fn a_heavier_node_keeps_more() {
-        let mut members = members(8, 1);
-        members[0].weight = 3;
-        let mut copies = BTreeMap::new();
+#[test]
+fn a_node_takes_its_share_and_nothing_moves_between_others() {
+    for (count, regions) in (4..12).flat_map(|count| [(count, 1), (count, 2), (count, 5)]) {
+        let (before, after) = (members(count - 1, regions), members(count, regions));
+        let mut taken = 0;
         for part in 0..PARTS {
-            replicas(part, &members, 1).into_iter().for_each(|node| *copies.entry(node).or_insert(0) += 1);
+            let old: BTreeSet<NodeId> = replicas(part, &before, COPIES).into_iter().collect();
+            let new: BTreeSet<NodeId> = replicas(part, &after, COPIES).into_iter().collect();
+            assert!(new.difference(&old).all(|node| *node == NodeId(count)), "only the new node takes data");
+            taken += u64::from(new.contains(&NodeId(count)));
         }
-        let (heavy, others) = (copies[&NodeId(1)], PARTS - copies[&NodeId(1)]);
-        assert!(heavy * 7 > others * 2, "a node of weight 3 keeps {heavy}, seven others keep {others}");
+        let fair = PARTS * COPIES as u64 / count;
+        let is_fair = taken > fair * 2 / 3 && taken < fair * 3 / 2;
+        assert!(is_fair || regions > 1, "node {count} takes {taken}, fair is {fair}");
     }
+}
 
-    #[test]
-    fn each_region_has_a_copy_first() {
-        let members = members(9, 3);
-        for part in 0..PARTS {
-            let regions: BTreeSet<u64> =
-                replicas(part, &members, COPIES).iter().map(|node| node.0 % 3).collect();
-            assert_eq!(regions.len(), 3, "part {part}");
-        }
-        assert_eq!(replicas(1, &members, 20).len(), 9, "fewer nodes than copies");
-        assert_eq!(replicas(1, &[], COPIES), []);
+#[test]
+fn a_heavier_node_keeps_more() {
+    let mut members = members(8, 1);
+    members[0].weight = 3;
+    let mut copies = BTreeMap::new();
+    for part in 0..PARTS {
+        replicas(part, &members, 1).into_iter().for_each(|node| *copies.entry(node).or_insert(0) += 1);
     }
+    let (heavy, others) = (copies[&NodeId(1)], PARTS - copies[&NodeId(1)]);
+    assert!(heavy * 7 > others * 2, "a node of weight 3 keeps {heavy}, seven others keep {others}");
+}
+
+#[test]
+fn each_region_has_a_copy_first() {
+    let members = members(9, 3);
+    for part in 0..PARTS {
+        let regions: BTreeSet<u64> = replicas(part, &members, COPIES).iter().map(|node| node.0 % 3).collect();
+        assert_eq!(regions.len(), 3, "part {part}");
+    }
+    assert_eq!(replicas(1, &members, 20).len(), 9, "fewer nodes than copies");
+    assert_eq!(replicas(1, &[], COPIES), []);
+}
 
 #[test]
 fn the_fullest_node_of_a_ring_has_more_than_with_the_even_placement() {

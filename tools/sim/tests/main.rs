@@ -4,6 +4,7 @@ mod clients;
 mod determinism;
 mod draw;
 mod found;
+mod hash_ring;
 mod injected_bugs;
 mod members;
 mod oracle;

@@ -9,8 +9,7 @@ use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader, Write};
 use quorate_types::{Bytes, LogIndex, Revision, StateHash, Term};
 
-/// The version of the row layouts here and in `row`. A machine opens only tables with its own format. Format 1 also had
-/// index rows for creations, and code that expects them would read old revisions incorrectly.
+/// The version of the row layouts here and in `row`. A machine opens only tables with its own format.
 pub(crate) const FORMAT: u8 = 2;
 const MACHINE_KEY: &[u8] = b"machine";
 const CONFIGURATION_KEY: &[u8] = b"configuration";

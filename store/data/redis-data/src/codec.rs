@@ -6,8 +6,9 @@
 //! effect      =  number u8 | database | fields
 //! ```
 
+use crate::VALUE_LEN_MAX_BYTES;
 use crate::effect::{Change, Effect, Expiry};
-use crate::value::{End, Form, TEXT_LEN_MAX_BYTES};
+use crate::value::{End, Form};
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write, encode_list};
 use quorate_types::layout;
 
@@ -92,7 +93,7 @@ fn invalid_field(change: &Change) -> Option<&'static str> {
     let (is_valid, field) = match change {
         Change::Overwrite { offset, bytes, .. } => {
             let end = offset.checked_add(bytes.len());
-            (end.is_some_and(|end| end <= TEXT_LEN_MAX_BYTES), "offset")
+            (end.is_some_and(|end| end <= VALUE_LEN_MAX_BYTES), "offset")
         }
         Change::PutSet { members, .. } => (!members.is_empty(), "members"),
         Change::RemoveAt { indices, .. } => (indices.is_sorted_by(|one, next| one < next), "indices"),

@@ -32,8 +32,6 @@ const CARRIED_WHEN_IDLE: usize = 8_192;
 /// end.
 const REMOVED_MIN: u64 = 256;
 const REMOVED_FOR_EACH: u64 = 2;
-/// The length of the slices of long strings. One is a page of its own.
-pub(crate) const SLICE_LEN_BYTES: usize = 1 << 20;
 /// The maximum length of a key's value if its parts have their own rows.
 const PARTED_LEN_BYTES: usize = 32;
 
@@ -82,8 +80,6 @@ pub(crate) enum Kind {
     Key = 1,
     PartGone = 2,
     Part = 3,
-    /// A slice of the string whose key begins the next page of another kind.
-    Slice = 4,
 }
 
 /// A row after reading.
@@ -246,7 +242,6 @@ pub(crate) fn read(page: Bytes) -> Result<Vec<Row>, DecodeError> {
             1 => Kind::Key,
             2 => Kind::PartGone,
             3 => Kind::Part,
-            4 => Kind::Slice,
             _ => return Err(DecodeError::Invalid { field: "row" }),
         };
         let (incarnation, name) = (Incarnation(input.varint()?), input.bytes()?);
@@ -300,17 +295,6 @@ impl<'a> Writer<'a> {
         self.value = value;
     }
 
-    /// Adds the slices of a string that is too long for one row. Its key must follow. Slices of zeros are left out.
-    pub(crate) fn put_slices(&mut self, text: &[u8]) {
-        for (number, slice) in text.chunks(SLICE_LEN_BYTES).enumerate() {
-            if slice.iter().any(|byte| *byte != 0) {
-                self.end_if_any();
-                self.put(Kind::Slice, Incarnation(number as u64), &[], Some(slice));
-            }
-        }
-        self.end_if_any();
-    }
-
     /// Adds a part of the last key's value.
     pub(crate) fn put_part(&mut self, incarnation: Incarnation, name: &[u8], value: Option<&[u8]>) {
         // The name alone may be longer than a page.
@@ -335,14 +319,10 @@ impl<'a> Writer<'a> {
         self.pages.next += 1;
     }
 
-    fn end_if_any(&mut self) {
+    /// Closes the last page, if there is anything in it.
+    pub(crate) fn end(mut self) {
         if !self.page.is_empty() {
             self.end_page();
         }
-    }
-
-    /// Closes the last page, if there is anything in it.
-    pub(crate) fn end(mut self) {
-        self.end_if_any();
     }
 }

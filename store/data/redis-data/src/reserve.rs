@@ -67,8 +67,7 @@ impl Edit<'_> {
         (offset, count): (usize, usize),
     ) -> Result<usize, Failure> {
         let end = offset.checked_add(count).ok_or(Failure::TOO_LONG)?;
-        // Strings of earlier releases can be longer, and keep their length.
-        if end > VALUE_LEN_MAX_BYTES.max(len) {
+        if end > VALUE_LEN_MAX_BYTES {
             return Err(Failure::TOO_LONG);
         }
         let (new_len, more) = (end.max(len), end.saturating_sub(len));

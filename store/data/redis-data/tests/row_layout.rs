@@ -38,7 +38,6 @@ fn every_kind() -> Dataset {
     dataset(&lines)
 }
 
-/// Sorted sets came later, and have files of their own, so that no older one changes.
 fn sorted_sets() -> Dataset {
     let scored =
         (0..130).fold(String::new(), |text, number| format!("{text} {} m{number}", number * 37 % 50));
@@ -103,8 +102,7 @@ fn load(rows: &[Row]) -> Result<Dataset, TableError> {
     Dataset::load(&tables, 1)
 }
 
-/// The files lie on disks, so to say: a change here needs a new format. `UPDATE=1` makes one that is missing, and
-/// changes none.
+/// A change of these files needs a new format. `UPDATE=1` creates a missing file, and changes none.
 #[test]
 fn format_2_is_what_it_was() {
     // Replicas of different builds compare the hashes.
@@ -126,59 +124,9 @@ fn format_2_is_what_it_was() {
         assert_eq!(dataset.databases(), 3, "a dataset keeps the databases that it has");
         dataset.check_invariants();
     };
-    check("rows-2-with-libraries.txt", every_kind, 0x07ac_5fe5_1be8_3465_f15f_1e0d_beac_21a5);
-    check("rows-2-sorted-sets-with-libraries.txt", sorted_sets, 0xdca4_f113_b414_386d_9410_99c4_a3b0_1ab1);
-    check("rows-2-streams-with-libraries.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
-}
-
-/// Undoes `escape_ascii`.
-fn unescaped(text: &str) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text.bytes());
-    while let Some(byte) = rest.next() {
-        bytes.push(match (byte, if byte == b'\\' { rest.next() } else { None }) {
-            (_, Some(b'x')) => {
-                let digits = [rest.next().unwrap(), rest.next().unwrap()];
-                u8::from_str_radix(std::str::from_utf8(&digits).unwrap(), 16).unwrap()
-            }
-            (_, Some(b'n')) => b'\n',
-            (_, Some(b'r')) => b'\r',
-            (_, Some(b't')) => b'\t',
-            (_, Some(escaped)) => escaped,
-            (byte, None) => byte,
-        });
-    }
-    bytes
-}
-
-/// They were written before there was a database for libraries of functions.
-#[test]
-fn rows_without_libraries_are_loaded() {
-    let check = |golden: &str, make: fn() -> Dataset| {
-        let row = |line: &str| {
-            let (head, value) = line.split_once(" = ").unwrap();
-            let (table, key) = head.split_once(' ').unwrap();
-            (table.parse().unwrap(), unescaped(key), unescaped(value))
-        };
-        let rows: Vec<Row> = golden.lines().map(row).collect();
-        let mut batch = Batch::new();
-        for (table, key, value) in rows {
-            batch.put(TableId(table), key.into(), value.into());
-        }
-        let mut tables = MemoryTables::new();
-        tables.commit(batch).unwrap();
-        let mut dataset = Dataset::load(&tables, 3).unwrap();
-        assert_eq!((dataset.databases(), dataset.state_hash()), (3, make().state_hash()));
-        let code = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
-        for words in [&["FUNCTION", "LOAD", code][..], &["FCALL", "f", "0"]] {
-            let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-            let evaluated = dataset.evaluate(UnixMs(0), 0, &Command::parse(words, 0).unwrap());
-            assert!(!matches!(evaluated.outcome, Outcome::Reply(Reply::Error(_))), "{evaluated:?}");
-        }
-        dataset.check_invariants();
-    };
-    check(include_str!("../fixtures/rows-2.txt"), every_kind);
-    check(include_str!("../fixtures/rows-2-sorted-sets.txt"), sorted_sets);
-    check(include_str!("../fixtures/rows-2-streams.txt"), streams);
+    check("rows-2.txt", every_kind, 0x07ac_5fe5_1be8_3465_f15f_1e0d_beac_21a5);
+    check("rows-2-sorted-sets.txt", sorted_sets, 0xdca4_f113_b414_386d_9410_99c4_a3b0_1ab1);
+    check("rows-2-streams.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
 }
 
 /// Every page cut short, changed in one bit, or missing: an error, or a dataset that works.

@@ -234,26 +234,6 @@ fn a_key_longer_than_a_page_keeps_its_parts() {
     }
 }
 
-/// `SETBIT key 4294967295 1` did this in earlier releases.
-#[test]
-fn a_string_from_an_old_log_that_fits_no_message_is_stored_in_slices() {
-    const OFFSETS: [usize; 3] = [61 << 20, 5 << 20, 30 << 20];
-    let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
-    let mut write = |offset: usize, bytes: &'static [u8]| {
-        run(&mut dataset, &[b"SET", b"other", offset.to_string().as_bytes()]);
-        let (key, bytes) = (Bytes::from_static(b"long"), Bytes::from_static(bytes));
-        dataset.apply(&Effect { database: 0, change: Change::Overwrite { key, offset, bytes } });
-        let batch = stage(&mut dataset);
-        assert!(batch.len_bytes() < 4 << 20, "zeros need no space");
-        assert!(batch.iter().all(|change| change.value.as_ref().is_none_or(|page| page.len() < 2 << 20)));
-        tables.commit(batch).unwrap();
-        assert_eq!(Dataset::load(&tables, 1).unwrap().state_hash(), dataset.state_hash(), "{offset}");
-    };
-    OFFSETS.into_iter().for_each(|offset| write(offset, b"text"));
-    // The rows of this slice are outdated.
-    write(OFFSETS[1], &[0; 4]);
-}
-
 #[test]
 fn a_dataset_can_be_loaded_in_pieces() {
     let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());

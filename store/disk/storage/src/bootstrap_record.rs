@@ -8,7 +8,7 @@
 use quorate_types::{DirectoryId, NodeId, layout};
 use std::collections::BTreeMap;
 
-/// The default is for members that joined later or started alone, and for directories of older versions.
+/// The default is for members that joined later or started alone.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BootstrapRecord {
     pub directory: DirectoryId,

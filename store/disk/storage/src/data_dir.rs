@@ -12,7 +12,7 @@
 //!                        8      4  format version, little endian; its meaning never changes
 //!                       12      4  CRC-32C of all bytes from 16 on
 //!                       16      …  cluster id, node id (varints), name, declarations (varint length, UTF-8)
-//!                                  from version 2 on: the bootstrap record, as `bootstrap_record` has it
+//!                                  the bootstrap record, as `bootstrap_record` has it
 //! ```
 
 use crate::bootstrap_record::BootstrapRecord;
@@ -37,9 +37,7 @@ const LOG_DIR: &str = "log";
 const TABLES_DIR: &str = "tables";
 
 /// The newest version of the identity file that this version reads and writes.
-pub const FORMAT_VERSION: u32 = 2;
-/// The format version without a bootstrap record, so that older versions can read it.
-const VERSION_WITHOUT_BOOTSTRAP: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 
 /// The owner of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -202,15 +200,10 @@ fn encode(identity: &Identity) -> Vec<u8> {
     (identity.cluster, identity.node).encode(&mut file);
     identity.name.encode(&mut file);
     identity.declarations.encode(&mut file);
-    let version = if identity.bootstrap == BootstrapRecord::default() {
-        VERSION_WITHOUT_BOOTSTRAP
-    } else {
-        identity.bootstrap.encode(&mut file);
-        FORMAT_VERSION
-    };
+    identity.bootstrap.encode(&mut file);
     let crc = crc32c::crc32c(&file[HEADER_BYTES..]);
     file[..8].copy_from_slice(MAGIC);
-    file[8..12].copy_from_slice(&version.to_le_bytes());
+    file[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
     file[12..16].copy_from_slice(&crc.to_le_bytes());
     file
 }
@@ -229,15 +222,14 @@ fn decode(dir: &Path, file: &[u8]) -> Result<Identity, DataDirError> {
     if number(8) == 0 || number(12) != crc32c::crc32c(body) {
         return Err(damaged("its checksum is wrong"));
     }
-    decode_body(Bytes::copy_from_slice(body), number(8)).map_err(|_| damaged("its fields are inconsistent"))
+    decode_body(Bytes::copy_from_slice(body)).map_err(|_| damaged("its fields are inconsistent"))
 }
 
-fn decode_body(body: Bytes, version: u32) -> Result<Identity, DecodeError> {
+fn decode_body(body: Bytes) -> Result<Identity, DecodeError> {
     let mut reader = Reader::new(body);
     let (cluster, node) = reader.read()?;
     let (name, declarations) = reader.read()?;
-    let bootstrap =
-        if version == VERSION_WITHOUT_BOOTSTRAP { BootstrapRecord::default() } else { reader.read()? };
+    let bootstrap = reader.read()?;
     reader.finish()?;
     Ok(Identity { cluster, node, name, declarations, bootstrap })
 }

@@ -137,10 +137,10 @@ fn damage_and_newer_formats_are_refused() {
         assert!(open(&content[..byte]).is_err(), "cut at {byte}");
     }
     let mut newer = content;
-    newer[8] = 3;
+    newer[8] = 2;
     let refused = open(&newer).expect_err("a newer build wrote it").to_string();
     assert!(
-        refused.ends_with("has format 3, but this version reads formats up to 2: start a newer version"),
+        refused.ends_with("has format 2, but this version reads formats up to 1: start a newer version"),
         "{refused}"
     );
 }

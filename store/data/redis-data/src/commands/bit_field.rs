@@ -2,7 +2,6 @@
 
 use crate::argument::{integer, is};
 use crate::failure::Failure;
-use crate::value::TEXT_LEN_MAX_BYTES;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
 
@@ -10,6 +9,8 @@ const BAD_TYPE: Failure = Failure::fixed(
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
 );
 
+/// Redis refuses larger offsets, also for reads.
+const BITS_MAX: usize = 1 << 32;
 const BAD_OFFSET: Failure = Failure::fixed("ERR bit offset is not an integer or out of range");
 
 /// The position of a bit. With a `#`, it counts fields of `width` bits.
@@ -20,7 +21,7 @@ pub(crate) fn offset(text: &[u8], width: u32) -> Result<usize, Failure> {
     };
     let offset = parse_integer(number).and_then(|number| number.checked_mul(factor));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    offset.filter(|offset| offset >> 3 < TEXT_LEN_MAX_BYTES).ok_or(BAD_OFFSET)
+    offset.filter(|offset| *offset < BITS_MAX).ok_or(BAD_OFFSET)
 }
 
 /// What happens to a number that does not fit.

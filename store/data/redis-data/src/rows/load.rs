@@ -4,7 +4,7 @@ use super::{DATASET, DATASET_KEY, FORMAT, corrupt};
 use crate::entry::Entry;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
-use crate::pages::{self, Kind, Pages, Row, SLICE_LEN_BYTES};
+use crate::pages::{self, Kind, Pages, Row};
 use crate::usage::Usage;
 use crate::value::Value;
 use bytes::Bytes;
@@ -30,10 +30,6 @@ struct Head {
 impl Head {
     fn load(tables: &dyn Read) -> Result<Option<Head>, TableError> {
         let Some(row) = tables.get(DATASET, DATASET_KEY)? else { return Ok(None) };
-        if row.first().is_some_and(|format| *format < FORMAT) {
-            let what = "a pre-release version wrote them: delete the node's data directory";
-            return Err(corrupt("the rows", what));
-        }
         Head::read(row).map(Some).map_err(|error| corrupt("the own row", error))
     }
 
@@ -86,9 +82,6 @@ struct Loading {
     homes: BTreeMap<Incarnation, Home>,
     /// Names that a newer row marks as deleted.
     gone: BTreeSet<(Incarnation, Bytes)>,
-    /// The database and place of the key that the last page begins with, if its row is the current one. The pages
-    /// before may have slices of its string.
-    first: Option<(usize, usize)>,
 }
 
 impl Loading {
@@ -99,47 +92,34 @@ impl Loading {
             homes: homes.collect(),
             databases: databases.iter().map(|incarnation| Keys::new(*incarnation)).collect(),
             gone: BTreeSet::new(),
-            first: None,
         }
     }
 
     fn page(&mut self, page: Bytes) -> Result<(), DecodeError> {
         let mut rows = pages::read(page)?;
-        if let [Row { kind: Kind::Slice, incarnation, value, .. }] = &rows[..] {
-            let Some((at, place)) = self.first else { return Ok(()) };
-            let offset = usize::try_from(incarnation.0).unwrap_or(usize::MAX).saturating_mul(SLICE_LEN_BYTES);
-            return self.databases[at].change(place, |entry| match &mut entry.value {
-                Value::Text(text) => text.load_slice(offset, value),
-                _ => Err(DecodeError::Invalid { field: "slice" }),
-            });
-        }
-        self.first = None;
         rows.reverse();
         let (keys, parts): (Vec<Row>, Vec<Row>) =
             rows.into_iter().partition(|row| matches!(row.kind, Kind::Key | Kind::KeyGone));
         for row in keys {
-            self.first = self.key(row)?;
+            self.key(row)?;
         }
         parts.chunk_by(|one, next| one.incarnation == next.incarnation).try_for_each(|rows| self.parts(rows))
     }
 
-    /// The database and place of the key, if this row is the current one.
-    fn key(
-        &mut self,
-        Row { kind, incarnation, name, value }: Row,
-    ) -> Result<Option<(usize, usize)>, DecodeError> {
-        let Some(Home::Database(at)) = self.homes.get(&incarnation).copied() else { return Ok(None) };
+    /// Loads a key, if this row is the current one.
+    fn key(&mut self, Row { kind, incarnation, name, value }: Row) -> Result<(), DecodeError> {
+        let Some(Home::Database(at)) = self.homes.get(&incarnation).copied() else { return Ok(()) };
         if !self.piece.has(&name) {
-            return Ok(None);
+            return Ok(());
         }
-        let Err(absent) = self.databases[at].all().find(&name) else { return Ok(None) };
+        let Err(absent) = self.databases[at].all().find(&name) else { return Ok(()) };
         if self.gone.contains(&(incarnation, name.clone())) {
-            return Ok(None);
+            return Ok(());
         }
         if kind == Kind::KeyGone {
             // Copy it, so that it does not keep the page in memory.
             self.gone.insert((incarnation, Bytes::copy_from_slice(&name)));
-            return Ok(None);
+            return Ok(());
         }
         let entry = read_entry(value)?;
         let parts_incarnation = entry.value.parts().map(|parts| parts.incarnation());
@@ -149,7 +129,7 @@ impl Loading {
         {
             return Err(DecodeError::Invalid { field: "incarnation" });
         }
-        Ok(Some((at, place)))
+        Ok(())
     }
 
     /// Parts of one collection.

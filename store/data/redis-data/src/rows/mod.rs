@@ -23,7 +23,6 @@
 //!
 //! kind of value               content                            part             its value
 //!  1 string                   form u8 | bytes to the end
-//!  2 very long string         form u8 | length                            see below
 //! 10 packed hash, in order    (field | value) to the end
 //! 11 small hash               as 10
 //! 12 large hash               incarnation                                field            value
@@ -36,10 +35,6 @@
 //! 41 large sorted set         incarnation                                member           score
 //! 50 stream                   incarnation                                see `value/stream/parts.rs`
 //! ```
-//!
-//! Commands no longer create *very long strings*, of more than 60 MiB, but earlier releases did. No message to another
-//! member could carry such a row. So slices of the string are in the pages before the one that begins with its key,
-//! each in a row of kind 4 with its number in place of an incarnation, and without a name.
 //!
 //! Numbers in keys and the names of a list's parts are big endian. Other numbers are varints; `ms` and integers are
 //! zigzag varints. The layout of a type never changes after its release, and numbers are never reused.
@@ -109,11 +104,6 @@ pub(crate) fn stage(
                 writer.put(Kind::KeyGone, incarnation, key, None);
                 return true;
             };
-            if let Value::Text(text) = &entry.value
-                && text.is_sliced()
-            {
-                writer.put_slices(text.bytes());
-            }
             writer.put_key(incarnation, key, |out| put_entry(entry, out));
             let Some(parts) = entry.value.parts_mut() else { return true };
             let incarnation = parts.incarnation();

@@ -36,7 +36,7 @@ enum Swept {
     Free,
     /// The next call continues with its collection.
     Unfinished,
-    /// The disk has no room for its collection, or it has a slice.
+    /// The disk has no room for its collection.
     Blocked,
 }
 
@@ -77,7 +77,6 @@ impl Sweep<'_> {
         for row in rows {
             match row.kind {
                 Kind::KeyGone | Kind::PartGone => {}
-                Kind::Slice => return Swept::Blocked,
                 Kind::Key => {
                     key = self.find_key(row);
                     key.into_iter().for_each(|(at, place)| self.databases[at].keys_mut().carry_key(place));

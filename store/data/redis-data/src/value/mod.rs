@@ -29,7 +29,7 @@ pub use stream::{
     StreamEntry, StreamGroup, StreamId,
 };
 pub(crate) use stream::{Trim, TrimTo};
-pub use text::{Form, TEXT_LEN_MAX_BYTES, Text};
+pub use text::{Form, Text};
 
 use bytes::Bytes;
 

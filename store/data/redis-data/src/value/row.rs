@@ -1,11 +1,10 @@
 //! The encoding of a value in its key's row. The module `rows` draws it.
 
-use super::{Hash, List, Parts, Set, SortedSet, Stream, TEXT_LEN_MAX_BYTES, Text, Value};
+use super::{Hash, List, Parts, Set, SortedSet, Stream, Text, Value};
 use crate::incarnation::Incarnation;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
 const TEXT: u8 = 1;
-const SLICED_TEXT: u8 = 2;
 const PACKED_HASH: u8 = 10;
 const HASH: u8 = 11;
 const HASH_IN_PARTS: u8 = 12;
@@ -23,10 +22,6 @@ impl Value {
     pub(crate) fn put_row(&self, out: &mut Vec<u8>) {
         let incarnation = self.parts().map(Parts::incarnation);
         match self {
-            Value::Text(text) if text.is_sliced() => {
-                out.extend([SLICED_TEXT, text.form().number()]);
-                out.put_varint(text.bytes().len() as u64);
-            }
             Value::Text(text) => {
                 out.reserve(2 + text.bytes().len());
                 out.extend([TEXT, text.form().number()]);
@@ -78,11 +73,6 @@ impl Value {
             TEXT => {
                 let form = input.read()?;
                 return Ok(Value::Text(Text::new(&input.rest(), form)));
-            }
-            SLICED_TEXT => {
-                let form = input.read()?;
-                let len = usize::try_from(input.varint()?).ok().filter(|len| *len <= TEXT_LEN_MAX_BYTES);
-                Value::Text(Text::zeros(len.ok_or(DecodeError::Invalid { field: "length" })?, form))
             }
             HASH_IN_PARTS => Value::Hash(Hash::many(Incarnation(input.varint()?))),
             SET_IN_PARTS => Value::Set(Set::in_parts(Incarnation(input.varint()?))),

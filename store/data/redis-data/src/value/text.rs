@@ -1,17 +1,13 @@
 //! Strings.
 
 use super::digest;
+use crate::VALUE_LEN_MAX_BYTES;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::parse_integer;
 use quorate_types::codec::DecodeError;
 
-/// The longest string in logs and rows. Commands of earlier releases created such strings.
-pub const TEXT_LEN_MAX_BYTES: usize = 512 * 1024 * 1024;
 /// The longest string that Redis stores together with its header.
 const EMBEDDED_LEN_MAX_BYTES: usize = 44;
-
-/// Longer strings are stored in slices, and those in between are zeros that need no memory.
-const SLICED_FROM_BYTES: usize = 60 << 20;
 
 /// The digest is computed in blocks of this size.
 const BLOCK_LEN_BYTES: usize = 4096;
@@ -69,32 +65,6 @@ impl Text {
         Text { bytes, form, digest }
     }
 
-    /// A string of `len` zeros. The system provides the memory of each page when it is written.
-    pub(crate) fn zeros(len: usize, form: Form) -> Text {
-        let bytes = Bytes::from(vec![0; len]);
-        let digest = count_digest(&bytes, 0, usize::MAX);
-        Text { bytes, form, digest }
-    }
-
-    /// Whether it is stored in slices.
-    pub(crate) fn is_sliced(&self) -> bool {
-        self.bytes.len() > SLICED_FROM_BYTES
-    }
-
-    /// Loads a slice of a string of zeros.
-    ///
-    /// # Errors
-    /// [`DecodeError`] if it is not a part of this string.
-    pub(crate) fn load_slice(&mut self, offset: usize, slice: &[u8]) -> Result<(), DecodeError> {
-        if !self.is_sliced() || offset.saturating_add(slice.len()) > self.bytes.len() {
-            return Err(DecodeError::Invalid { field: "slice" });
-        }
-        let form = self.form;
-        self.overwrite(offset, slice);
-        self.form = form;
-        Ok(())
-    }
-
     /// The content.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
@@ -145,18 +115,12 @@ impl Text {
     /// Writes `bytes` at `offset`. Zeros fill a gap. Copies the content only if it is shared.
     pub(crate) fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        assert!(end <= TEXT_LEN_MAX_BYTES, "a string's length was checked when the change was made");
+        assert!(end <= VALUE_LEN_MAX_BYTES, "a string's length was checked when the change was made");
         let len = self.bytes.len();
         let changed = if end > len { usize::MAX } else { end };
         self.change(offset.min(len), changed, |content| {
             let old = std::mem::take(content);
-            let mut edited = if len < end && end > SLICED_FROM_BYTES {
-                let mut zeros = BytesMut::zeroed(end);
-                zeros[..len].copy_from_slice(&old);
-                zeros
-            } else {
-                old.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]))
-            };
+            let mut edited = old.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
             if len < end {
                 edited.resize(end, 0);
             }

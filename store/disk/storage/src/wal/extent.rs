@@ -30,7 +30,7 @@ impl Extent {
         dir.join(FILE)
     }
 
-    /// Reads the last record; `None` if the file is damaged. Older versions recorded nothing.
+    /// Reads the last record; `None` if the file is damaged. A new log has no record yet.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Extent>, DiskError> {
         let Some(content) = read_file(disk, &Extent::path(dir))? else { return Ok(Some(Extent::default())) };
         if content.len() != LEN_BYTES || content[..4] != crc32c::crc32c(&content[4..]).to_le_bytes() {
