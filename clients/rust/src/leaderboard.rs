@@ -54,9 +54,6 @@ pub struct Rules {
     /// The number of past seasons that can still be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u16>,
-    /// The databases among which the players are distributed; empty for a leaderboard in one database.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub over: Vec<u16>,
     /// The number of parts among which the players are distributed, in a keyspace with parts; `None` for 16. A
     /// leaderboard with a tag in its name, such as `{weekly}`, is in one part.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -273,8 +273,7 @@ impl Definition {
         at >= self.pivot() || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
     }
 
-    /// Whether a placeholder stands for the id of the saga. In definitions from before there was one, a step can have
-    /// this name.
+    /// Whether a placeholder stands for the id of the saga. A step with the name `saga` hides it.
     pub(crate) fn is_saga_id(&self, path: &str) -> bool {
         path == template::SAGA_ID && self.steps.iter().all(|step| step.name != template::root_of(path))
     }

@@ -124,7 +124,6 @@ fn rules(body: &[u8]) -> Result<Vec<Bytes>, BadRequest> {
     for (name, value) in object(body, r#"{"merge": "max", "season": "week"}"#)? {
         let value = match value {
             Value::String(text) => text,
-            Value::Array(items) => items.iter().map(Value::to_string).collect::<Vec<_>>().join(","),
             other => other.to_string(),
         };
         options.extend([name.into(), value.into()]);
@@ -191,7 +190,7 @@ mod tests {
         };
         check("GET", "game", "", "", Ok("lb.info game"));
         check("PUT", "a%20b", "", r#"{"merge":"max","keep":3}"#, Ok("lb.create a b keep 3 merge max"));
-        check("PUT", "game", "", r#"{"over":[1,2]}"#, Ok("lb.create game over 1,2"));
+        check("PUT", "game", "", r#"{"parts":2}"#, Ok("lb.create game parts 2"));
         check("POST", "game/scores", "", r#"{"ann":1.5}"#, Ok("lb.add game 1.5 ann"));
         check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1"));
         check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b"));

@@ -143,9 +143,6 @@ impl RedisSession {
         if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
             return Err(CommandFailure::DiskAlmostFull.reply());
         }
-        if let Some(spread) = self.store.declared(command) {
-            self.store.check_pieces(&spread, command)?;
-        }
         let home = |number| self.store.homes.get(usize::try_from(number).ok()?);
         let here = self.store.home(command.database());
         match other_database(command).and_then(home) {
@@ -215,12 +212,10 @@ impl RedisSession {
             let Some(reply) = replies.get_mut(*position) else { return };
             let is_new = *reply == Reply::OK;
             let declared = if is_new { self.store.declared(command) } else { None };
-            let Some(spread) = Spread::of(reply, command.database(), &command.arguments()[1]).or(declared)
-            else {
+            let Some(spread) = Spread::of(reply, &command.arguments()[1]).or(declared) else {
                 continue;
             };
-            let is_full = || room.refusal().filter(|_| command.spec().is_read());
-            *reply = match self.store.check_pieces(&spread, command).err().or_else(is_full) {
+            *reply = match room.refusal().filter(|_| command.spec().is_read()) {
                 Some(refusal) => refusal,
                 None => {
                     // The other commands are done, whatever happens to this one.
@@ -244,7 +239,7 @@ impl RedisSession {
             return Ok(Response::Replies(vec![refusal]));
         }
         if commands.iter().any(|command| self.store.declared(command).is_some()) {
-            let text = "ERR a leaderboard with OVER or PARTS must be created outside of MULTI";
+            let text = "ERR a leaderboard with PARTS must be created outside of MULTI";
             return Ok(Response::Replies(vec![Reply::error(text)]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));

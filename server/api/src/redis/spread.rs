@@ -1,10 +1,10 @@
-//! Leaderboards in several databases, or in several parts of a keyspace: their replies are merged.
+//! Leaderboards in several parts of a keyspace: their replies are merged.
 //!
 //! **Problem.** One leader can hold and serve only so many players. **Idea.** The players of such a leaderboard are in
-//! *pieces*, which are normal leaderboards ([`Spread`]). A hash of a player's name determines its piece. A player's
-//! rank is the sum of the numbers of better players in all pieces.
+//! several parts, which are normal leaderboards ([`Spread`]). A hash of a player's name determines its part. A player's
+//! rank is the sum of the numbers of better players in all parts.
 //!
-//! **Invariant.** A player is in exactly one piece. The replies of the pieces may differ in time by a round trip, so a
+//! **Invariant.** A player is in exactly one part. The replies of the parts may differ in time by a round trip, so a
 //! rank is exact unless other players pass this score meanwhile.
 
 mod histogram;
@@ -12,7 +12,7 @@ mod rows;
 
 use super::Inner;
 use histogram::RankHistogram;
-use quorate_redis_data::{Command, Group, Spread, has_tag};
+use quorate_redis_data::{Command, Group, Spread};
 use quorate_redis_server::CommandFailure;
 use quorate_resp::{Double, Reply, double_text, parse_integer};
 use quorate_types::Bytes;
@@ -20,18 +20,18 @@ use std::collections::BTreeSet;
 
 pub(super) use histogram::RankHistograms;
 
-/// The maximum number of rows that a piece returns at once.
+/// The maximum number of rows that a part returns at once.
 const ROWS_MAX: usize = 100_000;
 /// How often `LB.AROUND` looks for a player whose score changes.
 const AROUND_TRIES: usize = 8;
-/// How many scores of each piece are used to estimate ranks. The error is at most 1/2048 of its players.
+/// How many scores of each part are used to estimate ranks. The error is at most 1/2048 of its players.
 const STEPS: &[u8] = b"1024";
 
 /// Why a command has no normal reply.
 pub(super) enum Stop {
     /// Send this to the client.
     Refused(Reply),
-    /// A piece was not reached.
+    /// A part was not reached.
     CommandFailure(CommandFailure),
 }
 
@@ -55,7 +55,7 @@ pub(super) trait Databases: Send {
     fn histograms(&self) -> &RankHistograms;
 }
 
-/// The commands that may concern a leaderboard with pieces, with their positions.
+/// The commands that may concern a leaderboard with parts, with their positions.
 pub(super) fn leaderboards(commands: &[Command]) -> Vec<(usize, Command)> {
     let all = commands.iter().enumerate();
     let found = all.filter(|(_, command)| command.spec().group == Group::Leaderboard);
@@ -63,12 +63,11 @@ pub(super) fn leaderboards(commands: &[Command]) -> Vec<(usize, Command)> {
 }
 
 impl Inner {
-    /// The pieces of the leaderboard that a command declares, if it has some.
+    /// The parts of the leaderboard that a command declares, if it has some.
     pub(super) fn declared(&self, command: &Command) -> Option<Spread> {
         let (database, arguments) = (command.database(), command.arguments());
         let is_declaration = command.spec().name == "lb.create";
-        let declared =
-            || Spread::declared(database, &arguments[1], &arguments[2..], self.has_parts(database));
+        let declared = || Spread::declared(&arguments[1], &arguments[2..], self.has_parts(database));
         is_declaration.then(declared).flatten()
     }
 
@@ -76,24 +75,6 @@ impl Inner {
     fn has_parts(&self, database: u16) -> bool {
         let keyspace = &self.keyspaces[self.home(database)];
         keyspace.is_divided() && keyspace.level().has_leader()
-    }
-
-    /// Checks whether the databases `OVER` which a leaderboard is created can have a piece of it.
-    ///
-    /// # Errors
-    /// The error reply, if not.
-    pub(super) fn check_pieces(&self, spread: &Spread, command: &Command) -> Result<(), Reply> {
-        let elsewhere = |database: &u16| *database != command.database();
-        let mut databases = spread.pieces.iter().map(|(database, _)| *database).filter(elsewhere);
-        if databases.clone().any(|database| usize::from(database) >= self.homes.len()) {
-            return Err(Reply::error("ERR OVER contains a database that does not exist"));
-        }
-        let name = &command.arguments()[1];
-        if !has_tag(name) && databases.any(|database| self.has_parts(database)) {
-            let text = "ERR a database after OVER has a keyspace with parts, which needs a name with a {tag}: call it";
-            return Err(Reply::Error([text.as_bytes(), b" '{", &name[..], b"}'"].concat().into()));
-        }
-        Ok(())
     }
 }
 
@@ -107,7 +88,7 @@ pub(super) struct ScatterGather<'a, D> {
 }
 
 impl<D: Databases> ScatterGather<'_, D> {
-    /// The reply that a leaderboard without pieces would give.
+    /// The reply that a leaderboard without parts would give.
     pub(super) async fn answer(mut self) -> Result<Reply, CommandFailure> {
         let answer = match self.command.spec().name {
             "lb.create" => self.create().await,
@@ -122,7 +103,7 @@ impl<D: Databases> ScatterGather<'_, D> {
             "lb.info" => self.info().await,
             name => {
                 let text =
-                    format!("ERR '{name}' works on one piece of a leaderboard: send it to {}", self.names());
+                    format!("ERR '{name}' works on one part of a leaderboard: send it to {}", self.names());
                 Err(Stop::Refused(Reply::error(text)))
             }
         };
@@ -141,17 +122,15 @@ impl<D: Databases> ScatterGather<'_, D> {
         self.command.arguments()[first..].to_vec()
     }
 
-    /// Where the pieces are, for an error.
+    /// Where the parts are, for an error.
     fn names(&self) -> String {
-        let name = |(database, name): &(u16, Bytes)| {
-            format!("'{}' in database {database}", String::from_utf8_lossy(name))
-        };
-        self.spread.pieces.iter().map(name).collect::<Vec<_>>().join(", ")
+        let names = self.spread.parts.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
+        names.collect::<Vec<_>>().join(", ")
     }
 
-    /// Sends all pieces the same command. Returns their replies in order.
+    /// Sends all parts the same command. Returns their replies in order.
     async fn ask_all(&mut self, name: &'static str, rest: &[Bytes]) -> Gathered<Vec<Reply>> {
-        let commands = self.spread.pieces.iter().map(|piece| command_for(piece, name, rest)).collect();
+        let commands = self.spread.parts.iter().map(|part| self.command_for(part, name, rest)).collect();
         self.ask(commands).await
     }
 
@@ -163,9 +142,9 @@ impl<D: Databases> ScatterGather<'_, D> {
         }
     }
 
-    /// The piece that has a player. This must never change, because stored players are found with it.
-    fn piece_of(&self, player: &[u8]) -> usize {
-        crc32c::crc32c(player) as usize % self.spread.pieces.len()
+    /// The part that has a player. This must never change, because stored players are found with it.
+    fn part_of(&self, player: &[u8]) -> usize {
+        crc32c::crc32c(player) as usize % self.spread.parts.len()
     }
 
     async fn create(&mut self) -> Gathered<Reply> {
@@ -174,8 +153,7 @@ impl<D: Databases> ScatterGather<'_, D> {
             return Err(Stop::Refused(Reply::error(text)));
         }
         let options = self.rest(2);
-        let is_own = |name: &Bytes| [&b"over"[..], b"parts"].iter().any(|own| name.eq_ignore_ascii_case(own));
-        let options = options.chunks(2).filter(|option| !is_own(&option[0]));
+        let options = options.chunks(2).filter(|option| !option[0].eq_ignore_ascii_case(b"parts"));
         let options: Vec<Bytes> = options.flatten().cloned().collect();
         self.ask_all("lb.create", &options).await?;
         Ok(Reply::OK)
@@ -184,11 +162,11 @@ impl<D: Databases> ScatterGather<'_, D> {
     async fn remove(&mut self) -> Gathered<Reply> {
         self.ask_all("lb.drop", &[]).await?;
         self.databases.histograms().forget(self.command.database(), &self.name());
-        let rules = command_for(&(self.command.database(), self.name()), "del", &[]);
+        let rules = self.command_for(&self.name(), "del", &[]);
         Ok(self.ask(vec![rules]).await?.remove(0))
     }
 
-    /// Sends each piece the arguments about its own players, after the options. `player_of` returns the player of each
+    /// Sends each part the arguments about its own players, after the options. `player_of` returns the player of each
     /// group of arguments. Returns the replies with the positions of their groups.
     async fn ask_owners(
         &mut self,
@@ -196,15 +174,15 @@ impl<D: Databases> ScatterGather<'_, D> {
         groups: &[&[Bytes]],
         player_of: fn(&[Bytes]) -> &Bytes,
     ) -> Gathered<Vec<(Vec<usize>, Reply)>> {
-        let mut places = vec![Vec::new(); self.spread.pieces.len()];
+        let mut places = vec![Vec::new(); self.spread.parts.len()];
         for (place, group) in groups.iter().enumerate() {
-            places[self.piece_of(player_of(group))].push(place);
+            places[self.part_of(player_of(group))].push(place);
         }
-        let involved = places.iter().zip(&self.spread.pieces).filter(|(places, _)| !places.is_empty());
-        let commands = involved.map(|(places, piece)| {
+        let involved = places.iter().zip(&self.spread.parts).filter(|(places, _)| !places.is_empty());
+        let commands = involved.map(|(places, part)| {
             let own = places.iter().flat_map(|place| groups[*place]);
             let rest: Vec<Bytes> = options.iter().chain(own).cloned().collect();
-            command_for(piece, name, &rest)
+            self.command_for(part, name, &rest)
         });
         let commands = commands.collect();
         let replies = self.ask(commands).await?;
@@ -233,14 +211,14 @@ impl<D: Databases> ScatterGather<'_, D> {
     /// The player's score.
     async fn score(&mut self, player: &Bytes, options: &[Bytes]) -> Gathered<Option<Double>> {
         let rest = [std::slice::from_ref(player), options].concat();
-        let command = command_for(&self.spread.pieces[self.piece_of(player)], "lb.rank", &rest);
+        let command = self.command_for(&self.spread.parts[self.part_of(player)], "lb.rank", &rest);
         Ok(match items(self.ask(vec![command]).await?.remove(0)).get(1) {
             Some(Reply::Double(score)) => Some(*score),
             _ => None,
         })
     }
 
-    /// For each piece: the number of players before this score, and the number of all players.
+    /// For each part: the number of players before this score, and the number of all players.
     async fn places(
         &mut self,
         score: Bytes,
@@ -284,19 +262,19 @@ impl<D: Databases> ScatterGather<'_, D> {
         let end = (from - 1).saturating_add(wanted);
         if end > ROWS_MAX {
             return Err(Stop::Refused(Reply::error(
-                "ERR a leaderboard with OVER or PARTS is listed only up to rank 100000: use LB.AROUND for other ranks",
+                "ERR a leaderboard with PARTS is listed only up to rank 100000: use LB.AROUND for other ranks",
             )));
         }
-        // Usually, each piece has about as many of these players as the others.
-        let mut limit = (2 * end / self.spread.pieces.len() + 10).min(end);
+        // Usually, each part has about as many of these players as the others.
+        let mut limit = (2 * end / self.spread.parts.len() + 10).min(end);
         loop {
             let rest = [&[Bytes::from(limit.to_string())][..], &options].concat();
-            let pieces: Vec<Vec<Reply>> =
+            let parts: Vec<Vec<Reply>> =
                 self.ask_all("lb.top", &rest).await?.into_iter().map(items).collect();
-            let full = pieces.iter().filter(|rows| rows.len() == limit && limit < end);
+            let full = parts.iter().filter(|rows| rows.len() == limit && limit < end);
             let last: BTreeSet<Bytes> = full.filter_map(|rows| rows::player(rows.last()?)).collect();
-            let rows = rows::merged(pieces.into_iter(), self.spread.is_lowest_best);
-            // If all rows of a piece are in the list, its next ones may be, too.
+            let rows = rows::merged(parts.into_iter(), self.spread.is_lowest_best);
+            // If all rows of a part are in the list, its next ones may be, too.
             if !rows.iter().take(end).any(|row| last.contains(&row.player)) {
                 return Ok(rows::listed(rows, from - 1..end, from));
             }
@@ -320,17 +298,17 @@ impl<D: Databases> ScatterGather<'_, D> {
         let count = rows_wanted(&arguments[3])?;
         let Some(score) = self.score(&player, &options).await? else { return Ok(Some(Reply::NullArray)) };
         let places = self.places(double_text(score).into(), &player, &options).await?;
-        let commands = places.iter().zip(&self.spread.pieces).map(|((ahead, _), piece)| {
-            // The nearest players overall are among the nearest players of the pieces.
+        let commands = places.iter().zip(&self.spread.parts).map(|((ahead, _), part)| {
+            // The nearest players overall are among the nearest players of the parts.
             let first = ahead.saturating_sub(count);
             let wanted = (ahead - first + count + 1).min(ROWS_MAX);
             let [wanted, from] = [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
             let rest = [&[wanted, Bytes::from_static(b"from"), from][..], &options].concat();
-            command_for(piece, "lb.top", &rest)
+            self.command_for(part, "lb.top", &rest)
         });
         let commands = commands.collect();
-        let parts = self.ask(commands).await?;
-        let rows = rows::merged(parts.into_iter().map(items), self.spread.is_lowest_best);
+        let replies = self.ask(commands).await?;
+        let rows = rows::merged(replies.into_iter().map(items), self.spread.is_lowest_best);
         let Some(place) = rows.iter().position(|row| row.player == player) else { return Ok(None) };
         let start = place.saturating_sub(count);
         let (ahead, _) = sum(&places);
@@ -353,16 +331,9 @@ impl<D: Databases> ScatterGather<'_, D> {
                 *value = Reply::count(all);
             }
         }
-        let pieces = &self.spread.pieces;
-        let places = if pieces[0].0 == pieces[1].0 {
-            // Each piece has its own key.
-            info.retain(|(name, _)| *name != Reply::text("key"));
-            (Reply::text("parts"), Reply::count(pieces.len()))
-        } else {
-            let databases: Vec<String> = pieces.iter().map(|(database, _)| database.to_string()).collect();
-            (Reply::text("over"), Reply::Bulk(databases.join(",").into()))
-        };
-        info.push(places);
+        // Each part has its own key.
+        info.retain(|(name, _)| *name != Reply::text("key"));
+        info.push((Reply::text("parts"), Reply::count(self.spread.parts.len())));
         Ok(Reply::Map(info))
     }
 
@@ -383,12 +354,12 @@ impl<D: Databases> ScatterGather<'_, D> {
         };
         Ok(histogram.estimate(score))
     }
-}
 
-/// A command for one piece.
-fn command_for((database, piece): &(u16, Bytes), name: &'static str, rest: &[Bytes]) -> Command {
-    let arguments = [Bytes::from_static(name.as_bytes()), piece.clone()];
-    Command::parse([&arguments, rest].concat(), *database).expect("the commands here exist and are whole")
+    /// A command for the key of one part.
+    fn command_for(&self, key: &Bytes, name: &'static str, rest: &[Bytes]) -> Command {
+        let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], rest].concat();
+        Command::parse(arguments, self.command.database()).expect("the commands here exist and are whole")
+    }
 }
 
 /// Removes an option and returns its value.

@@ -1,4 +1,4 @@
-//! Leaderboards: as JSON, and over several keyspaces.
+//! Leaderboards: as JSON, and in several parts.
 
 use super::json_api::send;
 use super::{Fixture, serve_with};
@@ -118,7 +118,7 @@ async fn our_client_keeps_a_leaderboard() {
     let board = client.leaderboard("a/b c");
     assert!(matches!(board.rank("ann").await, Err(Error::Refused { .. })));
     let season = Some("day".to_owned());
-    let rules = Rules { merge: Merge::Sum, ties: Ties::Member, season, over: vec![1, 2], ..Rules::default() };
+    let rules = Rules { merge: Merge::Sum, ties: Ties::Member, season, parts: Some(2), ..Rules::default() };
     board.declare(&rules).await.unwrap();
     board.declare(&rules).await.unwrap();
     let scores = board.add([("ann", 5.0), ("b?b", 7.5), ("dan", 1.0)]).await.unwrap();
@@ -186,10 +186,10 @@ async fn ask_in(session: &mut RedisSession, database: u16, line: &str) -> Reply 
     }
 }
 
-/// One leaderboard is in its database, another one over two databases, and the third one in several parts of a
-/// keyspace. All give the same replies.
+/// One leaderboard has one key, another one has two parts in an ordinary keyspace, and the third one is in several
+/// parts of a keyspace. All give the same replies.
 #[tokio::test]
-async fn a_leaderboard_with_pieces_replies_like_others() {
+async fn a_leaderboard_with_parts_replies_like_others() {
     let fixture = Fixture::with(KEYSPACES).await;
     let redis = RedisStore::new(fixture.node.handle(), 4).unwrap();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -197,7 +197,7 @@ async fn a_leaderboard_with_pieces_replies_like_others() {
     let mut rng = Rng::new(7);
     for merge in ["max", "min"] {
         assert_eq!(ask(&mut session, &format!("LB.CREATE one MERGE {merge}")).await, Reply::OK);
-        assert_eq!(ask(&mut session, &format!("LB.CREATE two MERGE {merge} OVER 1,2")).await, Reply::OK);
+        assert_eq!(ask_in(&mut session, 1, &format!("LB.CREATE two MERGE {merge} PARTS 2")).await, Reply::OK);
         assert_eq!(ask_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
         let mut questions = Vec::new();
         for _ in 0..60 {
@@ -217,7 +217,7 @@ async fn a_leaderboard_with_pieces_replies_like_others() {
             .extend(["LB.REM {} p1 p2 p3 p4 nobody", "LB.ADD {} x p1", "LB.TOP {} 3"].map(str::to_owned));
         for question in questions {
             let one = ask(&mut session, &question.replace("{}", "one")).await;
-            for database in [0, 3] {
+            for database in [1, 3] {
                 let reply = ask_in(&mut session, database, &question.replace("{}", "two")).await;
                 assert_eq!(reply, one, "{merge} {question} in {database}");
             }
@@ -226,7 +226,7 @@ async fn a_leaderboard_with_pieces_replies_like_others() {
         for score in 0..50 {
             let one = ask(&mut session, &format!("LB.ESTIMATE one {score}")).await;
             let Reply::Array(one) = one else { panic!("{one:?}") };
-            for database in [0, 3] {
+            for database in [1, 3] {
                 let two = ask_in(&mut session, database, &format!("LB.ESTIMATE two {score}")).await;
                 let Reply::Array(two) = two else { panic!("{two:?}") };
                 assert_eq!(one[..3], two[..3], "{merge} {score} in {database}");
@@ -238,17 +238,11 @@ async fn a_leaderboard_with_pieces_replies_like_others() {
         let refused = ask_in(&mut session, 3, "LB.CREATE two").await;
         assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"create it again")), "{refused:?}");
         assert_eq!(ask_in(&mut session, 3, "LB.DROP two").await, Reply::Integer(1));
-        for name in ["one", "two"] {
-            assert_eq!(ask(&mut session, &format!("LB.DROP {name}")).await, Reply::Integer(1));
-        }
-        assert!(matches!(ask(&mut session, "LB.INFO two").await, Reply::Error(_)));
+        assert_eq!(ask(&mut session, "LB.DROP one").await, Reply::Integer(1));
+        assert_eq!(ask_in(&mut session, 1, "LB.DROP two").await, Reply::Integer(1));
+        assert!(matches!(ask_in(&mut session, 1, "LB.INFO two").await, Reply::Error(_)));
     }
-    let refused = ask(&mut session, "LB.CREATE far OVER 1,99").await;
-    assert_eq!(refused, Reply::error("ERR OVER contains a database that does not exist"));
-    // The last of several counts, here as in the rules that are kept.
-    let refused = ask(&mut session, "LB.CREATE far OVER 1,2 OVER 1,99").await;
-    assert_eq!(refused, Reply::error("ERR OVER contains a database that does not exist"));
-    let create = "LB.CREATE both OVER 1,2".split(' ').map(|word| word.to_owned().into()).collect();
+    let create = "LB.CREATE both PARTS 2".split(' ').map(|word| word.to_owned().into()).collect();
     let commands = vec![Command::parse(create, 0).unwrap()];
     let response = session.execute(Request::Transaction { watched: Vec::new(), commands }).await.unwrap();
     let is_refusal =
@@ -257,7 +251,7 @@ async fn a_leaderboard_with_pieces_replies_like_others() {
         matches!(&response, Response::Replies(replies) if replies.iter().all(is_refusal)),
         "{response:?}"
     );
-    let refused = ask(&mut session, "LB.CREATE far OVER 1,3").await;
+    let refused = ask_in(&mut session, 3, "LB.CREATE far TIES time").await;
     assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"call it '{far}'")), "{refused:?}");
     assert_eq!(ask_in(&mut session, 3, "LB.CREATE {one}").await, Reply::OK);
     assert_eq!(ask_in(&mut session, 3, "ZADD {one} 5 ann").await, Reply::Integer(1));

@@ -22,7 +22,8 @@ const ADMIT: &str = "two nodes could admit too many requests: use a linearizable
 const SCORES: &str =
     "another node may be changing the score: declare a leaderboard with MERGE max or min for that";
 const POSITION: &str = "positions cannot be merged: use a linearizable keyspace";
-const LEADERBOARD: &str = "leaderboards with TIES time, OVER or PARTS cannot be merged: leave that out, or use a linearizable keyspace";
+const LEADERBOARD: &str =
+    "leaderboards with TIES time or PARTS cannot be merged: leave that out, or use a linearizable keyspace";
 
 #[derive(Clone, Copy, Debug)]
 enum Honored {
@@ -87,7 +88,7 @@ const WRITES: &[(&str, Honored)] = &[
     ("incrby", Yes),
     ("incrbyfloat", Yes),
     ("lb.add", Yes),
-    ("lb.create", Without { from: 2, options: &["time", "over", "parts"], why: LEADERBOARD }),
+    ("lb.create", Without { from: 2, options: &["time", "parts"], why: LEADERBOARD }),
     ("lb.drop", Yes),
     ("lb.rem", Yes),
     ("linsert", No(LIST)),

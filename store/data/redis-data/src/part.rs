@@ -53,8 +53,8 @@ impl MissingKeys {
 pub(crate) fn all_parts(scope: &KeyScope, command: &Command) -> Option<Reply> {
     if command.spec.name == "lb.create" {
         let (name, options) = (&command.arguments[1], &command.arguments[2..]);
-        if Spread::declared(command.database, name, options, scope.is_limited()).is_some() {
-            let text = "ERR a leaderboard with OVER or PARTS must be created outside of scripts";
+        if Spread::declared(name, options, scope.is_limited()).is_some() {
+            let text = "ERR a leaderboard with PARTS must be created outside of scripts";
             return Some(Reply::error(text));
         }
     }

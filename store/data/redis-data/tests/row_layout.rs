@@ -3,8 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
 use bytes::Bytes;
-use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
-use quorate_resp::Reply;
+use quorate_redis_data::{Command, Dataset, UnixMs};
 use quorate_table::{Batch, MemoryTables, TableError, TableId, Tables};
 use quorate_types::StateHash;
 use std::fmt::Write;

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
-use quorate_redis_data::{Change, Command, Dataset, Effect, TABLES, UnixMs};
+use quorate_redis_data::{Command, Dataset, Effect, TABLES, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, MemoryTables, Read, Tables};

@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_leader_records_members_and_then_groups() {
-        let groups = [5, 6].map(GroupId).into();
+        let groups = [5, 6].map(GroupId).into_iter().collect();
         let member = Member { id: NodeId(1), name: "n1".to_owned(), groups, ..Member::default() };
         let mut bootstrapper =
             Bootstrapper::new(NodeId(1), vec![member], 7, vec![(GroupId(5), None), (GroupId(7), Some(3))])
@@ -152,7 +152,10 @@ mod tests {
         assert!(list.replicas[&GroupId(6)].replicas.current.contains_key(&NodeId(1)));
         assert!(!step(Time(3) + 5 * RETRY, true, &mut list), "a member does not declare the next group");
         assert_eq!(list.groups[&GroupId(7)].placement, None, "all members keep it until then");
-        let member = Member { groups: [5, 6, 7].map(GroupId).into(), ..list.present[&NodeId(1)].clone() };
+        let member = Member {
+            groups: [5, 6, 7].map(GroupId).into_iter().collect(),
+            ..list.present[&NodeId(1)].clone()
+        };
         list = list.apply(&MemberCommand::Publish { member }).expect("allowed");
         assert!(step(Time(3) + 5 * RETRY, true, &mut list));
         assert_eq!(list.placement(GroupId(7)).expect("it is placed").leader, NodeId(1));

@@ -54,7 +54,6 @@ use crate::database::Database;
 use crate::entry::Entry;
 use crate::incarnation::Incarnation;
 use crate::pages::{self, Kind, Pages, Sizes, Writer};
-use crate::value::Value;
 use bytes::Bytes;
 use quorate_table::{Batch, TableError, TableId};
 use quorate_types::codec::Write;

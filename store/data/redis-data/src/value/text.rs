@@ -4,7 +4,6 @@ use super::digest;
 use crate::VALUE_LEN_MAX_BYTES;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::parse_integer;
-use quorate_types::codec::DecodeError;
 
 /// The longest string that Redis stores together with its header.
 const EMBEDDED_LEN_MAX_BYTES: usize = 44;

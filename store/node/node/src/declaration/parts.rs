@@ -3,9 +3,7 @@
 //! Each shard has its own members and replication. A keyspace has one, or one for each of its parts. A part has a range
 //! of the slots of Redis Cluster.
 
-use super::{
-    DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Durability, Keyspace, Level, WRITE_COPIES,
-};
+use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, WRITE_COPIES};
 use quorate_redis_data::{SLOTS, slot};
 use quorate_types::{GroupId, RowHash, StateHash};
 use std::ops::RangeInclusive;

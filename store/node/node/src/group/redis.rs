@@ -9,7 +9,6 @@ use crate::machine::redis::SoleLeader;
 use crate::marks;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
-use quorate_redis_data::Request;
 use quorate_types::{NodeId, Term, Time, UNANSWERED};
 
 /// This bit distinguishes the ids of the machine's reads from those of clients' reads.

@@ -1,6 +1,6 @@
 //! Sorted set commands for a leaderboard's name: they use the current season and apply its rules.
 
-use super::rules::{Merge, Pieces, Rules, Ties};
+use super::rules::{Merge, Rules, Ties};
 use super::spread;
 use super::standing::{rules, scores_key};
 use super::update::give;
@@ -25,7 +25,7 @@ pub(crate) fn evaluate(edit: &mut Edit<'_>, spec: &Spec, write: fn(&mut Edit<'_>
         _ => None,
     };
     match rules {
-        Some(rules) if rules.pieces != Pieces::One => Err(spread::refusal(&rules)),
+        Some(rules) if rules.parts.is_some() => Err(spread::refusal(&rules)),
         Some(_) if spec.name == "zadd" => add(edit),
         Some(Rules { merge: Merge::Sum, .. }) => {
             Ok(give(edit, 2)?.scores.pop().map_or(Reply::Null, |score| Reply::Double(score.get())))
@@ -57,7 +57,7 @@ fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
     let mut seasons = BTreeMap::new();
     for name in spec.keys(view.arguments) {
         let Some(rules) = rules(view, name)? else { continue };
-        if rules.pieces != Pieces::One {
+        if rules.parts.is_some() {
             return Err(spread::refusal(&rules));
         }
         if rules.ties == Ties::Time {

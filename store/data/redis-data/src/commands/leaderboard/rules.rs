@@ -11,8 +11,6 @@ use std::fmt::{self, Display, Formatter};
 /// The maximum number of past seasons.
 const KEEP_MAX: u16 = 1000;
 const KEEP_DEFAULT: u16 = 4;
-/// The maximum number of databases of a leaderboard.
-const OVER_MAX: usize = 64;
 /// The number of parts of a leaderboard, unless `PARTS` says otherwise. Each rank needs an answer from all of them.
 const PARTS_DEFAULT: u16 = 16;
 
@@ -48,25 +46,6 @@ const MERGES: [(&str, Merge); 4] =
 const BESTS: [(&str, Best); 2] = [("highest", Best::Highest), ("lowest", Best::Lowest)];
 const TIES: [(&str, Ties); 2] = [("member", Ties::Member), ("time", Ties::Time)];
 
-/// Where the players are.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Pieces {
-    /// All under the leaderboard's own name.
-    One,
-    /// Distributed among these databases.
-    Databases(Vec<u16>),
-    /// Distributed among this many parts of the keyspace.
-    Parts(u16),
-}
-
-impl Pieces {
-    /// The numbers of the databases, comma-separated.
-    pub(super) fn databases(&self) -> String {
-        let Pieces::Databases(numbers) = self else { return String::new() };
-        numbers.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
-    }
-}
-
 /// A leaderboard's rules.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Rules {
@@ -76,7 +55,8 @@ pub(super) struct Rules {
     pub(super) period: Period,
     /// The number of past seasons that are kept.
     pub(super) keep: u16,
-    pub(super) pieces: Pieces,
+    /// Among how many parts the players are distributed. `None`: all are under the name of the leaderboard.
+    pub(super) parts: Option<u16>,
 }
 
 /// Finds a value by its name.
@@ -118,23 +98,11 @@ impl Ties {
     }
 }
 
-/// Parses comma-separated numbers.
-pub(super) fn databases(text: &[u8]) -> Result<Vec<u16>, Failure> {
-    let refusal = || Failure::fixed("ERR OVER must be 2 to 64 different database numbers, comma-separated");
-    let number = |text| parse_integer(text).and_then(|number| u16::try_from(number).ok());
-    let numbers: Option<Vec<u16>> = text.split(|byte| *byte == b',').map(number).collect();
-    let numbers = numbers.ok_or_else(refusal)?;
-    let is_new = |at: usize| !numbers[..at].contains(&numbers[at]);
-    let is_fine = (2..=OVER_MAX).contains(&numbers.len()) && (0..numbers.len()).all(is_new);
-    if is_fine { Ok(numbers) } else { Err(refusal()) }
-}
-
 impl Rules {
     /// Parses options with their values.
     pub(super) fn parse<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<Rules, Failure> {
         let (merge, ties, period) = (Merge::Last, Ties::Member, Period::Ever);
-        let (best, keep, pieces) = (Best::Highest, KEEP_DEFAULT, Pieces::One);
-        let mut rules = Rules { merge, best, ties, period, keep, pieces };
+        let mut rules = Rules { merge, best: Best::Highest, ties, period, keep: KEEP_DEFAULT, parts: None };
         let mut best = None;
         while let Some(option) = words.next() {
             let value = words.next().ok_or(Failure::SYNTAX)?;
@@ -151,18 +119,16 @@ impl Rules {
                     let refusal = Failure::fixed("ERR KEEP must be a number of seasons from 0 to 1000");
                     rules.keep = keep.filter(|keep| *keep <= KEEP_MAX).ok_or(refusal)?;
                 }
-                () if is("over") => rules.pieces = Pieces::Databases(databases(value)?),
                 () if is("parts") => {
                     let parts = parse_integer(value).and_then(|parts| u16::try_from(parts).ok());
                     let refusal = Failure::fixed("ERR PARTS must be a number from 2 to 128");
-                    rules.pieces =
-                        Pieces::Parts(parts.filter(|parts| (2..=PLACES).contains(parts)).ok_or(refusal)?);
+                    rules.parts = Some(parts.filter(|parts| (2..=PLACES).contains(parts)).ok_or(refusal)?);
                 }
                 () => return Err(Failure::SYNTAX),
             }
         }
-        if rules.pieces != Pieces::One && rules.ties == Ties::Time {
-            return Err(Failure::fixed("ERR a leaderboard with OVER or PARTS must have TIES member"));
+        if rules.parts.is_some() && rules.ties == Ties::Time {
+            return Err(Failure::fixed("ERR a leaderboard with PARTS must have TIES member"));
         }
         if rules.period == Period::Ever {
             rules.keep = 0;
@@ -170,23 +136,21 @@ impl Rules {
         rules.best = best.unwrap_or(if rules.merge == Merge::Min { Best::Lowest } else { Best::Highest });
         Ok(rules)
     }
-}
 
-impl Rules {
     /// The rules in `LB.CREATE name`. `may_scatter`: the keyspace has parts, and keys that begin with this name can be
     /// in any of them.
     pub(super) fn declared(name: &[u8], options: &[Bytes], may_scatter: bool) -> Result<Rules, Failure> {
         let rules = Rules::parse(options.iter().map(|word| &word[..]))?;
-        match (&rules.pieces, may_scatter) {
-            (Pieces::One, true) if rules.ties == Ties::Member && !name.contains(&b'{') => {
-                Ok(Rules { pieces: Pieces::Parts(PARTS_DEFAULT), ..rules })
+        match (rules.parts, may_scatter) {
+            (None, true) if rules.ties == Ties::Member && !name.contains(&b'{') => {
+                Ok(Rules { parts: Some(PARTS_DEFAULT), ..rules })
             }
-            (Pieces::One | Pieces::Databases(_), true) => Err(Failure::made(format!(
-                "ERR this keyspace has parts, and with TIES time, OVER or braces in its name, a leaderboard must be in one of \
+            (None, true) => Err(Failure::made(format!(
+                "ERR this keyspace has parts, and with TIES time or braces in its name, a leaderboard must be in one of \
                  them: call it '{{{}}}'",
                 String::from_utf8_lossy(name).replace(['{', '}'], "")
             ))),
-            (Pieces::Parts(_), _) if name.contains(&b'{') => {
+            (Some(_), _) if name.contains(&b'{') => {
                 Err(Failure::fixed("ERR a leaderboard with PARTS needs a name without {"))
             }
             _ => Ok(rules),
@@ -202,11 +166,7 @@ impl Display for Rules {
         if self.period != Period::Ever {
             write!(f, " SEASON {} KEEP {}", self.period.text(), self.keep)?;
         }
-        match &self.pieces {
-            Pieces::One => Ok(()),
-            Pieces::Databases(_) => write!(f, " OVER {}", self.pieces.databases()),
-            Pieces::Parts(count) => write!(f, " PARTS {count}"),
-        }
+        self.parts.map_or(Ok(()), |count| write!(f, " PARTS {count}"))
     }
 }
 
@@ -229,7 +189,7 @@ mod tests {
         check("merge min", "MERGE min BEST lowest TIES member");
         check("BEST highest MERGE min", "MERGE min BEST highest TIES member");
         check("SEASON week TIES time MERGE max", "MERGE max BEST highest TIES time SEASON week KEEP 4");
-        check("OVER 1,2 KEEP 3", "MERGE last BEST highest TIES member OVER 1,2");
+        check("KEEP 3", "MERGE last BEST highest TIES member");
         check("PARTS 128", "MERGE last BEST highest TIES member PARTS 128");
     }
 
@@ -243,10 +203,7 @@ mod tests {
             "SEASON year",
             "KEEP 1001",
             "KEEP -1",
-            "OVER 1",
-            "OVER 1,1",
-            "OVER 1,x",
-            "OVER 1,2 TIES time",
+            "OVER 1,2",
             "PARTS 1",
             "PARTS 129",
             "PARTS 2 TIES time",

@@ -3,7 +3,7 @@
 //! The best player has rank 1. If ties are broken by time, the members of the sorted set have the time as prefix, so
 //! that they are sorted correctly. A separate hash contains the time for each player.
 
-use super::rules::{Best, Pieces, Rules, Ties};
+use super::rules::{Best, Rules, Ties};
 use super::season::Season;
 use super::spread;
 use crate::context::View;
@@ -34,7 +34,7 @@ pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failur
     check_name(key)?;
     view.budget().note_steps(text.len() as u64);
     let rules = Rules::parse(text.split(|byte| *byte == b' '))?;
-    if rules.pieces == Pieces::One && view.dataset.scope().may_scatter(key) {
+    if rules.parts.is_none() && view.dataset.scope().may_scatter(key) {
         return Err(Failure::fixed(
             "ERR this leaderboard comes from a keyspace without parts, and its scores are in other parts: read them \
              with ZRANGE from the keys that begin with its name and @, delete its name, and create it again",
@@ -84,7 +84,7 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
             Failure::fixed("ERR no such leaderboard: create it with LB.CREATE")
         });
     };
-    if rules.pieces == Pieces::One { Ok(rules) } else { Err(spread::refusal(&rules)) }
+    if rules.parts.is_none() { Ok(rules) } else { Err(spread::refusal(&rules)) }
 }
 
 /// The key of a season's scores.

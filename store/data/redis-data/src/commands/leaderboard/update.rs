@@ -1,6 +1,6 @@
 //! Creates leaderboards, and adds scores.
 
-use super::rules::{Pieces, Rules, Ties};
+use super::rules::{Rules, Ties};
 use super::season::Period;
 use super::spread;
 use super::standing::{RULES_FIELD, Standing, check_name, declared, moment, rules, scores_key, times_key};
@@ -48,15 +48,12 @@ pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
     let name = edit.argument(1).clone();
     check_name(&name)?;
     let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
-    if matches!(&wanted.pieces, Pieces::Databases(numbers) if numbers.contains(&edit.database)) {
-        return Err(Failure::fixed("ERR OVER must not include the leaderboard's own database"));
-    }
     let found = rules(&edit.view(), &name)?;
     if let Some(found) = &found {
         let options = edit.arguments[2..].iter().step_by(2);
-        if !options.clone().any(|option| is(option, "over") || is(option, "parts")) {
+        if !options.clone().any(|option| is(option, "parts")) {
             // A leaderboard from a backup can have been created in a keyspace with parts, or without.
-            wanted.pieces = found.pieces.clone();
+            wanted.parts = found.parts;
         }
         if (Rules { keep: wanted.keep, ..found.clone() }) != wanted {
             return Err(Failure::made(format!(
@@ -73,9 +70,9 @@ pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
         let pairs = vec![(Bytes::from_static(RULES_FIELD), wanted.to_string().into())];
         edit.make(Change::PutFields { key: name, pairs });
     }
-    // An earlier command may have created only some pieces, so the front end creates them again.
-    let has_pieces = found.is_some() && wanted.pieces != Pieces::One;
-    Ok(if has_pieces { spread::refusal(&wanted).into() } else { Reply::OK })
+    // An earlier command may have created only some parts, so the front end creates them again.
+    let has_parts = found.is_some() && wanted.parts.is_some();
+    Ok(if has_parts { spread::refusal(&wanted).into() } else { Reply::OK })
 }
 
 /// Checks that the keys for the scores of a new leaderboard do not exist.
