@@ -51,8 +51,8 @@ impl RequestTrace {
 
 impl Drop for RequestTrace {
     fn drop(&mut self) {
-        let times = (self.started, Instant::now());
-        let mut span = self.tracer.span(self.context, self.parent, self.method.path(), times);
+        let (start, end) = (self.started, Instant::now());
+        let mut span = self.tracer.span(self.context, self.parent, self.method.path(), start, end);
         span.answers_call = true;
         span.attributes = vec![
             ("rpc.system", SpanValue::Text("grpc".to_owned())),

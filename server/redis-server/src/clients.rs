@@ -94,7 +94,8 @@ impl Clients {
         self: &Arc<Self>,
         address: SocketAddr,
         local_address: SocketAddr,
-        (max, now): (usize, Instant),
+        max: usize,
+        now: Instant,
     ) -> Option<Entry> {
         let mut list = self.list.hold();
         if list.open.len() >= max {
@@ -193,7 +194,7 @@ mod tests {
     fn silent_connections_make_room() {
         let clients = Arc::new(Clients::default());
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-        let enter = |now| clients.enter(address, address, (2, now));
+        let enter = |now| clients.enter(address, address, 2, now);
         let (soon, later) = (Instant::now(), Instant::now() + SILENCE + Duration::from_secs(1));
         let (speaking, silent) = (enter(soon).expect("room"), enter(soon).expect("room"));
         speaking.connected.seen().traffic.received_len_bytes = 1;

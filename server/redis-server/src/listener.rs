@@ -94,7 +94,7 @@ pub async fn serve<S: Store>(
 fn admit<S: Store>(socket: TcpStream, port: &Arc<Port>, store: &S, threads: &Threads) -> io::Result<()> {
     let clients_max = port.changeable.clients_max.load(Ordering::Relaxed);
     let Some(entry) =
-        port.clients.enter(socket.peer_addr()?, socket.local_addr()?, (clients_max, Instant::now()))
+        port.clients.enter(socket.peer_addr()?, socket.local_addr()?, clients_max, Instant::now())
     else {
         // This short message fits into the socket's buffer, or is lost.
         let _ = socket.try_write(b"-ERR max number of clients reached\r\n");

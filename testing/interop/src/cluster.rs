@@ -81,13 +81,7 @@ impl Cluster {
     }
 
     /// Starts a node that joins the others, once it is added to their member list with this address.
-    pub fn add(
-        &mut self,
-        launcher: &Launcher,
-        dir: &Path,
-        (name, address): (&str, &str),
-        arguments: &[String],
-    ) {
+    pub fn add(&mut self, launcher: &Launcher, dir: &Path, name: &str, address: &str, arguments: &[String]) {
         let own =
             ["--cluster".to_owned(), format!("{name}={address}"), "--join".to_owned(), self.peers.join(",")];
         self.spawn(launcher, dir, name, &[&own[..], arguments].concat());

@@ -40,7 +40,7 @@ pub(crate) async fn dump(
         return divided(keyspace, scratch, is_wanted).await;
     }
     let rows = keyspace.redis_snapshot().await.map_err(DumpError::Data)?;
-    blocking(move || export_redis((&*rows, wall_clock_ahead_ms(&*rows)?), unix_now(), &scratch, &is_wanted))
+    blocking(move || export_redis(&*rows, wall_clock_ahead_ms(&*rows)?, unix_now(), &scratch, &is_wanted))
         .await
 }
 
@@ -54,8 +54,7 @@ async fn divided(
     let mut export = blocking(move || PartsExport::new(unix_now(), &scratch)).await?;
     for part in parts.into_iter().rev() {
         let (rows, is_wanted) = (part.rows().await?, is_wanted.clone());
-        let add =
-            move || export.add_part((&*rows, wall_clock_ahead_ms(&*rows)?), &is_wanted).map(|()| export);
+        let add = move || export.add_part(&*rows, wall_clock_ahead_ms(&*rows)?, &is_wanted).map(|()| export);
         export = blocking(add).await?;
     }
     blocking(move || export.finish()).await

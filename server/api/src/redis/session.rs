@@ -103,7 +103,7 @@ impl RedisSession {
         if max_staleness.is_some() && !level.has_leader() {
             return Err(CommandFailure::StalenessUnknown);
         }
-        let explain = |failure| explain(failure, keyspace, (is_read, max_staleness), may_be_ahead);
+        let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
         let waiting = request.waiting().filter(|_| level.has_leader());
         let may_wait = waiting.is_some();
         let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
@@ -403,7 +403,8 @@ impl Session for RedisSession {
 fn explain(
     failure: RequestFailure,
     keyspace: &Keyspace,
-    (is_read, requested): (bool, Option<Duration>),
+    is_read: bool,
+    requested: Option<Duration>,
     may_be_ahead: bool,
 ) -> CommandFailure {
     let max_staleness = requested.or(keyspace.max_staleness().filter(|_| is_read));

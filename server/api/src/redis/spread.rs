@@ -170,7 +170,8 @@ impl<D: Databases> ScatterGather<'_, D> {
     /// group of arguments. Returns the replies with the positions of their groups.
     async fn ask_owners(
         &mut self,
-        (name, options): (&'static str, &[Bytes]),
+        name: &'static str,
+        options: &[Bytes],
         groups: &[&[Bytes]],
         player_of: fn(&[Bytes]) -> &Bytes,
     ) -> Gathered<Vec<(Vec<usize>, Reply)>> {
@@ -193,7 +194,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         let rest = self.rest(2);
         let (once, pairs) = rest.split_at(if rest[0].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
         let pairs: Vec<&[Bytes]> = pairs.chunks(2).collect();
-        let answers = self.ask_owners(("lb.add", once), &pairs, |pair| &pair[1]).await?;
+        let answers = self.ask_owners("lb.add", once, &pairs, |pair| &pair[1]).await?;
         let mut scores = vec![Reply::Null; pairs.len()];
         for (places, reply) in answers {
             places.into_iter().zip(items(reply)).for_each(|(place, score)| scores[place] = score);
@@ -204,7 +205,7 @@ impl<D: Databases> ScatterGather<'_, D> {
     async fn take_out(&mut self) -> Gathered<Reply> {
         let rest = self.rest(2);
         let players: Vec<&[Bytes]> = rest.chunks(1).collect();
-        let answers = self.ask_owners(("lb.rem", &[]), &players, |player| &player[0]).await?;
+        let answers = self.ask_owners("lb.rem", &[], &players, |player| &player[0]).await?;
         Ok(Reply::count(answers.iter().map(|(_, reply)| count(reply)).sum()))
     }
 

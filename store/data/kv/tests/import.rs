@@ -95,7 +95,7 @@ proptest! {
     }
 }
 
-fn put(key: &str, (create, changed): (i64, i64), version: i64) -> Record {
+fn put(key: &str, create: i64, changed: i64, version: i64) -> Record {
     Record::Put(KeyValue {
         key: bytes(key),
         value: bytes("v"),
@@ -116,21 +116,21 @@ fn inconsistent_records_are_rejected() {
         let refused = import(records, compacted).unwrap_err();
         assert!(matches!(refused, ImportError::Record { .. }), "{refused}");
     };
-    check(&[put("a", (3, 3), 1), put("b", (2, 2), 1)], 0);
-    check(&[put("a", (2, 2), 1), put("a", (2, 2), 2)], 0);
-    check(&[put("a", (2, 2), 1), put("a", (2, 3), 3)], 0);
-    check(&[put("a", (2, 2), 1), put("a", (3, 3), 1)], 0);
-    check(&[put("a", (1, 2), 1)], 0);
-    check(&[put("a", (3, 2), 1)], 0);
-    check(&[put("", (2, 2), 1)], 0);
-    check(&[put("a", (0, 0), 1)], 0);
+    check(&[put("a", 3, 3, 1), put("b", 2, 2, 1)], 0);
+    check(&[put("a", 2, 2, 1), put("a", 2, 2, 2)], 0);
+    check(&[put("a", 2, 2, 1), put("a", 2, 3, 3)], 0);
+    check(&[put("a", 2, 2, 1), put("a", 3, 3, 1)], 0);
+    check(&[put("a", 1, 2, 1)], 0);
+    check(&[put("a", 3, 2, 1)], 0);
+    check(&[put("", 2, 2, 1)], 0);
+    check(&[put("a", 0, 0, 1)], 0);
     check(&[delete("a", 2)], 0);
 }
 
 #[test]
 fn rows_that_a_compaction_has_not_deleted_yet_have_no_effect() {
     let left_over =
-        [put("a", (2, 2), 1), put("b", (3, 3), 1), put("a", (2, 4), 2), delete("b", 5), put("c", (6, 6), 1)];
+        [put("a", 2, 2, 1), put("b", 3, 3, 1), put("a", 2, 4, 2), delete("b", 5), put("c", 6, 6, 1)];
     let view = import(&left_over, 5).unwrap().finish(LAST, TERM).unwrap().view();
     verify(&view).unwrap();
     let keys: Vec<_> = pairs_at(&view, 5).into_iter().map(|pair| (pair.key, pair.version)).collect();
@@ -143,7 +143,7 @@ fn rows_that_a_compaction_has_not_deleted_yet_have_no_effect() {
 
 #[test]
 fn imported_leases_keep_their_remaining_time() {
-    let held = |key: &str, id| match put(key, (2, 2), 1) {
+    let held = |key: &str, id| match put(key, 2, 2, 1) {
         Record::Put(pair) => Record::Put(KeyValue { lease: Some(LeaseId(id)), ..pair }),
         deleted => deleted,
     };

@@ -95,7 +95,7 @@ impl Ranking {
             let old = self.slab.score(slot);
             black_box(self.tree.read_ahead(&[old.key(), score.key()], &mut [0; 2]));
         }
-        self.set((hash, found), member, score)
+        self.set(hash, found, member, score)
     }
 
     /// Adds a new member to slab and index; the caller adds it to the tree.
@@ -107,7 +107,7 @@ impl Ranking {
     }
 
     /// Sets the score of a member that was already looked up in the index.
-    fn set(&mut self, (hash, found): (u64, Option<Slot>), member: &[u8], score: Score) -> Option<Score> {
+    fn set(&mut self, hash: u64, found: Option<Slot>, member: &[u8], score: Score) -> Option<Score> {
         let Some(slot) = found else {
             let slot = self.take_in(hash, member, score);
             self.tree.insert(&self.slab, Item { key: score.key(), member }, slot);

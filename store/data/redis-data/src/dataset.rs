@@ -99,7 +99,7 @@ impl Dataset {
     ///
     /// # Errors
     /// As [`Dataset::load`].
-    pub fn load_piece(tables: &dyn Read, (number, pieces): (u64, u64)) -> Result<Dataset, TableError> {
+    pub fn load_piece(tables: &dyn Read, number: u64, pieces: u64) -> Result<Dataset, TableError> {
         Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Piece { number, pieces })?, 1)))
     }
 

@@ -66,7 +66,8 @@ impl Dataset {
     /// If a command's database does not exist, or recording is off.
     pub fn dry_run(
         &mut self,
-        (now, seed): (UnixMs, u64),
+        now: UnixMs,
+        seed: u64,
         state: &[Command],
         commands: &[Command],
         len_max_bytes: usize,

@@ -43,7 +43,7 @@ pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<S
     script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    Ok(script::run(edit, (seeds, rules), |interpreter, host| interpreter.call(name, &call, host)))
+    Ok(script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host)))
 }
 
 /// `FUNCTION`: loads, lists and removes libraries.

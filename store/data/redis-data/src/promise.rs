@@ -92,13 +92,13 @@ impl Dataset {
             return matches!(command.spec.run, Run::Write(_))
                 || reads_all && self.state().promises().write_any();
         }
-        keys.any(|key| self.is_locked((command.database, key), writes, now))
+        keys.any(|key| self.is_locked(command.database, key, writes, now))
     }
 
     /// Whether a promise locks this key for readers, or at least for those that write it. Who sees that a key has
     /// expired comes after everybody who has seen it before. So from then on, readers wait, too.
     #[must_use]
-    pub fn is_locked(&self, (database, key): (u16, &Bytes), writes: bool, now: UnixMs) -> bool {
+    pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
         let lock = self.state().promises().lock(key);
         bug!(LockedKeyExpires, return lock.is_some_and(|lock| lock.is_written || writes));
         lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))

@@ -64,7 +64,8 @@ impl Edit<'_> {
         &mut self,
         key: &Bytes,
         len: usize,
-        (offset, count): (usize, usize),
+        offset: usize,
+        count: usize,
     ) -> Result<usize, Failure> {
         let end = offset.checked_add(count).ok_or(Failure::TOO_LONG)?;
         if end > VALUE_LEN_MAX_BYTES {

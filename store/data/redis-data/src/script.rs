@@ -94,10 +94,10 @@ const ONLY_FOR_CLIENTS: [&str; 12] = [
 /// Executes a command for scripts.
 pub(crate) fn evaluate(edit: &mut Edit<'_>, kind: Kind, shortage: Option<Shortage>) -> Answer {
     match kind {
-        Kind::Text { only_reads } => run_one(edit, (only_reads, shortage), load),
+        Kind::Text { only_reads } => run_one(edit, only_reads, shortage, load),
         // Redis finds this before other mistakes.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
-        Kind::Name { only_reads } => run_one(edit, (only_reads, shortage), |dataset, name| {
+        Kind::Name { only_reads } => run_one(edit, only_reads, shortage, |dataset, name| {
             dataset.interpreter().scripts.find(name).ok_or(NO_SCRIPT.into())
         }),
         Kind::Cache => manage(edit),
@@ -128,7 +128,8 @@ fn load(dataset: &mut Dataset, text: &Bytes) -> Result<Script, Reply> {
 /// Runs the script that `script_of` finds with the first argument.
 fn run_one(
     edit: &mut Edit<'_>,
-    (must_only_read, shortage): (bool, Option<Shortage>),
+    must_only_read: bool,
+    shortage: Option<Shortage>,
     script_of: ScriptOf,
 ) -> Answer {
     let (text, rest) = (edit.argument(1), &edit.arguments[3..]);
@@ -150,7 +151,7 @@ fn run_one(
     charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    Ok(run(edit, (seeds, rules), |interpreter, host| interpreter.scripts.run(&script, &call, host)))
+    Ok(run(edit, seeds, rules, |interpreter, host| interpreter.scripts.run(&script, &call, host)))
 }
 
 /// Charges the start of a script. The interpreter copies its arguments.
@@ -171,7 +172,8 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
 /// Runs a script with `work`, and undoes all its changes if it was stopped or needs keys of other parts.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
-    (seeds, rules): (Rng, Rules),
+    seeds: Rng,
+    rules: Rules,
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
 ) -> Reply {
     let result = edit.atomically(|edit| {

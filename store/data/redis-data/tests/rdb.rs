@@ -46,7 +46,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         flipped in any::<prop::sample::Index>(),
     ) {
-        let mut writer = Writer::new(Vec::new(), ("tool", "1")).unwrap();
+        let mut writer = Writer::new(Vec::new(), "tool", "1").unwrap();
         writer.database(database, values.len() as u64, 0).unwrap();
         let mut expect = Vec::new();
         for (number, ((kind, parts), expires_at_ms)) in values.into_iter().enumerate() {

@@ -253,7 +253,7 @@ fn a_dataset_can_be_loaded_in_pieces() {
     };
     let mut all = BTreeMap::new();
     for number in 0..4 {
-        let piece = sizes(&Dataset::load_piece(&tables, (number, 4)).unwrap());
+        let piece = sizes(&Dataset::load_piece(&tables, number, 4).unwrap());
         assert!((20..90).contains(&piece.len()), "{}", piece.len());
         all.extend(piece);
     }

@@ -26,7 +26,8 @@ const KEYS_PER_LOOK: usize = 1024;
 /// # Errors
 /// [`ExportError`].
 pub fn export_redis(
-    (rows, ahead_ms): (&dyn Snapshot, i64),
+    rows: &dyn Snapshot,
+    ahead_ms: i64,
     now: UnixMs,
     scratch: &Path,
     is_wanted: &dyn Fn() -> bool,
@@ -34,7 +35,7 @@ pub fn export_redis(
     let mut writer = begin_file(scratch)?;
     let pieces = Dataset::pieces(rows)?;
     for number in 0..pieces {
-        let piece = Dataset::load_piece(rows, (number, pieces))?;
+        let piece = Dataset::load_piece(rows, number, pieces)?;
         write_functions(&mut writer, &piece)?;
         write_dataset(&mut writer, &piece, now, ahead_ms, is_wanted)?;
     }
@@ -65,10 +66,11 @@ impl PartsExport {
     /// As above.
     pub fn add_part(
         &mut self,
-        (rows, ahead_ms): (&dyn Snapshot, i64),
+        rows: &dyn Snapshot,
+        ahead_ms: i64,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ExportError> {
-        let mut part = Dataset::load_piece(rows, (0, 1))?;
+        let mut part = Dataset::load_piece(rows, 0, 1)?;
         // All parts have the same functions.
         if self.decided.is_none() {
             write_functions(&mut self.writer, &part)?;
@@ -145,7 +147,7 @@ impl MergedExport {
 
 fn begin_file(scratch: &Path) -> io::Result<Writer<BufWriter<File>>> {
     let out = BufWriter::with_capacity(BUFFER_LEN_BYTES, tempfile::tempfile_in(scratch)?);
-    Writer::new(out, ("quorate-ver", env!("CARGO_PKG_VERSION")))
+    Writer::new(out, "quorate-ver", env!("CARGO_PKG_VERSION"))
 }
 
 fn end_file(writer: Writer<BufWriter<File>>) -> Result<Exported, ExportError> {

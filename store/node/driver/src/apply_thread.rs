@@ -316,7 +316,7 @@ impl Applier {
         let started_at = self.clock.instant(started_at).max(sent_at);
         for parent in parents {
             let context = tracer.child(*parent);
-            let mut span = tracer.span(context, Some(parent.span), "apply", (sent_at, now));
+            let mut span = tracer.span(context, Some(parent.span), "apply", sent_at, now);
             span.attributes = vec![("quorate.queue_us", micros(started_at - sent_at))];
             tracer.end(span);
         }

@@ -66,7 +66,8 @@ impl BusyLeader {
         group: GroupId,
         jobs: Arc<Jobs>,
         inbox: Inbox,
-        (clock, shared): (Clock, Arc<NodeShared>),
+        clock: Clock,
+        shared: Arc<NodeShared>,
         steps_max: u64,
     ) -> BusyLeader {
         BusyLeader { group, jobs, inbox, clock, shared, steps_max, running: Mutex::default() }

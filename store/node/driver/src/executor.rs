@@ -80,7 +80,8 @@ impl Executor {
         position: usize,
         core: Node,
         default: Keyspace,
-        (peers, inbox): (Peers, InboxReceiver),
+        peers: Peers,
+        inbox: InboxReceiver,
         disk: DiskThreads,
     ) -> Executor {
         let node = default.node.clone();
@@ -182,7 +183,7 @@ impl Executor {
                 sent_at,
                 ..
             }) => {
-                self.on_wall_clock((sent_at, now), from, unix);
+                self.on_wall_clock(sent_at, now, from, unix);
                 if asks {
                     self.send_time(from, false);
                 }
@@ -322,7 +323,7 @@ impl Executor {
             Effect::ReadLog { group, request } => {
                 self.disk.log.send(LogJob::Read { group, request, reader: self.disk.maintenance.clone() });
             }
-            Effect::Became { group, role, term, leader } => self.on_role(group, role, (term, leader)),
+            Effect::Became { group, role, term, leader } => self.on_role(group, role, term, leader),
             Effect::Ignored { group, from, what } => {
                 let keyspace = self.node.group(group).map(|shared| &*shared.name);
                 tracing::warn!(keyspace, peer = %from, %what, "ignored an invalid message from a peer");
@@ -343,7 +344,7 @@ impl Executor {
         }
     }
 
-    fn on_role(&mut self, group: GroupId, role: Role, (term, leader): (Term, Option<NodeId>)) {
+    fn on_role(&mut self, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
         let leads = role == Role::Leader;
         if let Some(shared) = self.node.group(group) {
             tracing::info!(keyspace = shared.name, group = group.0, ?role, %term, leader = ?leader, "role");
@@ -384,9 +385,9 @@ impl Executor {
     }
 
     /// Another member has sent its time, which arrived `now`.
-    fn on_wall_clock(&self, (sent_at, now): (Time, Time), from: NodeId, unix: UnixMs) {
+    fn on_wall_clock(&self, sent_at: Time, now: Time, from: NodeId, unix: UnixMs) {
         let shared = &self.node.shared;
-        shared.wall_clocks().on_time((sent_at, now), from, unix);
+        shared.wall_clocks().on_time(sent_at, now, from, unix);
         let round_trip_us = u64::try_from(now.since(sent_at).as_micros()).unwrap_or(u64::MAX).max(1);
         shared.meters.traffic.with(from).round_trip_us.store(round_trip_us, Ordering::Relaxed);
     }

@@ -159,7 +159,7 @@ impl ExecutorThread {
                 }
                 let (clock, runs_commands) = (default_keyspace.node.clock, node.replicas().next().is_some());
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
-                let running = Executor::new(position, node, default_keyspace, (peers, receiver), disk);
+                let running = Executor::new(position, node, default_keyspace, peers, receiver, disk);
                 executor.run(running, clock, runs_commands).await;
             });
         })

@@ -40,9 +40,11 @@ pub(crate) struct HandleInner {
 impl HandleInner {
     pub fn new(
         config: NodeConfig,
-        (cluster, me): (ClusterId, NodeId),
+        cluster: ClusterId,
+        me: NodeId,
         roster: Arc<Roster>,
-        (clock, shared): (Clock, Arc<NodeShared>),
+        clock: Clock,
+        shared: Arc<NodeShared>,
         shards: Vec<ShardParts>,
     ) -> HandleInner {
         let shards: Vec<Arc<ShardParts>> = shards.into_iter().map(Arc::new).collect();

@@ -293,7 +293,7 @@ impl Keyspace {
     ) {
         if let (Some(tracer), Some((context, start))) = (&self.node.shared.tracer, begun) {
             let parent = options.trace.map(|parent| parent.span);
-            let span = tracer.span(context, parent, name, (start, Instant::now()));
+            let span = tracer.span(context, parent, name, start, Instant::now());
             tracer.end(Span { error: error.map(|error| error.to_string()), ..span });
         }
     }

@@ -272,7 +272,7 @@ fn write_batch(
         let ended = Instant::now();
         shared.meters.log_sync.note(ended - started);
         shared.meters.pressure.sync_ended(ended - started);
-        record_spans(shared, &all_traced, (started, ended), appends);
+        record_spans(shared, &all_traced, started, ended, appends);
         shared.log_syncs.fetch_add(1, Ordering::Relaxed);
         shared.log_len_bytes.store(appended_len_bytes, Ordering::Relaxed);
     }
@@ -300,23 +300,18 @@ fn write_batch(
 }
 
 /// Records the spans of durable entries.
-fn record_spans(
-    shared: &NodeShared,
-    all: &[TracedAppend],
-    (started, ended): (Instant, Instant),
-    appends: usize,
-) {
+fn record_spans(shared: &NodeShared, all: &[TracedAppend], started: Instant, ended: Instant, appends: usize) {
     let Some(tracer) = &shared.tracer else { return };
     for TracedAppend { sent_at, contexts } in all {
         for parent in contexts {
             let context = tracer.child(*parent);
-            let mut span = tracer.span(context, Some(parent.span), "log write", (*sent_at, ended));
+            let mut span = tracer.span(context, Some(parent.span), "log write", *sent_at, ended);
             span.attributes = vec![
                 ("quorate.queue_us", micros(started.saturating_duration_since(*sent_at))),
                 ("quorate.appends_per_sync", SpanValue::Number(appends as u64)),
             ];
             tracer.end(span);
-            let sync = tracer.span(tracer.child(context), Some(context.span), "log sync", (started, ended));
+            let sync = tracer.span(tracer.child(context), Some(context.span), "log sync", started, ended);
             tracer.end(sync);
         }
     }

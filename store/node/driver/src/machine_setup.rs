@@ -36,8 +36,10 @@ impl MachineSetup<'_> {
             Machine::Redis(machine) => {
                 machine.set_up(self.shared.pubsub.clone(), self.config.memory_meter.clone());
                 let steps_max = self.config.script_instructions_max.unwrap_or(STEPS_MAX);
-                let (jobs, inbox, shared) = (jobs.clone(), inbox.clone(), (self.clock, self.shared.clone()));
-                machine.set_supervisor(Arc::new(BusyLeader::new(group, jobs, inbox, shared, steps_max)));
+                let (jobs, inbox, shared) = (jobs.clone(), inbox.clone(), self.shared.clone());
+                machine.set_supervisor(Arc::new(BusyLeader::new(
+                    group, jobs, inbox, self.clock, shared, steps_max,
+                )));
             }
         }
     }

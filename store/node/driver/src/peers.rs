@@ -127,8 +127,8 @@ impl Peers {
 
     fn dial(&self, to: NodeId, addresses: &[String], lane: u8) -> Outgoing {
         let hello = Hello { to, lane: self.hello.lane + lane, ..self.hello.clone() };
-        let traffic = (self.node.shared.meters.traffic.with(to), self.node.clock);
-        Outgoing::start(addresses.to_vec(), hello, self.security.clone(), self.node.roster.clone(), traffic)
+        let (roster, traffic) = (self.node.roster.clone(), self.node.shared.meters.traffic.with(to));
+        Outgoing::start(addresses.to_vec(), hello, self.security.clone(), roster, traffic, self.node.clock)
     }
 
     /// Queues a message. If there is no connection, it is dropped, as the network could have dropped it. A client

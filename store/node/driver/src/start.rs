@@ -93,10 +93,10 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
         .with_replicas(opened.new_replicas());
 
     let setup = MachineSetup { config: &config, clock, shared: shared.clone(), bootstrapper, crash_recovery };
-    let (executors, shards) = place((opened.groups, opened.replicas), listeners, &setup);
+    let (executors, shards) = place(opened.groups, opened.replicas, listeners, &setup);
     let roster = Arc::new(Roster::new(own.me, &own.members, own.is_new).with_options(&config));
     roster.bootstrapping.begin(opened.bootstrap);
-    let node = HandleInner::new(config, (own.cluster, own.me), roster, (clock, shared), shards);
+    let node = HandleInner::new(config, own.cluster, own.me, roster, clock, shared, shards);
     let handle = Handle { inner: Arc::new(node) };
     Running::start(handle, peer_address, executors, opened.log, &security, crash_file)
 }
@@ -128,7 +128,8 @@ fn listen(config: &NodeConfig) -> Result<Vec<TcpListener>, StartError> {
 
 /// Distributes the shards of the node over executors, of which there is at most one per core.
 fn place(
-    (groups, replicas): (Vec<OpenedGroup>, Vec<OpenedReplica>),
+    groups: Vec<OpenedGroup>,
+    replicas: Vec<OpenedReplica>,
     listeners: Vec<TcpListener>,
     setup: &MachineSetup<'_>,
 ) -> (Vec<ExecutorThread>, Vec<ShardParts>) {

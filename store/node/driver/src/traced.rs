@@ -47,7 +47,7 @@ impl TracedRequests {
 
     /// A client's write was taken from the inbox.
     pub fn on_taken(&mut self, now: Time, requested_at: Time, parent: TraceContext) {
-        self.end_step(parent, "queue", (requested_at, now));
+        self.end_step(parent, "queue", requested_at, now);
         // Some of these requests never reach a log, so it does not matter which one is removed.
         while self.waiting.len() >= FOLLOWED_MAX {
             self.waiting.pop_first();
@@ -61,7 +61,7 @@ impl TracedRequests {
         let mut contexts = Vec::new();
         for (entry, parent) in traced(&log.entries) {
             if let Some(taken_at) = self.waiting.remove(&parent.span) {
-                self.end_step(parent, "wait for leader", (taken_at, now));
+                self.end_step(parent, "wait for leader", taken_at, now);
             }
             let context = self.tracer.child(parent);
             contexts.push(context);
@@ -83,8 +83,8 @@ impl TracedRequests {
             let Some(Appended { parent, context, at }) = self.entries.remove(&(group, entry.index)) else {
                 continue;
             };
-            let times = (self.clock.instant(at), self.clock.instant(now));
-            let mut span = self.tracer.span(context, Some(parent.span), "replicate", times);
+            let (start, end) = (self.clock.instant(at), self.clock.instant(now));
+            let mut span = self.tracer.span(context, Some(parent.span), "replicate", start, end);
             span.attributes = vec![
                 ("quorate.log.index", SpanValue::Number(entry.index.0)),
                 ("quorate.log.term", SpanValue::Number(entry.term.0)),
@@ -94,9 +94,9 @@ impl TracedRequests {
         }
     }
 
-    fn end_step(&self, parent: TraceContext, name: &'static str, (start, end): (Time, Time)) {
-        let times = (self.clock.instant(start), self.clock.instant(end));
-        self.tracer.end(self.tracer.span(self.tracer.child(parent), Some(parent.span), name, times));
+    fn end_step(&self, parent: TraceContext, name: &'static str, start: Time, end: Time) {
+        let (start, end) = (self.clock.instant(start), self.clock.instant(end));
+        self.tracer.end(self.tracer.span(self.tracer.child(parent), Some(parent.span), name, start, end));
     }
 }
 

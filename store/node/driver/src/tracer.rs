@@ -132,7 +132,7 @@ impl Tracer {
 
     /// Records a step of `parent` that lasted from `start` until now.
     pub fn step(&self, parent: TraceContext, name: &'static str, start: Instant) {
-        self.end(self.span(self.child(parent), Some(parent.span), name, (start, Instant::now())));
+        self.end(self.span(self.child(parent), Some(parent.span), name, start, Instant::now()));
     }
 
     /// A span of this member with these start and end times.
@@ -142,7 +142,8 @@ impl Tracer {
         context: TraceContext,
         parent: Option<SpanId>,
         name: &'static str,
-        (start, end): (Instant, Instant),
+        start: Instant,
+        end: Instant,
     ) -> Span {
         // Both times come from a single reading of the wall clock. Otherwise, a span could end before it starts.
         let end_unix_ns = unix_ns(end.max(start));
@@ -221,7 +222,7 @@ mod tests {
         assert!(span.start_unix_ns <= span.end_unix_ns);
         let now = Instant::now();
         for _ in 0..100 {
-            let span = tracer.span(context, None, "nothing", (now, now));
+            let span = tracer.span(context, None, "nothing", now, now);
             assert_eq!(span.start_unix_ns, span.end_unix_ns, "both times come from one reading of the clock");
         }
     }

@@ -83,7 +83,7 @@ impl WallClocks {
     }
 
     /// The wall clock of `from` showed `unix` at some moment between `sent_at` and `now`.
-    pub fn on_time(&mut self, (sent_at, now): (Time, Time), from: NodeId, unix: UnixMs) {
+    pub fn on_time(&mut self, sent_at: Time, now: Time, from: NodeId, unix: UnixMs) {
         let round_trip = now.since(sent_at);
         let Some(known) = self.others.get_mut(&from).filter(|_| round_trip <= ROUND_TRIP_MAX) else { return };
         let error_ms = round_trip.as_millis() as i64 / 2 + 1;
@@ -188,7 +188,7 @@ mod tests {
     fn hear(clocks: &mut WallClocks, at_ms: i64, ahead_ms: &[i64]) {
         let at = Time::from_millis(at_ms as u64);
         for (id, ahead_ms) in (2..).zip(&ahead_ms[1..]) {
-            clocks.on_time((at, at), NodeId(id), UnixMs(UNIX_MS + at_ms + ahead_ms));
+            clocks.on_time(at, at, NodeId(id), UnixMs(UNIX_MS + at_ms + ahead_ms));
         }
         clocks.common(at, UnixMs(UNIX_MS + at_ms + ahead_ms[0]));
     }
@@ -238,8 +238,8 @@ mod tests {
     fn the_message_with_the_shortest_round_trip_counts() {
         let mut clocks = clocks(&[0, 0]);
         let mut hear = |sent_ms: u64, now_ms: u64, unix_ms: i64| {
-            let between = (Time::from_millis(sent_ms), Time::from_millis(now_ms));
-            clocks.on_time(between, NodeId(2), UnixMs(UNIX_MS + unix_ms));
+            let (sent_at, now) = (Time::from_millis(sent_ms), Time::from_millis(now_ms));
+            clocks.on_time(sent_at, now, NodeId(2), UnixMs(UNIX_MS + unix_ms));
             clocks.ahead_ms()[&NodeId(2)]
         };
         assert_eq!(hear(10_500, 10_700, 10_700), 0, "it was sent at the end of this time");

@@ -176,7 +176,7 @@ impl Cluster {
                 if let Some(clocks) = self.clocks.get_mut(&node) {
                     let others = NODES.map(NodeId).into_iter().filter(|id| !self.cut_off.contains(id));
                     let others = others.filter(|_| !self.cut_off.contains(&node));
-                    others.for_each(|id| clocks.on_time((self.now, self.now), id, show(id)));
+                    others.for_each(|id| clocks.on_time(self.now, self.now, id, show(id)));
                     unix = clocks.common(self.now, show(node));
                 }
                 self.step(node, Input::Tick { unix });

@@ -80,7 +80,7 @@ impl Stage<'_> {
                 let listen = FOURTH_ADDRESS.replace(FOURTH, "127.0.0.1");
                 let own = ["--listen-client", &client, "--listen-peer", &listen];
                 let own = own.iter().map(|argument| (*argument).to_owned()).chain(arguments);
-                cluster.add(self.launcher, &self.data, (FOURTH, FOURTH_ADDRESS), &own.collect::<Vec<_>>());
+                cluster.add(self.launcher, &self.data, FOURTH, FOURTH_ADDRESS, &own.collect::<Vec<_>>());
             }
         }
         Ok(cluster)

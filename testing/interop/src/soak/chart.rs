@@ -28,10 +28,10 @@ pub fn svg(samples: &[Sample], nodes: &[(&str, &str)], events: &[(f64, &str)], l
     {
         let left = LEFT + 165.0 * at as f64;
         svg += &line([(left, 16.0), (left + 20.0, 16.0)], &format!("{style} stroke-width=\"3\""));
-        svg += &text((left + 26.0, 20.0), "start", &label);
+        svg += &text(left + 26.0, 20.0, "start", &label);
     }
     for (at_s, label) in events {
-        svg += &text((x(*at_s), TOP - 6.0), "middle", label);
+        svg += &text(x(*at_s), TOP - 6.0, "middle", label);
     }
     for (metric, about) in METRICS.iter().enumerate() {
         let bottom = TOP + PANEL_HEIGHT * (metric + 1) as f64;
@@ -46,7 +46,7 @@ pub fn svg(samples: &[Sample], nodes: &[(&str, &str)], events: &[(f64, &str)], l
             &format!("<text x=\"{LEFT}\" y=\"{}\" font-weight=\"bold\">{}</text>\n", top - 8.0, about.title);
         for value in (0..=steps as u32).map(|at| f64::from(at) * step) {
             svg += &line([(LEFT, y(value)), (RIGHT, y(value))], "stroke=\"#ddd\"");
-            svg += &text((LEFT - 8.0, y(value) + 4.0), "end", &value.to_string());
+            svg += &text(LEFT - 8.0, y(value) + 4.0, "end", &value.to_string());
         }
         for (at_s, _) in events {
             svg += &line([(x(*at_s), top), (x(*at_s), bottom)], "stroke=\"#999\" stroke-dasharray=\"2 3\"");
@@ -61,9 +61,9 @@ pub fn svg(samples: &[Sample], nodes: &[(&str, &str)], events: &[(f64, &str)], l
         }
     }
     for minute in (0..=(length_s / 60.0) as usize).step_by(round_up(length_s / 600.0) as usize) {
-        svg += &text((x(minute as f64 * 60.0), BOTTOM + 18.0), "middle", &minute.to_string());
+        svg += &text(x(minute as f64 * 60.0), BOTTOM + 18.0, "middle", &minute.to_string());
     }
-    svg + &text(((LEFT + RIGHT) / 2.0, BOTTOM + 35.0), "middle", "minutes") + "</svg>\n"
+    svg + &text((LEFT + RIGHT) / 2.0, BOTTOM + 35.0, "middle", "minutes") + "</svg>\n"
 }
 
 /// The next of 1, 2, 5, 10, 20, 50, …
@@ -81,6 +81,6 @@ fn line(points: impl IntoIterator<Item = (f64, f64)>, style: &str) -> String {
     format!("<polyline points=\"{}\" fill=\"none\" {style}/>\n", points.join(" "))
 }
 
-fn text((x, y): (f64, f64), anchor: &str, text: &str) -> String {
+fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
     format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" fill=\"#555\">{text}</text>\n")
 }

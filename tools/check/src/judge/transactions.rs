@@ -66,7 +66,7 @@ impl Scope<'_> {
     fn reduced(&self, level: Option<Level>, violation: &Violation, budget: &Budget<'_>) -> Option<Violation> {
         let part = project(self.history, &violation.ops);
         let find = |part: &History, quoted: &History| {
-            find(level, violation.anomaly, self.kind, (part, quoted), budget)
+            find(level, violation.anomaly, self.kind, part, quoted, budget)
         };
         find(&part, &part)?;
         let all: Vec<OpId> = part.iter().map(|(id, _)| id).collect();
@@ -85,7 +85,8 @@ fn find(
     level: Option<Level>,
     anomaly: &str,
     kind: Kind,
-    (part, quoted): (&History, &History),
+    part: &History,
+    quoted: &History,
     budget: &Budget<'_>,
 ) -> Option<Violation> {
     let txns = txn::parse(part, kind).ok()?;

@@ -28,7 +28,7 @@ fn is_linearizable(kind: Kind, history: &History) -> bool {
     objects.into_iter().all(|object| {
         let items: Vec<_> = items.iter().filter(|item| model.object(item.call) == object).collect();
         let mut states = model.states(&budget).expect("there is no limit");
-        search(&mut *states, &items, (0, 0), &mut rustc_hash::FxHashSet::default())
+        search(&mut *states, &items, 0, 0, &mut rustc_hash::FxHashSet::default())
     })
 }
 
@@ -36,7 +36,8 @@ fn is_linearizable(kind: Kind, history: &History) -> bool {
 fn search(
     states: &mut dyn States,
     items: &[&Item],
-    (done, state): (u128, u32),
+    done: u128,
+    state: u32,
     seen: &mut rustc_hash::FxHashSet<(u128, u32)>,
 ) -> bool {
     if !seen.insert((done, state)) {
@@ -49,7 +50,7 @@ fn search(
     let first_return = open().map(|at| items[at].until).min();
     open().filter(|at| Some(items[*at].from) < first_return).any(|at| {
         let after = states.step(state, items[at].call, items[at].certain).expect("there is no limit");
-        after.is_some_and(|after| search(states, items, (done | 1 << at, after), seen))
+        after.is_some_and(|after| search(states, items, done | 1 << at, after, seen))
     })
 }
 

@@ -45,7 +45,7 @@ impl MergedRegisters {
         Some(MergedRegisters { builder, has_tokens, left_out, open: BTreeMap::new() })
     }
 
-    pub(super) fn invoke(&mut self, (client, node): (u64, u64), call: &ApiCall) {
+    pub(super) fn invoke(&mut self, client: u64, node: u64, call: &ApiCall) {
         let Some(key) = register(call).filter(|key| !self.left_out.contains(key)) else { return };
         let (f, input) = match call {
             ApiCall::Put { value, .. } => ("write", number(*value)),

@@ -235,8 +235,8 @@ impl Process {
         let Operation { node, call, .. } = &turn.operations[operation];
         let words = if turn.trace.keeps() { format!("node {node}: {}", words(call)) } else { String::new() };
         turn.note(self.client, EventKind::Invoked { operation, words });
-        let at = (turn.now, self.knows.position);
-        turn.recorder(self.knows.keyspace).invoke(at, (self.client, *node), call);
+        let now = turn.now;
+        turn.recorder(self.knows.keyspace).invoke(now, self.knows.position, self.client, *node, call);
         if matches!(call, ApiCall::Watch { .. } | ApiCall::WatchProgress) {
             self.begin_watch(operation, turn);
             return;
@@ -356,8 +356,8 @@ impl Process {
 
     fn end(&mut self, end: &End, turn: &mut Turn<'_>) {
         let Running { operation, .. } = self.running.take().expect("a call is pending");
-        let (at, call) = ((turn.now, self.knows.position), &turn.operations[operation].call);
-        turn.recorder(self.knows.keyspace).ended(at, self.client, call, end);
+        let (now, call) = (turn.now, &turn.operations[operation].call);
+        turn.recorder(self.knows.keyspace).ended(now, self.knows.position, self.client, call, end);
         self.free_at = turn.now;
         match end.outcome {
             CallOutcome::Done => turn.tally.done += 1,

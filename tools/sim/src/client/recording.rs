@@ -211,14 +211,9 @@ impl Recorder {
     }
 
     /// Records a call.
-    pub(super) fn invoke(
-        &mut self,
-        (now, position): (Time, LogIndex),
-        (client, node): (u64, u64),
-        call: &ApiCall,
-    ) {
+    pub(super) fn invoke(&mut self, now: Time, position: LogIndex, client: u64, node: u64, call: &ApiCall) {
         if !self.keyspace.has_leader() {
-            return self.merged.iter_mut().for_each(|merged| merged.invoke((client, node), call));
+            return self.merged.iter_mut().for_each(|merged| merged.invoke(client, node, call));
         }
         self.expire(now);
         self.note_written(now, call);
@@ -282,13 +277,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn ended(
-        &mut self,
-        (now, position): (Time, LogIndex),
-        client: u64,
-        call: &ApiCall,
-        end: &End,
-    ) {
+    pub(super) fn ended(&mut self, now: Time, position: LogIndex, client: u64, call: &ApiCall, end: &End) {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.ended(client, end));
         }

@@ -43,7 +43,8 @@ impl Exchange {
     pub fn of(
         seed: u64,
         wish: Option<bool>,
-        (nodes, new_members): (u64, u64),
+        nodes: u64,
+        new_members: u64,
         faulty_us: u64,
     ) -> Option<Exchange> {
         let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
@@ -57,7 +58,7 @@ impl Exchange {
     pub fn draw(&mut self, mut operations: Vec<Operation>) -> Vec<Operation> {
         let mut at_us = self.at_us;
         for (operator, call) in (OPERATOR..).zip(self.changes()) {
-            add_calls(&mut self.rng, self.nodes, self.faulty_us, (at_us, operator, &call), &mut operations);
+            add_calls(&mut self.rng, self.nodes, self.faulty_us, at_us, operator, &call, &mut operations);
             at_us += within(&mut self.rng, PAUSE_US);
         }
         spread(&mut self.rng, self.nodes, self.new_members, self.at_us, operations)

@@ -41,7 +41,9 @@ const DIVISION: u64 = 0x6469_7669_7369_6f6e;
 /// Adds faults that start a node from an old copy of its replicas, in some clusters where the data never moves.
 pub fn add_old_copies(
     seed: u64,
-    (nodes, new_members, faulty_us): (u64, u64, u64),
+    nodes: u64,
+    new_members: u64,
+    faulty_us: u64,
     wished: &BTreeSet<FaultClass>,
     keyspaces: &[LeaderlessSettings],
     mut faults: Vec<Fault>,
@@ -66,8 +68,11 @@ pub fn add_old_copies(
 /// their clients to `calls`.
 pub fn draw(
     seed: u64,
-    (wished, divided): (Option<bool>, Option<bool>),
-    (nodes, new_members, faulty_us): (u64, u64, u64),
+    wished: Option<bool>,
+    divided: Option<bool>,
+    nodes: u64,
+    new_members: u64,
+    faulty_us: u64,
     workloads: &BTreeSet<Workload>,
     calls: &mut Vec<Operation>,
 ) -> Vec<LeaderlessSettings> {

@@ -50,7 +50,8 @@ fn numbers(seed: u64) -> Rng {
 /// Inserts the calls of operators, and moves some of the other calls to new members.
 pub fn draw(
     seed: u64,
-    (nodes, new_members): (u64, u64),
+    nodes: u64,
+    new_members: u64,
     faulty_us: u64,
     mut operations: Vec<Operation>,
 ) -> Vec<Operation> {
@@ -60,7 +61,7 @@ pub fn draw(
     let mut first_us = None;
     for call in changes {
         let operator = OPERATOR + u64::from(rng.chance(1, SECOND_ONE_OF));
-        add_calls(rng, nodes, faulty_us, (at_us, operator, &call), &mut operations);
+        add_calls(rng, nodes, faulty_us, at_us, operator, &call, &mut operations);
         if at_us < faulty_us {
             first_us.get_or_insert(at_us);
         }
@@ -74,7 +75,9 @@ pub fn add_calls(
     rng: &mut Rng,
     nodes: u64,
     faulty_us: u64,
-    (mut at_us, client, call): (u64, u64, &ApiCall),
+    mut at_us: u64,
+    client: u64,
+    call: &ApiCall,
     operations: &mut Vec<Operation>,
 ) {
     for _ in 0..within(rng, TRIES) {
@@ -129,8 +132,10 @@ fn changes(rng: &mut Rng, nodes: u64, new_members: u64) -> Vec<ApiCall> {
 pub fn without_votes(
     seed: u64,
     wish: Option<bool>,
-    (nodes, new_members): (u64, u64),
-    (faulty_us, mut operations): (u64, Vec<Operation>),
+    nodes: u64,
+    new_members: u64,
+    faulty_us: u64,
+    mut operations: Vec<Operation>,
 ) -> Vec<Operation> {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
     let drawn = rng.chance(1, LEARNERS_ONE_OF);
@@ -164,7 +169,7 @@ pub fn without_votes(
             }
             (remove, added_us + banded(own, &REMOVED_AFTER_US))
         };
-        add_calls(own, nodes, faulty_us, (at_us, OPERATOR, &call), &mut operations);
+        add_calls(own, nodes, faulty_us, at_us, OPERATOR, &call, &mut operations);
     }
     operations.sort_by_key(|operation| operation.at_us);
     operations

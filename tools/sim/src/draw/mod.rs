@@ -144,7 +144,7 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
     let new_members = wishes.new_members.unwrap_or(drawn_new_members).min(MAX_NODES.saturating_sub(nodes));
     let wishes_redis = wishes.redis.or_else(|| redis::implied(&wishes.workloads));
     let hosts = nodes + new_members;
-    let mut redis = redis::draw(seed, (wishes_redis, wishes.divided), hosts);
+    let mut redis = redis::draw(seed, wishes_redis, wishes.divided, hosts);
     let ids: Vec<u64> = (1..=hosts).collect();
 
     let mut classes = classes_of(&mut rng.fork(), nodes, wishes);
@@ -170,17 +170,24 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
     let mut faults = faults_of(&mut rng.fork(), &classes, &cluster);
     let mut operations = operations::draw(&mut rng.fork(), nodes, faulty_us, &workloads);
     redis::crowd(seed, redis.as_ref(), &mut operations);
-    let etcd_clients = set_up_reads(seed, wishes, (nodes, faulty_us), redis.is_some(), &mut operations);
+    let etcd_clients = set_up_reads(seed, wishes, nodes, faulty_us, redis.is_some(), &mut operations);
     if new_members > 0 {
-        let hosts = (nodes, new_members);
-        (faults, operations) = change_members(seed, wishes, hosts, faulty_us, faults, operations);
+        (faults, operations) =
+            change_members(seed, wishes, nodes, new_members, faulty_us, faults, operations);
     }
     let may_number = if redis.is_some() { Some(false) } else { wishes.numbered };
     let (numbered, sessions_max) = numbered::draw(seed, may_number, &operations);
     settings.sessions_max = sessions_max.unwrap_or(settings.sessions_max);
-    let place = (nodes, new_members, faulty_us);
-    let wished = (wishes.leaderless, wishes.divided);
-    let leaderless = leaderless::draw(seed, wished, place, &wishes.workloads, &mut operations);
+    let leaderless = leaderless::draw(
+        seed,
+        wishes.leaderless,
+        wishes.divided,
+        nodes,
+        new_members,
+        faulty_us,
+        &wishes.workloads,
+        &mut operations,
+    );
     let longer_ms = settings.election_max_ms.saturating_sub(USUAL_ELECTION_MS);
     Scenario {
         format: FORMAT,
@@ -198,7 +205,15 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
         settings,
         redis,
         etcd_clients,
-        faults: leaderless::add_old_copies(seed, place, &wishes.faults, &leaderless, faults),
+        faults: leaderless::add_old_copies(
+            seed,
+            nodes,
+            new_members,
+            faulty_us,
+            &wishes.faults,
+            &leaderless,
+            faults,
+        ),
         leaderless,
         operations,
     }
@@ -208,7 +223,8 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
 fn set_up_reads(
     seed: u64,
     wishes: &Wishes,
-    place: (u64, u64),
+    nodes: u64,
+    faulty_us: u64,
     has_redis: bool,
     operations: &mut Vec<Operation>,
 ) -> Vec<u64> {
@@ -217,26 +233,27 @@ fn set_up_reads(
         return Vec::new();
     }
     redis::read_only_redis(operations);
-    redis::add_etcd_clients(seed, wishes.etcd_clients, place, &wishes.workloads, operations)
+    redis::add_etcd_clients(seed, wishes.etcd_clients, nodes, faulty_us, &wishes.workloads, operations)
 }
 
 /// Adds membership changes.
 fn change_members(
     seed: u64,
     wishes: &Wishes,
-    hosts: (u64, u64),
+    nodes: u64,
+    new_members: u64,
     faulty_us: u64,
     faults: Vec<Fault>,
     operations: Vec<Operation>,
 ) -> (Vec<Fault>, Vec<Operation>) {
-    let (faults, operations) = match Exchange::of(seed, wishes.exchange, hosts, faulty_us) {
+    let (faults, operations) = match Exchange::of(seed, wishes.exchange, nodes, new_members, faulty_us) {
         Some(mut exchange) => {
             let operations = exchange.draw(operations);
             (exchange.gather(faults), operations)
         }
-        None => (faults, membership::draw(seed, hosts, faulty_us, operations)),
+        None => (faults, membership::draw(seed, nodes, new_members, faulty_us, operations)),
     };
-    (faults, membership::without_votes(seed, wishes.learners, hosts, (faulty_us, operations)))
+    (faults, membership::without_votes(seed, wishes.learners, nodes, new_members, faulty_us, operations))
 }
 
 /// The links that a partition of this shape cuts between `ids`, sorted and never empty. The link (a, b) means that

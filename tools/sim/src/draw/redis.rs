@@ -62,7 +62,8 @@ pub fn implied(workloads: &BTreeSet<Workload>) -> Option<bool> {
 pub fn add_etcd_clients(
     seed: u64,
     wish: Option<bool>,
-    (nodes, faulty_us): (u64, u64),
+    nodes: u64,
+    faulty_us: u64,
     wished: &BTreeSet<Workload>,
     operations: &mut Vec<Operation>,
 ) -> Vec<u64> {
@@ -103,7 +104,7 @@ pub fn read_only_redis(operations: &mut [Operation]) {
 
 /// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `wish` and `divided` override what the seed
 /// decides.
-pub fn draw(seed: u64, (wish, divided): (Option<bool>, Option<bool>), nodes: u64) -> Option<RedisSettings> {
+pub fn draw(seed: u64, wish: Option<bool>, divided: Option<bool>, nodes: u64) -> Option<RedisSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let level = weighted(&mut rng, &LEVELS);
     let band = weighted(&mut rng, &SKEW_MS);

@@ -153,7 +153,7 @@ impl Disks {
     }
 
     /// Checks that a node's promises to other nodes are durable: its votes and the entries that it acknowledges.
-    pub(super) fn on_sent(&self, node: NodeId, raft: &Raft, (to, message): (NodeId, &Message)) -> Check {
+    pub(super) fn on_sent(&self, node: NodeId, raft: &Raft, to: NodeId, message: &Message) -> Check {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
         let HardState { term, vote } = disk.hard_state;
         if term > message.term {

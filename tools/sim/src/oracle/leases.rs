@@ -77,7 +77,7 @@ impl Leases {
                 for (id, renewal) in leases {
                     let lives = !matches!(view.lease(*id, false, 0), Ok(None));
                     if !lives && let Some(lease) = self.leases.remove(id) {
-                        self.check_end(now, *id, &lease, (done, Term(*term), *renewal))?;
+                        self.check_end(now, *id, &lease, done, Term(*term), *renewal)?;
                     }
                 }
             }
@@ -111,7 +111,9 @@ impl Leases {
         now: Time,
         id: LeaseId,
         lease: &Lease,
-        (done, proposed_in, seen): (&Done<'_>, Term, u64),
+        done: &Done<'_>,
+        proposed_in: Term,
+        seen: u64,
     ) -> Check {
         let index = done.index;
         if proposed_in != done.term {

@@ -127,7 +127,7 @@ impl Logs {
         check_own_term(node, raft, led)?;
         for index in (from.0 + 1..=to.0).map(LogIndex) {
             if let Some(term) = raft.term_at(index) {
-                self.commit(node, index, (term, raft.term()))?;
+                self.commit(node, index, term, raft.term())?;
             }
         }
         Ok(())
@@ -135,10 +135,10 @@ impl Logs {
 
     /// A node is about to apply an entry, so the entry is committed.
     pub(super) fn on_apply(&mut self, node: NodeId, entry: &Entry) -> Check {
-        self.commit(node, entry.index, (entry.term, NO_TERM_YET))
+        self.commit(node, entry.index, entry.term, NO_TERM_YET)
     }
 
-    fn commit(&mut self, node: NodeId, index: LogIndex, (term, known_in): (Term, Term)) -> Check {
+    fn commit(&mut self, node: NodeId, index: LogIndex, term: Term, known_in: Term) -> Check {
         let Some(offset) = index.0.checked_sub(self.base.0 + 1) else { return Ok(()) };
         let length = self.committed.len() as u64;
         if offset == length {

@@ -82,8 +82,8 @@ impl Oracle {
     pub fn expect_redis(&mut self, level: Level, max_staleness: Option<Duration>, databases: u16) {
         let base = self.promises.machines.newest();
         let by_true_time = |bound| self.promises.longest(bound);
-        let freshness = (level, max_staleness.and_then(by_true_time));
-        self.promises.redis_data = Some(RedisData::new(freshness, databases, base));
+        let max_staleness = max_staleness.and_then(by_true_time);
+        self.promises.redis_data = Some(RedisData::new(level, max_staleness, databases, base));
     }
 
     /// Expects that entries are acknowledged before they are on disk.
@@ -91,9 +91,9 @@ impl Oracle {
         self.promises.disks.expect_memory();
     }
 
-    pub fn on_redis_state(&mut self, now: Time, node: NodeId, state: (LogIndex, StateHash)) {
+    pub fn on_redis_state(&mut self, now: Time, node: NodeId, index: LogIndex, hash: StateHash) {
         self.look(now, |promises| {
-            promises.redis_data.as_ref().map_or(Ok(()), |redis_data| redis_data.on_stands(node, state))
+            promises.redis_data.as_ref().map_or(Ok(()), |redis_data| redis_data.on_stands(node, index, hash))
         });
     }
 
@@ -102,19 +102,22 @@ impl Oracle {
     pub fn on_redis_request(
         &mut self,
         now: Time,
-        (node, request): (NodeId, RequestId),
-        (body, seen, max_staleness): (&Request, LogIndex, Option<Duration>),
+        node: NodeId,
+        request: RequestId,
+        body: &Request,
+        seen: LogIndex,
+        max_staleness: Option<Duration>,
         due: Option<Time>,
     ) {
         self.look(now, |promises| {
             // Without reliable clocks, any staleness is possible.
             let longest = |max| promises.longest(max).unwrap_or(Duration::MAX);
-            let freshness = (seen, max_staleness.map(longest));
+            let max_staleness = max_staleness.map(longest);
             due.into_iter().for_each(|due| promises.deadlines.on_request(node, request, due));
             promises
                 .redis_data
                 .iter_mut()
-                .for_each(|redis_data| redis_data.on_request(now, request, body, freshness));
+                .for_each(|redis_data| redis_data.on_request(now, request, body, seen, max_staleness));
             Ok(())
         });
     }
@@ -218,10 +221,10 @@ impl Oracle {
         self.look(now, |promises| promises.on_persisted(node, write));
     }
 
-    pub fn on_sent(&mut self, now: Time, node: NodeId, state: &Node, (to, message): (NodeId, &PeerMessage)) {
+    pub fn on_sent(&mut self, now: Time, node: NodeId, state: &Node, to: NodeId, message: &PeerMessage) {
         if let PeerMessage::Raft(message) = message {
             self.look(now, |promises| match promises.raft(state) {
-                Some(raft) => promises.disks.on_sent(node, raft, (to, message)),
+                Some(raft) => promises.disks.on_sent(node, raft, to, message),
                 None => Ok(()),
             });
         }

@@ -49,7 +49,8 @@ impl Numbered {
         &mut self,
         index: LogIndex,
         envelope: &'a Envelope,
-        (before, after): (StateVersion, StateVersion),
+        before: StateVersion,
+        after: StateVersion,
         placed: &AppliedEntry,
     ) -> Check<Executed<'a>> {
         let Some(write) = envelope.session else { return Ok(Executed::Command(&envelope.command)) };

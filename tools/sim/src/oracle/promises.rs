@@ -154,8 +154,8 @@ impl Promises {
         let Some(envelope) = envelope else { return Ok(()) };
         self.requests.on_placed(entry.index, &envelope)?;
         let Some(placed) = self.machines.placed(entry.index) else { return Ok(()) };
-        let stood = (before, StateVersion::of(self.machines.view()));
-        let did = self.numbered.on_placed(entry.index, &envelope, stood, placed)?;
+        let after = StateVersion::of(self.machines.view());
+        let did = self.numbered.on_placed(entry.index, &envelope, before, after, placed)?;
         let Executed::Command(command) = did else { return Ok(()) };
         let done = Done {
             index: entry.index,

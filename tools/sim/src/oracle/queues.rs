@@ -42,8 +42,10 @@ impl Queues {
     pub(super) fn on_response(
         &mut self,
         request: RequestId,
-        (queue, element): (&Bytes, &Bytes),
-        (floor, seen): (LogIndex, LogIndex),
+        queue: &Bytes,
+        element: &Bytes,
+        floor: LogIndex,
+        seen: LogIndex,
     ) -> Check {
         let words = || format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue));
         let Some((index, receiver)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {

@@ -101,11 +101,7 @@ fn taken_from(body: &Request) -> Option<&Bytes> {
 
 impl RedisData {
     /// All nodes start at `base` without data.
-    pub(super) fn new(
-        (level, max_staleness): (Level, Option<Duration>),
-        databases: u16,
-        base: LogIndex,
-    ) -> Self {
+    pub(super) fn new(level: Level, max_staleness: Option<Duration>, databases: u16, base: LogIndex) -> Self {
         RedisData {
             level,
             max_staleness,
@@ -251,7 +247,7 @@ impl RedisData {
     }
 
     /// Compares the hash of a node's committed data.
-    pub(super) fn on_stands(&self, node: NodeId, (index, hash): (LogIndex, StateHash)) -> Check {
+    pub(super) fn on_stands(&self, node: NodeId, index: LogIndex, hash: StateHash) -> Check {
         let expected = match self.state(index) {
             Some(state) => state.hash,
             None if index <= self.base => StateHash::default(),
@@ -279,7 +275,8 @@ impl RedisData {
         now: Time,
         request: RequestId,
         body: &Request,
-        (seen, requested): (LogIndex, Option<Duration>),
+        seen: LogIndex,
+        requested: Option<Duration>,
     ) {
         let oldest =
             |bound: Duration| Time(now.0.saturating_sub(u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX)));
@@ -340,7 +337,7 @@ impl RedisData {
                 [reply] if let Some(element) = delivered(reply) => element,
                 _ if queue.starts_with(b"stream/") => {
                     let is_empty = |dataset: &Dataset| streams::is_empty(dataset, queue);
-                    return self.check_shown(request, (&body, floor), (replies, seen), is_empty);
+                    return self.check_shown(request, &body, floor, replies, seen, is_empty);
                 }
                 // Otherwise the client would have received an element. So the queue must have been empty.
                 _ => {
@@ -349,7 +346,7 @@ impl RedisData {
                     return self.check_read(request, &body, floor, &[Reply::Integer(0)], seen);
                 }
             };
-            return self.queues.on_response(request, (queue, &element), (floor, seen));
+            return self.queues.on_response(request, queue, &element, floor, seen);
         }
         if matches!(replies[..], [Reply::Null | Reply::NullArray]) {
             return self.undo(&body, replies);
@@ -384,15 +381,17 @@ impl RedisData {
             let all = commands(body).iter().map(|command| dataset.read(BEFORE_ALL, 0, command));
             all.eq(replies.iter().cloned())
         };
-        self.check_shown(request, (body, floor), (replies, seen), shows)
+        self.check_shown(request, body, floor, replies, seen, shows)
     }
 
     /// Checks that `shows` is true for a state that was neither too old nor too new.
     fn check_shown(
         &self,
         request: RequestId,
-        (body, floor): (&Request, LogIndex),
-        (replies, seen): (&[Reply], LogIndex),
+        body: &Request,
+        floor: LogIndex,
+        replies: &[Reply],
+        seen: LogIndex,
         shows: impl Fn(&Dataset) -> bool,
     ) -> Check {
         let empty = [Dataset::new(self.dataset.databases())];

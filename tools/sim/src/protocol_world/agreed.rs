@@ -94,7 +94,8 @@ impl Agreed {
     /// A member leads with this number. `keeps` returns whether it has the value that is chosen at a position.
     pub fn on_leader(
         &mut self,
-        (id, life): (NodeId, u64),
+        id: NodeId,
+        life: u64,
         number: u64,
         keeps: impl Fn(Position, Value) -> bool,
     ) -> Result<(), Wrong> {

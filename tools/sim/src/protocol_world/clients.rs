@@ -120,7 +120,8 @@ impl Clients {
         &mut self,
         client: u64,
         command: Command,
-        (from, reply): (NodeId, Reply),
+        from: NodeId,
+        reply: Reply,
         position: Position,
     ) -> Option<Ended> {
         let state = self.clients.get_mut(&client)?;

@@ -107,7 +107,7 @@ impl Checks {
             Input::Redis { requests, .. } => {
                 for request in requests {
                     if let Origin::Here(id) = request.origin {
-                        oracle.on_taken((id, &request.body), replica);
+                        oracle.on_taken(id, &request.body, replica);
                     }
                 }
             }
@@ -149,12 +149,13 @@ impl Checks {
         &mut self,
         now: Time,
         group: GroupId,
-        (request, responder): (RequestId, Option<NodeId>),
+        request: RequestId,
+        responder: Option<NodeId>,
         response: &Result<RedisResponse, RequestFailure>,
     ) {
         if let Some(oracle) = self.shards.get_mut(&group) {
             let placement = self.groups[&DEFAULT_GROUP].members().replicas.get(&group);
-            oracle.on_response(now, (request, responder), response, placement);
+            oracle.on_response(now, request, responder, response, placement);
         } else if let Some(oracle) = self.groups.get_mut(&group) {
             oracle.on_redis_response(now, request, response);
         }

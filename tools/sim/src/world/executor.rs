@@ -264,7 +264,7 @@ impl World {
         let sender = self.hosts.running(from).expect("the sender is running");
         let bootstrap_id = sender.known.list().bootstrap_id;
         if let Some(oracle) = self.env.checks.group(group) {
-            oracle.on_sent(self.env.timeline.now(), from, &sender.node, (to, message));
+            oracle.on_sent(self.env.timeline.now(), from, &sender.node, to, message);
         }
         let mut bytes = group.encoded();
         message.encode(&mut bytes);
@@ -294,9 +294,11 @@ impl World {
     pub(super) fn deliver(
         &mut self,
         to: NodeId,
-        (from, bootstrap_id): (NodeId, u64),
+        from: NodeId,
+        bootstrap_id: u64,
         number: u64,
-        (bytes, sent_at): (Bytes, Time),
+        bytes: Bytes,
+        sent_at: Time,
     ) {
         let Some(receiver) = &self.hosts[&to].running else { return self.lose(to, number, "down") };
         let Ok(access) = receiver.known.access(from, bootstrap_id) else {
@@ -311,7 +313,7 @@ impl World {
                 let local = self.hosts[&to].clock.local(self.env.now());
                 let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
                 match message {
-                    PeerMessage::WallClock { unix, asks } => self.on_time(to, sent_at, from, (unix, asks)),
+                    PeerMessage::WallClock { unix, asks } => self.on_time(to, sent_at, from, unix, asks),
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }
@@ -344,13 +346,13 @@ impl World {
     }
 
     /// `id` receives the time of another member, which was sent at `sent_at` by its own clock.
-    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, (unix, asks): (UnixMs, bool)) {
+    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, unix: UnixMs, asks: bool) {
         let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         // The sender knows the time of this node from an earlier message, which took about as long.
         let earliest = Time(sent_at.0.saturating_sub(local.since(sent_at).as_nanos() as u64));
-        host.up().clocks.on_time((earliest, local), from, unix);
+        host.up().clocks.on_time(earliest, local, from, unix);
         if asks {
             self.send_time(id, from, false);
         }

@@ -69,7 +69,7 @@ impl World {
         let clocks = WallClocks::new(id, self.hosts[&id].clock.local(now));
         let last_batch = self.hosts[&id].disk.last_batch();
         let mut running =
-            Running::new(self.hosts[&id].incarnation(), opened, (known, clocks), last_batch, &self.env);
+            Running::new(self.hosts[&id].incarnation(), opened, known, clocks, last_batch, &self.env);
         if self.records_members() {
             let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
             let bootstrapper = Bootstrapper::new(id, initial, id.0, groups);

@@ -193,7 +193,7 @@ impl<'a> LivenessCheck<'a> {
             };
             for (request, body) in (self.next_probe..).zip(bodies) {
                 if keyspace == Keyspace::Redis {
-                    world.redis().request(node, request, body, (LogIndex(0), None), Some(PROBE_TIMEOUT));
+                    world.redis().request(node, request, body, LogIndex(0), None, Some(PROBE_TIMEOUT));
                 } else {
                     world.redis().request_replica(node, group, request, body, PROBE_TIMEOUT);
                 }

@@ -166,7 +166,8 @@ impl MachineWorker {
         if let Machine::Redis(machine) = machine {
             machine.check_invariants();
             if !machine.lacks_data() {
-                oracle.on_redis_state(now, id, machine.state());
+                let (index, hash) = machine.state();
+                oracle.on_redis_state(now, id, index, hash);
             }
         }
         if let Some((index, term)) = applies {

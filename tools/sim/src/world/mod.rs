@@ -162,7 +162,7 @@ impl World {
                 }
             }
             Event::Message { to, from, bootstrap_id, message, bytes, sent_at } => {
-                self.deliver(to, (from, bootstrap_id), message, (bytes, sent_at));
+                self.deliver(to, from, bootstrap_id, message, bytes, sent_at);
             }
             Event::Local { node, life, what } => {
                 if self.hosts[&node].lives(life) {
@@ -197,10 +197,10 @@ impl World {
                     Some(timeout) if !keyspace.has_leader() => {
                         self.redis().request_leaderless(node, keyspace, request, body, timeout);
                     }
-                    _ => self.redis().request(node, request, body, (seen, max_staleness), timeout),
+                    _ => self.redis().request(node, request, body, seen, max_staleness, timeout),
                 },
                 RequestKind::Part { request, part, body, timeout } => {
-                    self.redis().request_part(node, request, (part, body), timeout);
+                    self.redis().request_part(node, request, part, body, timeout);
                 }
                 RequestKind::Leave { request } => self.redis().cancel(node, request),
             }

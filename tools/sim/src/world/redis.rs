@@ -48,7 +48,8 @@ impl<'a> RedisFrontEnd<'a> {
         node: NodeId,
         request: RequestId,
         body: Request,
-        (seen, max_staleness): (LogIndex, Option<Duration>),
+        seen: LogIndex,
+        max_staleness: Option<Duration>,
         timeout: Option<Duration>,
     ) {
         if !self.hosts.is_up(node) {
@@ -69,7 +70,7 @@ impl<'a> RedisFrontEnd<'a> {
                 );
             }
         };
-        self.send((node, request), group, body, (seen, max_staleness), timeout);
+        self.send(node, request, group, body, seen, max_staleness, timeout);
     }
 
     /// Sends a request without keys to one part.
@@ -77,29 +78,32 @@ impl<'a> RedisFrontEnd<'a> {
         &mut self,
         node: NodeId,
         request: RequestId,
-        (part, body): (usize, Request),
+        part: usize,
+        body: Request,
         timeout: Duration,
     ) {
         if !self.hosts.is_up(node) {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let group = self.env.keyspaces.shards(Keyspace::Redis)[part];
-        self.send((node, request), group, body, (LogIndex(0), None), Some(timeout));
+        self.send(node, request, group, body, LogIndex(0), None, Some(timeout));
     }
 
     fn send(
         &mut self,
-        (node, request): (NodeId, RequestId),
+        node: NodeId,
+        request: RequestId,
         group: GroupId,
         body: Request,
-        (seen, max_staleness): (LogIndex, Option<Duration>),
+        seen: LogIndex,
+        max_staleness: Option<Duration>,
         timeout: Option<Duration>,
     ) {
         let now = self.env.now();
         self.requests.add(request, node, group, !body.is_read());
         let is_served = !self.hosts[&node].up().machine(group).has_failed();
         let due = timeout.filter(|_| is_served).map(|timeout| due(now, timeout));
-        self.env.oracle(group).on_redis_request(now, (node, request), (&body, seen, max_staleness), due);
+        self.env.oracle(group).on_redis_request(now, node, request, &body, seen, max_staleness, due);
         // Blocking commands have their own timeout.
         let patience =
             timeout.or_else(|| body.waiting().and_then(Command::patience_ms).map(Duration::from_millis));
@@ -123,7 +127,7 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
-    fn put_back(&mut self, request: RequestId, (node, command): (NodeId, Command), answered: RedisResponse) {
+    fn put_back(&mut self, request: RequestId, node: NodeId, command: Command, answered: RedisResponse) {
         if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(body).expect("the element was taken from one key");
@@ -157,10 +161,10 @@ impl<'a> RedisFrontEnd<'a> {
             {
                 self.sessions.take_token((client, group), &mut response.body, node, self.hosts, self.env);
             }
-            self.env.checks.on_redis_response(now, group, (request, self.sessions.responder()), &answer);
+            self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &answer);
             self.requests.respond(request, answer.map_or_else(Response::Failed, Response::Redis), self.env);
-        } else if let (Some(taker), Ok(answered)) = (taker, answer) {
-            self.put_back(request, taker, answered);
+        } else if let (Some((node, command)), Ok(answered)) = (taker, answer) {
+            self.put_back(request, node, command, answered);
         }
     }
 
@@ -200,7 +204,7 @@ impl<'a> RedisFrontEnd<'a> {
         let is_paused = self.hosts.is_paused(node);
         let (now, due) = (self.env.now(), due(self.env.now(), timeout));
         let oracle = self.env.checks.shard(group).expect("every shard has one");
-        oracle.on_request(now, (node, request), &body, due);
+        oracle.on_request(now, node, request, &body, due);
         if is_paused {
             oracle.on_paused(node);
         }

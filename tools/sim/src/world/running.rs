@@ -54,7 +54,8 @@ impl Running {
     pub fn new(
         owner: Incarnation,
         opened: Opened,
-        (known, clocks): (KnownMembers, WallClocks),
+        known: KnownMembers,
+        clocks: WallClocks,
         last_batch: Option<u64>,
         env: &Environment,
     ) -> Running {

@@ -173,7 +173,7 @@ impl Search {
     }
 
     /// Notes a request that has used more than `memory_bytes`, or has read more than it has charged.
-    fn check(&mut self, (how, command): (&str, &Command), cost: Cost, memory_bytes: u64) {
+    fn check(&mut self, how: &str, command: &Command, cost: Cost, memory_bytes: u64) {
         let own_bytes = command.arguments().iter().map(Bytes::len).sum::<usize>() as u64;
         let allowed_bytes = ALLOCATED_PER_USED * (memory_bytes + own_bytes + cost.removed_bytes);
         if cost.allocated_bytes > allowed_bytes + UNCHARGED.allocated_bytes
@@ -192,11 +192,7 @@ impl Search {
             let charged_bytes = (32 * cost.steps).min(LIMIT.memory_bytes as u64);
             // A string that grows doubles its capacity now and then, and an interpreter has its own limit.
             let is_other = matches!(spec.group, Group::String | Group::Bitmap | Group::Script);
-            self.check(
-                ("alone", &command),
-                cost,
-                charged_bytes + u64::from(is_other) * LONG_LEN_BYTES as u64,
-            );
+            self.check("alone", &command, cost, charged_bytes + u64::from(is_other) * LONG_LEN_BYTES as u64);
             let own_steps = command.arguments().iter().map(|word| 500 + word.len() as u64).sum::<u64>();
             let own_steps = own_steps + cost.removed_bytes / 10;
             if cost.steps > LIMIT.steps + own_steps || !spec.may_be_costly() && cost.steps > 20 * own_steps {
@@ -214,7 +210,7 @@ impl Search {
     fn in_transaction(&mut self, command: &Command) {
         let transaction = Transaction { watched: Vec::new(), commands: vec![command.clone(); REPEATS] };
         let (_, cost) = self.measure(|dataset| dataset.evaluate_transaction(NOW, 1, &transaction));
-        self.check(("in MULTI", command), cost, LIMIT.memory_bytes as u64);
+        self.check("in MULTI", command, cost, LIMIT.memory_bytes as u64);
         if cost.steps > 2 * LIMIT.steps {
             self.found.push(format!("too many steps in MULTI: {}: {cost:?}", shown(command)));
         }
@@ -226,7 +222,7 @@ impl Search {
         let script =
             command([vec!["eval".into(), script.into(), "0".into()], repeated.arguments().to_vec()].concat());
         let (_, cost) = self.measure(|dataset| dataset.evaluate(NOW, 1, &script));
-        self.check(("in a script", repeated), cost, LIMIT.memory_bytes as u64);
+        self.check("in a script", repeated, cost, LIMIT.memory_bytes as u64);
     }
 }
 
@@ -285,7 +281,7 @@ fn no_command_exceeds_its_budget_without_a_leader() {
         let removed_bytes = 8 * len_bytes.saturating_sub(data.memory_bytes());
         let cost = Cost { allocated_bytes: allocated.bytes_max, removed_bytes, ..UNCHARGED };
         let charged_bytes = LIMIT.memory_bytes + if spec.is_read() { 0 } else { update_bytes };
-        search.check(("without a leader", &command), cost, charged_bytes as u64);
+        search.check("without a leader", &command, cost, charged_bytes as u64);
     }
     assert!(search.found.is_empty(), "{}", search.found.join("\n"));
 }

@@ -89,7 +89,7 @@ impl Ranking {
             self.read_ways(&stage, |at, _| Some(items[at].1));
             for (at, (member, score)) in items.iter().enumerate() {
                 let found = self.find(stage.hashes[at], member);
-                old.push(self.set((stage.hashes[at], found), member, *score));
+                old.push(self.set(stage.hashes[at], found, member, *score));
             }
         }
     }

@@ -29,7 +29,7 @@ fn bit(bytes: &[u8], offset: usize) -> bool {
 pub(crate) fn make_room(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result<(), Failure> {
     let place = last >> 3;
     let len = edit.view().text(key)?.map_or(0, |text| text.bytes().len());
-    edit.reserve_text(key, len, (place, 1))?;
+    edit.reserve_text(key, len, place, 1)?;
     let current = edit.view().text(key)?.map(|text| (text.bytes().get(place).copied(), text.encoding()));
     let byte = match current {
         Some((Some(_), "raw")) => return Ok(()),
@@ -65,7 +65,7 @@ pub(crate) fn getbit(view: &View<'_>) -> Answer {
 
 /// The first and the last bit between two arguments, which count bytes or bits, from the end if negative. `None` if
 /// there are none.
-fn range(len_bytes: usize, (start, end): (i64, i64), counts_bits: bool) -> Option<(usize, usize)> {
+fn range(len_bytes: usize, start: i64, end: i64, counts_bits: bool) -> Option<(usize, usize)> {
     let bits = i64::try_from(len_bytes).unwrap_or(i64::MAX >> 3) << 3;
     let total = if counts_bits { bits } else { bits >> 3 };
     let place = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
@@ -91,13 +91,13 @@ pub(crate) fn bitcount(view: &View<'_>) -> Answer {
     let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Integer(0)) };
     let bytes = text.bytes();
     let range = match &view.arguments[2..] {
-        [] => range(bytes.len(), (0, -1), false),
+        [] => range(bytes.len(), 0, -1, false),
         [start, end, rest @ ..] if rest.len() <= 1 => {
             let (start, end) = (integer(start)?, integer(end)?);
             if start < 0 && end < 0 && start > end {
                 return Ok(Reply::Integer(0));
             }
-            range(bytes.len(), (start, end), unit(rest.first())?)
+            range(bytes.len(), start, end, unit(rest.first())?)
         }
         _ => return Err(Failure::SYNTAX),
     };
@@ -111,7 +111,7 @@ pub(crate) fn bitcount(view: &View<'_>) -> Answer {
 }
 
 /// The first bit from `at` to `last` that is on, or off.
-fn first_bit(bytes: &[u8], (mut at, last): (usize, usize), wanted: bool) -> Option<usize> {
+fn first_bit(bytes: &[u8], mut at: usize, last: usize, wanted: bool) -> Option<usize> {
     let other = if wanted { 0 } else { u8::MAX };
     while at <= last {
         if at & 7 == 0 && bytes[at >> 3] == other {
@@ -146,10 +146,10 @@ pub(crate) fn bitpos(view: &View<'_>) -> Answer {
         }
         _ => return Err(Failure::SYNTAX),
     };
-    let Some((first, last)) = range(bytes.len(), (start, end), counts_bits) else {
+    let Some((first, last)) = range(bytes.len(), start, end, counts_bits) else {
         return Ok(Reply::Integer(-1));
     };
-    let found = first_bit(bytes, (first, last), wanted);
+    let found = first_bit(bytes, first, last, wanted);
     view.budget().read(BYTEWISE_FACTOR * ((found.unwrap_or(last) - first) >> 3))?;
     Ok(match found {
         Some(at) => Reply::count(at),
@@ -178,7 +178,7 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> Answer {
     let len = sources.iter().map(Bytes::len).max().unwrap_or(0);
     edit.budget().read((BYTEWISE_FACTOR * len).saturating_mul(sources.len()))?;
     edit.budget().allocate(len)?;
-    edit.reserve_text(&key, 0, (0, len))?;
+    edit.reserve_text(&key, 0, 0, len)?;
     let mut value = sources[0].to_vec();
     value.resize(len, 0);
     if name == "not" {

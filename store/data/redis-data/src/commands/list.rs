@@ -23,7 +23,9 @@ fn steps_to(index: i64, len: usize) -> usize {
 /// has steps.
 fn find<'a>(
     view: &View<'a>,
-    (list, end, count): (&'a List, End, usize),
+    list: &'a List,
+    end: End,
+    count: usize,
     value: &'a Bytes,
 ) -> impl Iterator<Item = usize> + use<'a> {
     let steps =
@@ -92,7 +94,7 @@ pub(crate) fn lrem(edit: &mut Edit<'_>) -> Answer {
     let limit =
         if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };
     let end = if count < 0 { End::Right } else { End::Left };
-    let found = find(&edit.view(), (list, end, usize::MAX), value).take(limit);
+    let found = find(&edit.view(), list, end, usize::MAX, value).take(limit);
     let mut indices: Vec<usize> =
         found.map(|step| if end == End::Left { step } else { list.len() - 1 - step }).collect();
     edit.budget().check()?;
@@ -113,7 +115,7 @@ pub(crate) fn linsert(edit: &mut Edit<'_>) -> Answer {
     let key = edit.argument(1).clone();
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
     let len = list.len();
-    let Some(pivot) = find(&edit.view(), (list, End::Left, len), edit.argument(3)).next() else {
+    let Some(pivot) = find(&edit.view(), list, End::Left, len, edit.argument(3)).next() else {
         return edit.budget().check().map(|()| Reply::Integer(-1));
     };
     edit.make(Change::Insert { key, index: pivot + behind, value: edit.argument(4).clone() });
@@ -164,7 +166,7 @@ pub(crate) fn lpos(view: &View<'_>) -> Answer {
     // In Redis, negating the lowest rank overflows, so it skips nothing.
     let skipped = search.rank.checked_abs().map_or(0, |rank| rank - 1);
     let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-    let places = find(view, (list, end, seen), value).skip(skipped).map(|step| match end {
+    let places = find(view, list, end, seen, value).skip(skipped).map(|step| match end {
         End::Left => step,
         End::Right => list.len() - 1 - step,
     });

@@ -14,7 +14,7 @@ pub(crate) fn append(edit: &mut Edit<'_>) -> Answer {
     let (key, bytes) = (edit.argument(1).clone(), edit.argument(2).clone());
     let len = edit.view().text(&key)?.map(|text| text.bytes().len());
     let old = len.unwrap_or(0);
-    let end = edit.reserve_text(&key, old, (old, bytes.len()))?;
+    let end = edit.reserve_text(&key, old, old, bytes.len())?;
     edit.make(match len {
         Some(offset) => Change::Overwrite { key, offset, bytes },
         None => Change::PutText { key, value: bytes, form: Form::Whole, expiry: Expiry::Kept },
@@ -30,7 +30,7 @@ pub(crate) fn setrange(edit: &mut Edit<'_>) -> Answer {
     if bytes.is_empty() {
         return Ok(Reply::count(len));
     }
-    let len = edit.reserve_text(&key, len, (offset, bytes.len()))?;
+    let len = edit.reserve_text(&key, len, offset, bytes.len())?;
     edit.make(Change::Overwrite { key, offset, bytes });
     Ok(Reply::count(len))
 }

@@ -22,7 +22,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the output fails; the same for all other methods.
-    pub fn new(out: W, (tool, version): (&str, &str)) -> io::Result<Writer<W>> {
+    pub fn new(out: W, tool: &str, version: &str) -> io::Result<Writer<W>> {
         let mut writer = Writer { is_value: false, ..Writer::of_value(out) };
         writer.put(MAGIC)?;
         writer.put(format!("{VERSION_WRITTEN:04}").as_bytes())?;

@@ -121,7 +121,9 @@ impl Tree {
     /// Appends a pair; the caller has checked key and lengths.
     pub(crate) fn put<W: Write>(
         &mut self,
-        (flags, key, value): (u32, &[u8], &[u8]),
+        flags: u32,
+        key: &[u8],
+        value: &[u8],
         pages: &mut Pages<W>,
     ) -> io::Result<()> {
         let added = ELEMENT_LEN_BYTES + key.len() + value.len();

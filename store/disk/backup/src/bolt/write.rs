@@ -67,7 +67,7 @@ impl<W: Write + Seek> Writer<W> {
         if !tree.takes(key) {
             return Err(WriteError::OutOfOrder);
         }
-        Ok(tree.put((0, key, value), &mut self.pages)?)
+        Ok(tree.put(0, key, value, &mut self.pages)?)
     }
 
     /// Completes the file. Returns `out`, flushed, and the file's length.
@@ -100,7 +100,7 @@ impl<W: Write + Seek> Writer<W> {
         value.extend_from_slice(&root.to_le_bytes());
         value.extend_from_slice(&0u64.to_le_bytes());
         value.extend_from_slice(&inline.unwrap_or_default());
-        Ok(self.root.put((IS_BUCKET, &name, &value), &mut self.pages)?)
+        Ok(self.root.put(IS_BUCKET, &name, &value, &mut self.pages)?)
     }
 }
 

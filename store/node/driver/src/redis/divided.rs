@@ -53,7 +53,7 @@ impl Keyspace {
             }
             // Those before and after it may use the same keys.
             let before = std::mem::take(&mut apart);
-            outcomes.extend(self.execute_apart(before, (quorum, room), session.as_deref_mut()).await);
+            outcomes.extend(self.execute_apart(before, quorum, room, session.as_deref_mut()).await);
             let mut outcome = match room.refusal() {
                 Some(refusal) => Ok(refusal),
                 None => self.execute_across(command).await,
@@ -61,7 +61,7 @@ impl Keyspace {
             outcome.iter_mut().for_each(|reply| room.keep(reply));
             outcomes.push(outcome);
         }
-        outcomes.extend(self.execute_apart(apart, (quorum, room), session).await);
+        outcomes.extend(self.execute_apart(apart, quorum, room, session).await);
         let answered = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         self.count(begun_at, answered, true);
         self.count(begun_at, outcomes.len() - answered, false);
@@ -74,7 +74,7 @@ impl Keyspace {
             // If a part did not respond, the others would stay locked until the deadline.
             let count = Command::parse(vec![Bytes::from_static(b"DBSIZE")], command.database());
             let count = vec![count.expect("the command exists")];
-            self.execute_apart(count, (Quorum::default(), &self.reply_room()), None).await.swap_remove(0)?;
+            self.execute_apart(count, Quorum::default(), &self.reply_room(), None).await.swap_remove(0)?;
         }
         let request = Request::Commands(vec![command]);
         let response = if let Some(begun) = self.begin_optimistic(&request) {
@@ -172,14 +172,15 @@ impl Keyspace {
     async fn execute_apart(
         &self,
         commands: Vec<Command>,
-        limits: (Quorum, &ReplyRoom),
+        quorum: Quorum,
+        room: &ReplyRoom,
         mut session: Option<&mut SeenUpdates>,
     ) -> Vec<Result<Reply, RequestFailure>> {
         let mut division = Division::new(commands, self.parts());
         let execute = |(position, commands)| {
             let mut seen = seen_in(session.as_deref(), position);
             async move {
-                let outcomes = self.part(position).execute_in_order(commands, limits, &mut seen).await;
+                let outcomes = self.part(position).execute_in_order(commands, quorum, room, &mut seen).await;
                 (position, outcomes, seen)
             }
         };
@@ -250,7 +251,8 @@ impl Keyspace {
     async fn execute_in_order(
         &self,
         commands: Vec<Command>,
-        (quorum, room): (Quorum, &ReplyRoom),
+        quorum: Quorum,
+        room: &ReplyRoom,
         seen: &mut Option<VersionVector>,
     ) -> Vec<Result<Reply, RequestFailure>> {
         let (count, mut rest) = (commands.len(), commands);

@@ -101,7 +101,7 @@ where
         let (accepted, handshakes, permits) = (accepted.clone(), handshakes.clone(), permits.clone());
         let warned_at = warned_at.clone();
         tokio::task::spawn_local(async move {
-            if let Err(error) = serve(stream, &accepted, (&handshakes, &permits)).await
+            if let Err(error) = serve(stream, &accepted, &handshakes, &permits).await
                 && may_warn(&warned_at)
             {
                 tracing::warn!(%address, %error, "a connection from a peer ended");
@@ -200,7 +200,8 @@ enum ServeError {
 async fn serve<F>(
     stream: TcpStream,
     accepted: &Accepted<F>,
-    (handshakes, permits): (&Incomplete, &Semaphore),
+    handshakes: &Incomplete,
+    permits: &Semaphore,
 ) -> Result<(), ServeError>
 where
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time),

@@ -125,7 +125,8 @@ impl Outgoing {
         hello: Hello,
         security: PeerSecurity,
         roster: Arc<Roster>,
-        (traffic, clock): (Arc<PeerTraffic>, Clock),
+        traffic: Arc<PeerTraffic>,
+        clock: Clock,
     ) -> Self {
         let (queue, wake, runtime) = (Mutex::default(), Notify::new(), Handle::current());
         let shared = Arc::new(Shared { queue, wake, runtime, traffic, clock });
@@ -419,8 +420,8 @@ mod tests {
         };
         let roster = Arc::new(Roster::new(NodeId(1), &[], true));
         let run = async {
-            let meters = (Arc::default(), Clock::start());
-            let lane = Outgoing::start(addresses, hello, PeerSecurity::default(), roster, meters);
+            let (traffic, clock) = (Arc::default(), Clock::start());
+            let lane = Outgoing::start(addresses, hello, PeerSecurity::default(), roster, traffic, clock);
             tokio::time::timeout(PATIENCE, peer(listener)).await.expect("the lane connects");
             drop(lane);
         };

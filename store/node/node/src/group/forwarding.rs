@@ -210,7 +210,8 @@ impl Forwarding {
     pub fn on_requests(
         &mut self,
         context: Context,
-        (from, sent_at): (NodeId, Time),
+        from: NodeId,
+        sent_at: Time,
         batch: RequestBatch,
         out: &mut Vec<Effect>,
     ) {
@@ -303,8 +304,10 @@ impl Forwarding {
     pub fn on_outcomes(
         &mut self,
         context: Context,
-        (since, term): (Term, Term),
-        (seen, mut outcomes): (LogIndex, Outcomes),
+        since: Term,
+        term: Term,
+        seen: LogIndex,
+        mut outcomes: Outcomes,
         out: &mut Vec<Effect>,
     ) {
         bug!(DuplicateCommandExecuted, outcomes = Outcomes::default());
@@ -455,7 +458,7 @@ mod tests {
         let quorum = Quorum::default();
         let batch = RequestBatch { term: Term(1), forward, first: 7, quorum, requests: vec![request; 2] };
         let mut effects = Vec::new();
-        forwarding.on_requests(context, (other, Time(0)), batch, &mut effects);
+        forwarding.on_requests(context, other, Time(0), batch, &mut effects);
         let [Effect::Send { to, message: refusal, .. }, Effect::Redis { message: accepted, .. }] =
             &effects[..]
         else {
@@ -493,7 +496,7 @@ mod tests {
         let (forward, quorum) = (ForwardId { life: 1, number: 1 }, Quorum::default());
         let batch = RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
-        Forwarding::new(1, SoleLeader::default()).on_requests(context, (other, now), batch, &mut effects);
+        Forwarding::new(1, SoleLeader::default()).on_requests(context, other, now, batch, &mut effects);
         let [Effect::Redis { message: ToMachine::Execute { requests }, .. }] = &effects[..] else {
             panic!("{effects:?}");
         };
@@ -530,8 +533,14 @@ mod tests {
             for term in 2..=3 {
                 assert_eq!(forwarding.sent.len(), 1);
                 out.clear();
-                let outcomes = (LogIndex(9), Outcomes::default());
-                forwarding.on_outcomes(context(term), (Term(0), Term(term)), outcomes, &mut out);
+                forwarding.on_outcomes(
+                    context(term),
+                    Term(0),
+                    Term(term),
+                    LogIndex(9),
+                    Outcomes::default(),
+                    &mut out,
+                );
             }
             assert_eq!(forwarding.sent.len(), usize::from(is_sent_to_third), "{words:?}");
             let failure = Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut };
@@ -554,7 +563,7 @@ mod tests {
             let (forward, quorum, mut out) = (ForwardId { life: 1, number }, Quorum::default(), Vec::new());
             let batch =
                 RequestBatch { term: Term(term), forward, first: number, quorum, requests: vec![request] };
-            forwarding.on_requests(context, (other, Time(0)), batch, &mut out);
+            forwarding.on_requests(context, other, Time(0), batch, &mut out);
             matches!(out[..], [Effect::Send { .. }])
         };
         assert!(!is_returned(2, 2, 1), "it is accepted");
@@ -578,12 +587,7 @@ mod tests {
         forwarding.forward(context(0, 1), vec![request(1)], &mut out);
         forwarding.on_snapshot();
         forwarding.forward(context(0, 1), vec![request(2)], &mut out);
-        forwarding.on_outcomes(
-            context(0, 2),
-            (Term(0), Term(2)),
-            (LogIndex(9), Outcomes::default()),
-            &mut out,
-        );
+        forwarding.on_outcomes(context(0, 2), Term(0), Term(2), LogIndex(9), Outcomes::default(), &mut out);
         assert!(forwarding.sent.values().map(|sent| sent.term.0).eq([1, 2]), "the second one is sent again");
         out.clear();
         forwarding.check(context(300, 2), &mut out);
@@ -601,7 +605,7 @@ mod tests {
             let (forward, quorum) = (ForwardId { life: 1, number }, Quorum::default());
             let batch =
                 RequestBatch { term: Term(1), forward, first: number, quorum, requests: vec![request] };
-            forwarding.on_requests(context, (other, Time(0)), batch, &mut Vec::new());
+            forwarding.on_requests(context, other, Time(0), batch, &mut Vec::new());
         };
         send(&mut forwarding, 1, &["LPOP", "queue"]);
         assert!(forwarding.is_idle(), "it does not wait");
@@ -692,8 +696,14 @@ mod tests {
                 responses: [(first, Some(response.clone()))].into(),
                 unknown_upto: first + unknown_upto,
             };
-            let terms = (Term(since), Term(2));
-            forwarding.on_outcomes(context(2_001, 2, 3), terms, (LogIndex(9), outcomes), &mut out);
+            forwarding.on_outcomes(
+                context(2_001, 2, 3),
+                Term(since),
+                Term(2),
+                LogIndex(9),
+                outcomes,
+                &mut out,
+            );
             let answered = RedisResponse { body: response, seen: LogIndex(9) };
             assert_eq!(out.remove(0), Effect::Respond { sequence: 1, response: answered });
             // The former leader does not respond either.

@@ -24,7 +24,8 @@ impl Group {
     pub(crate) fn on_raft_message(
         &mut self,
         now: Time,
-        (from, sent_at): (NodeId, Time),
+        from: NodeId,
+        sent_at: Time,
         mut message: raft::Message,
         out: &mut Vec<Effect>,
     ) {

@@ -20,7 +20,8 @@ impl Group {
     pub(crate) fn append(
         &mut self,
         now: Time,
-        (write, log): (WriteId, LogWrite),
+        write: WriteId,
+        log: LogWrite,
         then: Vec<(NodeId, raft::Message)>,
         out: &mut Vec<Effect>,
     ) {

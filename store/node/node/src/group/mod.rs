@@ -144,14 +144,14 @@ impl Group {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Peer { from, message: PeerMessage::Raft(message), sent_at, .. } => {
-                self.on_raft_message(now, (from, sent_at), message, out);
+                self.on_raft_message(now, from, sent_at, message, out);
             }
             Input::Peer { message: PeerMessage::Checkpoint { index, hash, version }, .. } => {
                 let verdict = self.checkpoints.record_of_leader(index, hash, version);
                 self.on_comparison(verdict, out);
             }
             Input::Peer { from, message: PeerMessage::Redis(message), sent_at, .. } => {
-                self.on_redis_message(now, (from, sent_at), message, out);
+                self.on_redis_message(now, from, sent_at, message, out);
             }
             // For shards without a leader.
             Input::Peer { .. } | Input::Wait { .. } | Input::Suspected { .. } | Input::LogGrown { .. } => {}
@@ -288,7 +288,7 @@ impl Group {
     fn on_raft_effect(&mut self, now: Time, effect: raft::Effect, out: &mut Vec<Effect>) {
         let group = self.id;
         match effect {
-            raft::Effect::Append { write, log, then } => self.append(now, (write, log), then, out),
+            raft::Effect::Append { write, log, then } => self.append(now, write, log, then, out),
             raft::Effect::Send { to, message } => {
                 out.push(Effect::Send { to, group, message: PeerMessage::Raft(message) });
             }

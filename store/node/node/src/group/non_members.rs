@@ -178,7 +178,8 @@ impl Group {
         &mut self,
         now: Time,
         from: NodeId,
-        (term, members): (Term, Configuration),
+        term: Term,
+        members: Configuration,
         out: &mut Vec<Effect>,
     ) {
         let hint = self.non_members.hint.as_ref().map_or(Term(0), |hint| hint.term);
@@ -212,7 +213,8 @@ impl Group {
     /// other member, and if the message is lost, they report an unknown outcome.
     pub(super) fn send_outcomes(
         &self,
-        (seen, term): (LogIndex, Term),
+        seen: LogIndex,
+        term: Term,
         OutcomesOfOthers { since, mut outcomes }: OutcomesOfOthers,
         out: &mut Vec<Effect>,
     ) {

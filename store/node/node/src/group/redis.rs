@@ -72,8 +72,8 @@ impl Group {
             }
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
-                forwarding.on_outcomes(context, (Term(0), term), (seen, outcomes), out);
-                of_others.into_iter().for_each(|outcomes| self.send_outcomes((seen, term), outcomes, out));
+                forwarding.on_outcomes(context, Term(0), term, seen, outcomes, out);
+                of_others.into_iter().for_each(|outcomes| self.send_outcomes(seen, term, outcomes, out));
                 self.schedule_forwarding_check(now);
             }
             ToGroup::Propose { entry, number, .. } => {
@@ -94,7 +94,8 @@ impl Group {
     pub(crate) fn on_redis_message(
         &mut self,
         now: Time,
-        (from, sent_at): (NodeId, Time),
+        from: NodeId,
+        sent_at: Time,
         message: RedisMessage,
         out: &mut Vec<Effect>,
     ) {
@@ -102,7 +103,7 @@ impl Group {
         let Some(forwarding) = &mut self.forwarding else { return };
         match message {
             RedisMessage::Requests(batch) => {
-                forwarding.on_requests(context, (from, sent_at), batch, out);
+                forwarding.on_requests(context, from, sent_at, batch, out);
                 if !forwarding.is_idle() {
                     self.schedule_forwarding_check(now);
                 }
@@ -112,10 +113,10 @@ impl Group {
             }
             RedisMessage::Cancel { number } => forwarding.on_cancel(self.id, from, number, out),
             RedisMessage::ScriptRuns { number } => forwarding.on_script_runs(context, number),
-            RedisMessage::Leads { term, members } => self.on_leads(now, from, (term, members), out),
+            RedisMessage::Leads { term, members } => self.on_leads(now, from, term, members, out),
             RedisMessage::Present { is_uninformed } => self.on_present(now, from, is_uninformed, out),
             RedisMessage::Outcomes { term, since, seen, outcomes } => {
-                forwarding.on_outcomes(context, (since, term), (seen, outcomes), out);
+                forwarding.on_outcomes(context, since, term, seen, outcomes, out);
                 self.schedule_forwarding_check(now);
             }
         }

@@ -27,7 +27,8 @@ impl Expiry {
     /// The leases in `view` that are due at `cluster_time_ns`, as far as `spare_bytes` on the disk allow.
     pub(super) fn select(
         &mut self,
-        (now, cluster_time_ns): (Time, u64),
+        now: Time,
+        cluster_time_ns: u64,
         view: &View,
         spare_bytes: u64,
         out: &mut Vec<MachineEffect>,
@@ -79,7 +80,7 @@ mod tests {
         let (view, mut expiry) = (kv.commit().unwrap().view, Expiry::default());
         let mut check = |now, spare_bytes, expect: &[i64], reports| {
             let mut out = Vec::new();
-            let selected = expiry.select((now, u64::MAX), &view, spare_bytes, &mut out).unwrap();
+            let selected = expiry.select(now, u64::MAX, &view, spare_bytes, &mut out).unwrap();
             let selected: Vec<i64> = selected.iter().map(|(id, _)| id.0).collect();
             assert_eq!((&selected[..], out.len()), (expect, reports));
         };

@@ -353,7 +353,7 @@ impl KeysMachine {
                 }
                 self.expire_again_at = Some(now + EXPIRY_RETRY);
                 let spare_bytes = self.kv.spare_len_bytes();
-                let leases = self.expiry.select((now, cluster_time_ns), &self.view, spare_bytes, out)?;
+                let leases = self.expiry.select(now, cluster_time_ns, &self.view, spare_bytes, out)?;
                 if !leases.is_empty() {
                     self.clock_written_at = now;
                     self.propose(Command::LeaseExpire { leases, term: term.0 }, term, out);

@@ -246,7 +246,7 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) -> Option<Response> {
         let fetch = Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: piece };
-        match self.rows.read(now, &mut self.data, &self.core, (Reader::Backup(backup), &fetch, 0)) {
+        match self.rows.read(now, &mut self.data, &self.core, Reader::Backup(backup), &fetch, 0) {
             Ok(rows) => rows.map(|Rows { data, is_last, .. }| Response::Rows { rows: data, is_last }),
             Err(error) => {
                 self.on_tables_failed(now, &error, out);

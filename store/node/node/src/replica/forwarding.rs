@@ -213,7 +213,8 @@ impl Forwarding {
     pub fn receive(
         &mut self,
         now: Time,
-        (from, sent_at): (NodeId, Time),
+        from: NodeId,
+        sent_at: Time,
         batch: RequestBatch,
         out: &mut Vec<Effect>,
     ) -> Vec<QuorumRequest> {
@@ -442,7 +443,7 @@ mod tests {
         };
         for (late, is_accepted) in [(RESPONSE_TIMEOUT / 2, true), (RESPONSE_TIMEOUT, false)] {
             let mut replica = forwarding(false);
-            let accepted = replica.receive(START + late, (sender, START), batch.clone(), &mut out);
+            let accepted = replica.receive(START + late, sender, START, batch.clone(), &mut out);
             let deadlines: Vec<Time> = accepted.iter().map(|(request, _)| request.deadline).collect();
             let expect = if is_accepted { vec![START + Duration::from_secs(5)] } else { Vec::new() };
             assert_eq!(deadlines, expect, "{late:?}");

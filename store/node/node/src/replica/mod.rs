@@ -267,7 +267,7 @@ impl Replica {
             }
             Input::Peer { from, message: PeerMessage::Redis(message), sent_at, .. } => match message {
                 RedisMessage::Requests(batch) => {
-                    let requests = self.forwarding.receive(now, (from, sent_at), batch, out);
+                    let requests = self.forwarding.receive(now, from, sent_at, batch, out);
                     self.on_requests(now, requests, out);
                 }
                 RedisMessage::Response { number, response } => {
@@ -378,8 +378,8 @@ impl Replica {
                 self.delete_expired(now, unix_ms, out);
             }
             leaderless::Effect::ReadRows { to, fetch } => {
-                let query = (Reader::Replica(to), &fetch, self.seeds.next_u64());
-                match self.rows.read(now, &mut self.data, &self.core, query) {
+                let state = self.seeds.next_u64();
+                match self.rows.read(now, &mut self.data, &self.core, Reader::Replica(to), &fetch, state) {
                     Ok(Some(rows)) => self.feed(now, leaderless::Input::RowsRead { to, rows }, out),
                     Ok(None) => {}
                     Err(error) => self.on_tables_failed(now, &error, out),

@@ -248,7 +248,9 @@ impl RowStore {
         now: Time,
         data: &mut MergedData,
         core: &Leaderless,
-        (to, fetch, state): (Reader, &Fetch, u64),
+        to: Reader,
+        fetch: &Fetch,
+        state: u64,
     ) -> Result<Option<Rows>, TableError> {
         let is_repeated = self.outgoing.get(&to).is_some_and(|outgoing| outgoing.request == fetch.request);
         if fetch.sequence == 0 && !is_repeated {

@@ -176,7 +176,7 @@ impl Raft {
             Input::Compactable { index } => self.on_compactable(index, out),
             Input::LogRead { to, first, entries } => self.on_log_read(to, first, entries, out),
             Input::SnapshotRead { to, meta, sequence, data, last } => {
-                self.on_snapshot_read(to, meta, (sequence, data, last), out);
+                self.on_snapshot_read(to, meta, sequence, data, last, out);
             }
             Input::SnapshotReadFailed { to } => self.on_snapshot_read_failed(to),
             Input::SnapshotStored { index, sequence } => self.on_snapshot_stored(index, sequence, out),
@@ -294,7 +294,7 @@ impl Raft {
             Body::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round, out),
             Body::HeartbeatReply { round } => self.on_heartbeat_reply(from, round, out),
             Body::SnapshotChunk { meta, sequence, data, last } => {
-                self.on_snapshot_chunk(from, meta, (sequence, data, last), out);
+                self.on_snapshot_chunk(from, meta, sequence, data, last, out);
             }
             Body::SnapshotProgress { index, next } => self.on_snapshot_progress(from, index, next, out),
             Body::Forward { forward, proposals } => self.on_forward(from, forward, proposals, out),

@@ -68,13 +68,14 @@ impl Raft {
         &mut self,
         to: NodeId,
         meta: SnapshotMeta,
-        piece: (u64, Bytes, bool),
+        sequence: u64,
+        data: Bytes,
+        last: bool,
         out: &mut Vec<Effect>,
     ) {
         assert!(!meta.configuration.voters().is_empty(), "a snapshot contains the members");
         let (now, is_continued) = (self.now, self.continues_after(meta.index));
         let Some(progress) = self.progress_mut(to) else { return };
-        let (sequence, data, last) = piece;
         let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence)) else {
             return;
         };
@@ -161,7 +162,9 @@ impl Raft {
         &mut self,
         leader: NodeId,
         meta: SnapshotMeta,
-        piece: (u64, Bytes, bool),
+        sequence: u64,
+        data: Bytes,
+        last: bool,
         out: &mut Vec<Effect>,
     ) {
         if self.disk.has_failed() || self.is_installing() {
@@ -184,7 +187,6 @@ impl Raft {
             self.incoming.abort();
             return self.install(meta, out);
         }
-        let (sequence, data, last) = piece;
         match self.incoming.on_piece(&meta, self.hard_state.term, sequence, last) {
             Received::Store => out.push(Effect::StoreSnapshot { meta, sequence, data, last }),
             Received::Repeated => {}

@@ -133,7 +133,7 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
                 if !is_repeated.into_iter().any(|other| other == source) {
                     budget.step(1 + self.writers.row(source.key).len() as u64 / 8)?;
                     let before_rule = forced.len();
-                    self.use_rule(reader, (source.key, source.writer, source.place), &known, &mut forced);
+                    self.use_rule(reader, source.key, source.writer, source.place, &known, &mut forced);
                     count(&mut self.held, before_rule, &forced)?;
                 }
             }
@@ -162,7 +162,9 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
     fn use_rule(
         &self,
         reader: u32,
-        (key, later, place): (u32, u32, u32),
+        key: u32,
+        later: u32,
+        place: u32,
         known: &[u32],
         forced: &mut Vec<Forced>,
     ) {

@@ -120,14 +120,14 @@ impl LeaderlessOracle {
     }
 
     /// A client sends a request to `node`. The response is due by `due`.
-    pub fn on_request(&mut self, now: Time, (node, request): (NodeId, RequestId), body: &Request, due: Time) {
+    pub fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &Request, due: Time) {
         self.deadlines.on_request(node, request, due);
-        self.requests.on_request(now, (node, request), body);
+        self.requests.on_request(now, node, request, body);
     }
 
     /// The replica will handle the request in its next step.
-    pub fn on_taken(&mut self, request: (RequestId, &Request), replica: &Replica) {
-        self.requests.on_taken(request, replica);
+    pub fn on_taken(&mut self, request: RequestId, body: &Request, replica: &Replica) {
+        self.requests.on_taken(request, body, replica);
     }
 
     /// The replica will handle requests in its next step that another node has sent. `age` is how long ago.
@@ -158,7 +158,8 @@ impl LeaderlessOracle {
     pub fn on_response(
         &mut self,
         now: Time,
-        (request, responder): (RequestId, Option<NodeId>),
+        request: RequestId,
+        responder: Option<NodeId>,
         answer: &Result<RedisResponse, RequestFailure>,
         placement: Option<&Placement>,
     ) {
@@ -168,7 +169,7 @@ impl LeaderlessOracle {
             let Some(mut open) = this.requests.take(request) else { return Ok(()) };
             open.find_executor(responder, answer, &this.updates);
             this.counters.on_response(&open, answer);
-            this.requests.on_response(now, &open, answer, (&this.updates, &keeping))
+            this.requests.on_response(now, &open, answer, &this.updates, &keeping)
         });
     }
 

@@ -113,7 +113,7 @@ impl Requests {
         level == Level::Eventual && !from_memory && overlap && !self.has_reverted
     }
 
-    pub(super) fn on_request(&mut self, now: Time, (node, request): (NodeId, RequestId), body: &Request) {
+    pub(super) fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &Request) {
         let must_be_fresh =
             self.reads_are_fresh() && commands(body).iter().any(|command| command.spec().is_read());
         let open = OpenRequest {
@@ -131,7 +131,7 @@ impl Requests {
         self.open.insert(request, open);
     }
 
-    pub(super) fn on_taken(&mut self, (request, body): (RequestId, &Request), replica: &Replica) {
+    pub(super) fn on_taken(&mut self, request: RequestId, body: &Request, replica: &Replica) {
         let core = replica.core();
         self.next = Some((request, core.next_dot()));
         if let Some(open) = self.open.get_mut(&request) {
@@ -207,7 +207,8 @@ impl Requests {
         now: Time,
         open: &OpenRequest,
         answer: &Result<RedisResponse, RequestFailure>,
-        (updates, keeping): (&Updates, &[NodeId]),
+        updates: &Updates,
+        keeping: &[NodeId],
     ) -> Check {
         let node = open.executor.unwrap_or(open.node);
         if let Err(failure) = answer {

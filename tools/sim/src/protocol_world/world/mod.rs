@@ -391,7 +391,7 @@ impl<'a, C: Core> World<'a, C> {
             let life = if C::LEADS_AGAIN { 0 } else { host.life };
             // Nothing can be expected from a leader that lies.
             let keeps = |position, chosen| lies || core.keeps(position, chosen);
-            let led = self.agreed.on_leader((id, life), number, keeps);
+            let led = self.agreed.on_leader(id, life, number, keeps);
             led.unwrap_or_else(|wrong| self.fail(wrong));
         }
         let role = if number > 0 { Role::Leader } else { Role::Follower };

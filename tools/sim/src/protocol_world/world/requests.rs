@@ -69,7 +69,7 @@ impl<C: Core> World<'_, C> {
     pub(super) fn on_response(&mut self, command: Command, from: NodeId, reply: Reply) {
         let client = self.client_of(command);
         let position = self.agreed.position(command).unwrap_or_default();
-        let Some(ended) = self.clients.on_reply(client, command, (from, reply), position) else { return };
+        let Some(ended) = self.clients.on_reply(client, command, from, reply, position) else { return };
         self.counts.done += 1;
         let words = format!("{} at position {position}", ended.reply);
         let operation = command.0 as usize;

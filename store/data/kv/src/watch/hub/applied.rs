@@ -56,7 +56,7 @@ impl WatchHub {
         let mut stalled: Vec<(WatcherSlot, Revision)> = Vec::new();
         let shared = self.unread.begin(run);
         for hits in matches.chunk_by(|(a, _), (b, _)| a == b) {
-            self.deliver_to_group(hits, (run, shared), &mut selector, &mut stalled, out);
+            self.deliver_to_group(hits, run, shared, &mut selector, &mut stalled, out);
         }
         self.unread.end(shared);
         for (slot, next) in stalled {
@@ -71,7 +71,8 @@ impl WatchHub {
     fn deliver_to_group(
         &mut self,
         hits: &[(GroupSlot, u32)],
-        (run, shared): (&[Event], RunSlot),
+        run: &[Event],
+        shared: RunSlot,
         selector: &mut Selector<'_>,
         stalled: &mut Vec<(WatcherSlot, Revision)>,
         out: &mut Vec<(StreamId, WatchMessage)>,
@@ -90,7 +91,7 @@ impl WatchHub {
             let batch = batches[filter.variant()]
                 .get_or_insert_with(|| selector.select(hits.iter().map(|(_, position)| *position), filter));
             self.unread.add_copies(shared, selector.take_copies());
-            self.deliver(slot, (batch, shared), self.revision, out);
+            self.deliver(slot, batch, shared, self.revision, out);
         }
     }
 }

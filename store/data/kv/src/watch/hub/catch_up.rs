@@ -119,7 +119,7 @@ impl WatchHub {
             }
             let batch = pass.select(&watcher.range, watcher.filter);
             self.unread.add_copies(run, pass.selector.take_copies());
-            self.deliver(slot, (&batch, run), covered, out);
+            self.deliver(slot, &batch, run, covered, out);
             self.advance(slot, covered.next());
         }
         self.unread.end(run);

@@ -18,7 +18,8 @@ impl WatchHub {
     pub(super) fn deliver(
         &mut self,
         slot: WatcherSlot,
-        (batch, run): (&Arc<EventBatch>, RunSlot),
+        batch: &Arc<EventBatch>,
+        run: RunSlot,
         covered: Revision,
         out: &mut Vec<(StreamId, WatchMessage)>,
     ) {

@@ -73,7 +73,7 @@ impl<'a> Ends<'a> {
                 let steps = if from_end { set.len() - end } else { start };
                 (steps.saturating_add(skipped), end.saturating_sub(start).saturating_sub(skipped))
             }
-            Ends::Lex(low, high) => set.between((low, high), from_end, skipped),
+            Ends::Lex(low, high) => set.between(low, high, from_end, skipped),
         };
         let count = count.min(limit);
         if count == 0 {

@@ -118,7 +118,8 @@ pub(crate) fn table(lua: &Lua, shared: &Shared) -> mlua::Result<Table> {
 fn number_setting(
     lua: &Lua,
     arguments: &Arguments<'_>,
-    (place, max): (usize, usize),
+    place: usize,
+    max: usize,
     field: &mut usize,
 ) -> Result<(), Raised> {
     let value = arguments.number_or(lua, place, *field as Number)?;
@@ -149,7 +150,7 @@ fn add_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
         add(lua, table, name, move |lua, arguments| {
             let mut settings = shared.0.hold();
             let field = field(&mut settings);
-            number_setting(lua, arguments, (1, max), field)?;
+            number_setting(lua, arguments, 1, max, field)?;
             one(Value::Number(*field as Number))
         })?;
     }
@@ -157,8 +158,8 @@ fn add_settings(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
     add(lua, table, "encode_sparse_array", move |lua, arguments| {
         let sparse = &mut settings.0.hold().sparse;
         sparse.is_object = flag(arguments.all.first()).unwrap_or(sparse.is_object);
-        number_setting(lua, arguments, (2, i32::MAX as usize), &mut sparse.ratio)?;
-        number_setting(lua, arguments, (3, i32::MAX as usize), &mut sparse.safe)?;
+        number_setting(lua, arguments, 2, i32::MAX as usize, &mut sparse.ratio)?;
+        number_setting(lua, arguments, 3, i32::MAX as usize, &mut sparse.safe)?;
         let numbers = [sparse.ratio, sparse.safe].map(|number| Value::Number(number as Number));
         Ok([Value::Boolean(sparse.is_object)].into_iter().chain(numbers).collect())
     })?;

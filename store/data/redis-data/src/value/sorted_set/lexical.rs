@@ -52,7 +52,8 @@ impl SortedSet {
     /// member, or from the last if `from_end`, and their number.
     pub(crate) fn between(
         &self,
-        (low, high): (Cut<'_>, Cut<'_>),
+        low: Cut<'_>,
+        high: Cut<'_>,
         from_end: bool,
         skipped: usize,
     ) -> (usize, usize) {

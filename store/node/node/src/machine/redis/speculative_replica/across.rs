@@ -256,7 +256,7 @@ impl SpeculativeReplica {
             attempt.missing = next.len();
             for (part, Step { watched, commands }) in next {
                 let body = Request::Part(PartRequest::Prepare { id, waits, watched, commands });
-                self.send_to_part((part, deadline), (id, Subject::Prepare(origin, part)), body, out);
+                self.send_to_part(part, deadline, id, Subject::Prepare(origin, part), body, out);
             }
             return;
         }
@@ -289,7 +289,7 @@ impl SpeculativeReplica {
         let id = attempt.id;
         for part in attempt.promised.keys() {
             let body = Request::Part(PartRequest::Finish { id, commits: false });
-            self.send_to_part((*part, now + MESSAGE_TIMEOUT), (id, Subject::Abort), body, out);
+            self.send_to_part(*part, now + MESSAGE_TIMEOUT, id, Subject::Abort, body, out);
         }
     }
 
@@ -345,8 +345,10 @@ impl SpeculativeReplica {
 
     fn send_to_part(
         &mut self,
-        (part, deadline): (usize, Time),
-        (id, subject): (TransactionId, Subject),
+        part: usize,
+        deadline: Time,
+        id: TransactionId,
+        subject: Subject,
         body: Request,
         out: &mut Vec<MachineEffect>,
     ) {
@@ -371,7 +373,7 @@ impl SpeculativeReplica {
         let Some((id, subject, _)) = self.across.sent.remove(&number) else { return };
         let response = response.map(|response| response.body);
         if let Subject::Read(origin, part) = subject {
-            return self.on_part_read(now, id, (origin, part), response, out);
+            return self.on_part_read(now, id, origin, part, response, out);
         }
         let reply = match response {
             Ok(Response::Replies(mut replies)) => replies.pop().ok_or(RequestFailure::TimedOutUnsent),
@@ -379,7 +381,7 @@ impl SpeculativeReplica {
             Err(failure) => Err(failure),
         };
         match (subject, reply) {
-            (Subject::Prepare(origin, part), reply) => self.on_prepared(now, id, (origin, part), reply, out),
+            (Subject::Prepare(origin, part), reply) => self.on_prepared(now, id, origin, part, reply, out),
             (Subject::Commit(part), Ok(reply)) if reply == Reply::OK => {
                 let Some(parts) = self.across.unfinished.get_mut(&id) else { return };
                 parts.remove(&part);
@@ -404,7 +406,8 @@ impl SpeculativeReplica {
         &mut self,
         now: Time,
         id: TransactionId,
-        (origin, part): (Origin, usize),
+        origin: Origin,
+        part: usize,
         reply: Result<Reply, RequestFailure>,
         out: &mut Vec<MachineEffect>,
     ) {

@@ -153,7 +153,7 @@ impl SpeculativeReplica {
         if steps >= STEPS_PER_TURN && !self.queue.is_empty() {
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
-        self.end_entry(now, term, (batch, steps), out);
+        self.end_entry(now, term, batch, steps, out);
     }
 
     /// Proposes the effects of a batch that has needed these steps, and holds its responses.
@@ -161,7 +161,8 @@ impl SpeculativeReplica {
         &mut self,
         now: Time,
         term: Term,
-        (mut batch, steps): (Batch, u64),
+        mut batch: Batch,
+        steps: u64,
         out: &mut Vec<MachineEffect>,
     ) {
         if self.dataset.is_entry_full() {
@@ -181,7 +182,7 @@ impl SpeculativeReplica {
             self.note_effects(count);
             self.timers.proposed_at = now;
             let changed_keys = self.dataset.changed_keys(&batch.effects);
-            self.propose(term, before, (entry, changed_keys), out);
+            self.propose(term, before, entry, changed_keys, out);
             self.across.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind);
             None
@@ -236,11 +237,12 @@ impl SpeculativeReplica {
         &mut self,
         term: Term,
         before: Mark,
-        (entry, changed_keys): (Bytes, Vec<Option<Bytes>>),
+        entry: Bytes,
+        changed_keys: Vec<Option<Bytes>>,
         out: &mut Vec<MachineEffect>,
     ) {
         let hash = self.dataset.state_hash();
-        let number = self.in_flight.push(term, entry.len(), (before, hash), changed_keys);
+        let number = self.in_flight.push(term, entry.len(), before, hash, changed_keys);
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 

@@ -163,8 +163,8 @@ impl Execution<'_> {
                 }
             }
             OptimisticRequest::DryRun { state, commands } => {
-                let at = (self.batch.at, self.rng.next_u64());
-                match self.dataset.dry_run(at, state, commands, DRY_RUN_LEN_MAX_BYTES) {
+                let seed = self.rng.next_u64();
+                match self.dataset.dry_run(self.batch.at, seed, state, commands, DRY_RUN_LEN_MAX_BYTES) {
                     Some(response) => return response,
                     None => Reply::error(TOO_LARGE),
                 }

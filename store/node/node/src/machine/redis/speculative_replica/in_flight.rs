@@ -115,7 +115,8 @@ impl InFlight {
         &mut self,
         term: Term,
         len_bytes: usize,
-        (before, hash): (Mark, StateHash),
+        before: Mark,
+        hash: StateHash,
         changed_keys: Vec<Option<Bytes>>,
     ) -> u64 {
         self.last_proposed += 1;
@@ -198,7 +199,7 @@ mod tests {
     fn propose(in_flight: &mut InFlight, len_bytes: usize) -> (u64, EntrySequence) {
         let (sequence, mut data) = (in_flight.next_sequence(), Dataset::new(1));
         data.record();
-        (in_flight.push(Term(2), len_bytes, (data.mark(), StateHash::default()), Vec::new()), sequence)
+        (in_flight.push(Term(2), len_bytes, data.mark(), StateHash::default(), Vec::new()), sequence)
     }
 
     #[test]

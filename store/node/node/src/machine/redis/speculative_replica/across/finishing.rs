@@ -41,7 +41,7 @@ impl SpeculativeReplica {
         self.across.ask_at.insert(id, now + PATIENCE);
         for part in left {
             let body = Request::Part(PartRequest::Finish { id, commits: true });
-            self.send_to_part((part, now + MESSAGE_TIMEOUT), (id, Subject::Commit(part)), body, out);
+            self.send_to_part(part, now + MESSAGE_TIMEOUT, id, Subject::Commit(part), body, out);
         }
         bug!(DecisionForgottenEarly, _ = self.across.finished.insert(id));
     }
@@ -83,7 +83,7 @@ impl SpeculativeReplica {
         bug!(AbortAfterDecision, {
             for (_, id) in self.across.decided.clone() {
                 let body = Request::Part(PartRequest::Finish { id, commits: false });
-                self.send_to_part((0, now + MESSAGE_TIMEOUT), (id, Subject::Abort), body, out);
+                self.send_to_part(0, now + MESSAGE_TIMEOUT, id, Subject::Abort, body, out);
             }
         });
         if self.leadership.evaluating().is_none() {
@@ -108,8 +108,15 @@ impl SpeculativeReplica {
             } else {
                 bug!(PromiseNeverAsked, continue);
                 self.across.ask_at.insert(id, now + PATIENCE);
-                let to = (usize::from(id.decider), now + MESSAGE_TIMEOUT);
-                self.send_to_part(to, (id, Subject::Ask), Request::Part(PartRequest::Ask { id }), out);
+                let (part, deadline) = (usize::from(id.decider), now + MESSAGE_TIMEOUT);
+                self.send_to_part(
+                    part,
+                    deadline,
+                    id,
+                    Subject::Ask,
+                    Request::Part(PartRequest::Ask { id }),
+                    out,
+                );
             }
         }
     }

@@ -97,7 +97,7 @@ impl SpeculativeReplica {
         let (id, deadline) = (reading.id, reading.request.deadline);
         let request = |(part, step): (&usize, &Step)| (*part, step.request(reading.knows_versions));
         for (part, body) in reading.steps.iter().map(request).collect::<Vec<_>>() {
-            self.send_to_part((part, deadline), (id, Subject::Read(origin, part)), body, out);
+            self.send_to_part(part, deadline, id, Subject::Read(origin, part), body, out);
         }
     }
 
@@ -105,7 +105,8 @@ impl SpeculativeReplica {
         &mut self,
         now: Time,
         id: TransactionId,
-        (origin, part): (Origin, usize),
+        origin: Origin,
+        part: usize,
         response: Result<Response, RequestFailure>,
         out: &mut Vec<MachineEffect>,
     ) {

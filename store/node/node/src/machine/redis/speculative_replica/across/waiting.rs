@@ -77,11 +77,12 @@ impl SpeculativeReplica {
         let Uses { watched, commands } = uses(&request.body, self.across.own_step(request));
         let named = commands.iter().flat_map(Command::keys);
         let keys: Vec<Bytes> = watched.iter().map(|(_, key)| *key).chain(named).cloned().collect();
-        let is_blocked = watched.iter().any(|key| self.dataset.is_locked(*key, false, at))
-            || commands.iter().any(|command| self.dataset.is_blocked(command, at))
-            || keys.iter().any(|key| self.across.lock_queue.needs(key))
-            || matches!(request.body, Request::Part(PartRequest::Prepare { .. }))
-                && self.across.lock_queue.holds_back_promises();
+        let is_blocked =
+            watched.iter().any(|(database, key)| self.dataset.is_locked(*database, key, false, at))
+                || commands.iter().any(|command| self.dataset.is_blocked(command, at))
+                || keys.iter().any(|key| self.across.lock_queue.needs(key))
+                || matches!(request.body, Request::Part(PartRequest::Prepare { .. }))
+                    && self.across.lock_queue.holds_back_promises();
         is_blocked.then_some(keys)
     }
 
