@@ -205,6 +205,7 @@ impl Waiting {
         };
         let mut ready: VecDeque<_> = grown(effects).into();
         let mut served = self.end_groups(dataset, now, effects);
+        let mut copies_bytes = 0;
         while let Some((database, key)) = ready.pop_front() {
             for queue_key in self.queues_at(database, Some(&key)) {
                 let mut last = 0;
@@ -212,15 +213,20 @@ impl Waiting {
                     last = arrival;
                     let Waiter { client, command } = &self.waiters[&arrival];
                     let client = *client;
-                    // Each client gets a copy of new entries, and many small copies are not measured.
-                    let evaluated =
-                        if dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full() {
-                            Evaluated::without_effects(NODE_FULL.clone().into())
-                        } else {
-                            dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
-                        };
+                    // Each reader of a stream gets a copy of the new entries. Together, the copies are limited like the
+                    // replies to one request. Many small ones also need a new measurement.
+                    let copies = queue_key.2 == Group::Stream && queue_key.3.is_none();
+                    let is_full = copies && dataset.check_replies(copies_bytes).is_err()
+                        || dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full();
+                    let evaluated = if is_full {
+                        Evaluated::without_effects(NODE_FULL.clone().into())
+                    } else {
+                        dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
+                    };
                     match (&evaluated.outcome, &queue_key) {
-                        (Outcome::Reply(_), _) => {}
+                        (Outcome::Reply(reply), _) => {
+                            copies_bytes += if copies { reply.memory_bytes() } else { 0 }
+                        }
                         // The others in the group get nothing either.
                         (_, (.., Group::Stream, Some(_))) => break,
                         (_, (.., Group::Stream, None)) => continue,
@@ -351,6 +357,26 @@ mod tests {
             (client, String::from_utf8(out).unwrap().replace("\r\n", " "))
         };
         waiting.serve(dataset, NOW, 0, &effects).into_iter().map(reply_of).collect()
+    }
+
+    #[derive(Debug)]
+    struct TenMegabytes;
+
+    impl crate::MemoryMeter for TenMegabytes {
+        fn measure(&self) -> Option<crate::ProcessMemory> {
+            Some(crate::ProcessMemory { max: 10 << 20, used: 0 })
+        }
+    }
+
+    /// A leader copies each reply once more to forward it, after all measurements.
+    #[test]
+    fn the_readers_of_a_stream_share_the_memory_for_replies() {
+        let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(99));
+        dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
+        (0..20).for_each(|client| blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0"));
+        let replies = served(&mut dataset, &mut waiting, &format!("XADD a * f {}", "x".repeat(1 << 20)));
+        let refused = replies.iter().filter(|(_, reply)| reply.starts_with("-OOM nothing was done"));
+        assert_eq!((replies.len(), refused.count()), (20, 16));
     }
 
     #[test]
