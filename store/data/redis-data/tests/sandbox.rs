@@ -409,3 +409,20 @@ fn a_library_that_is_stopped_while_all_are_loaded_again_leaves_no_function_behin
     supervisor.left.store(u64::MAX, Ordering::Relaxed);
     check_in(&mut dataset, &["FCALL", "b", "0"], "Integer(7)");
 }
+
+/// Each shard of a keyspace loads the library, and keeps its variables.
+#[test]
+fn a_short_library_cannot_keep_much_memory() {
+    let keeping = |name: &str, doublings: u32| {
+        let fill = format!("local s = '{name}' for i = 1, {doublings} do s = s .. s end");
+        format!("#!lua name={name}\n{fill} redis.register_function('{name}', function() return #s end)")
+    };
+    let mut dataset = Dataset::new(1);
+    check_in(&mut dataset, &["FUNCTION", "LOAD", &keeping("a", 24)], TOO_LARGE);
+    check_in(&mut dataset, &["FUNCTION", "LOAD", &keeping("a", 21)], TOO_LARGE);
+    let load =
+        |name: char| reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &keeping(&name.to_string(), 18)]));
+    let loaded = ('a'..='z').map(load).filter(|reply| !reply.contains(TOO_LARGE)).count();
+    assert!((4..8).contains(&loaded), "{loaded} libraries of 256 KiB");
+    check_in(&mut dataset, &["FCALL", "a", "0"], "262144");
+}

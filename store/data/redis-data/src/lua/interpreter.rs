@@ -22,6 +22,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
 /// If this much more is in use after a script than after the last collection, the garbage collector runs.
 const COLLECT_LEN_BYTES: usize = 4 << 20;
+/// After a new library has loaded, the interpreter may always hold this much,
+const LIBRARIES_LEN_BYTES: usize = 2 << 20;
+/// and this many more bytes for each byte of its text.
+const LIBRARY_FACTOR: usize = 32;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
 /// How many calls are searched for the position of an error. Each tail call counts, and there can be millions.
@@ -246,14 +250,27 @@ impl Interpreter {
         Ok(())
     }
 
-    /// Runs the text of a library, which registers its functions.
+    /// How much memory may be in use after a new library with a text of this size has loaded. Every shard loads it, so
+    /// the limit is small, and does not depend on the memory of the node: all shards decide the same.
+    pub(crate) fn library_limit(&self, text_len_bytes: usize) -> usize {
+        self.lua.used_memory().max(LIBRARIES_LEN_BYTES) + LIBRARY_FACTOR * text_len_bytes
+    }
+
+    /// Runs the text of a library, which registers its functions. A new one has a [limit](Interpreter::library_limit).
     ///
     /// # Errors
     /// The message of an error in the library, or that it was stopped. Then the interpreter must not be used again.
-    pub(crate) fn load_library(&self, body: &Function) -> Result<Result<(), Vec<u8>>, Stopped> {
+    pub(crate) fn load_library(
+        &self,
+        body: &Function,
+        limit: Option<usize>,
+    ) -> Result<Result<(), Vec<u8>>, Stopped> {
         // The functions of deleted libraries.
         self.lua.expire_registry_values();
         self.begin();
+        if let Some(limit) = limit {
+            self.lua.set_memory_limit((limit + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES))?;
+        }
         let run = || -> mlua::Result<(bool, Value)> {
             body.set_environment(self.libraries.raw_get("globals")?)?;
             let redis: Table = self.globals.raw_get("redis")?;
@@ -271,7 +288,12 @@ impl Interpreter {
         let result = run();
         self.end()?;
         self.collect()?;
+        let is_too_large = || limit.is_some_and(|limit| self.lua.used_memory() > limit);
+        if is_too_large() {
+            self.lua.gc_collect()?;
+        }
         match result {
+            Ok((true, _)) if is_too_large() => Err(Stopped::TOO_LARGE),
             Ok((true, _)) => Ok(Ok(())),
             Ok((false, Value::Table(failure))) => match failure.raw_get::<Value>("err") {
                 Ok(Value::String(text)) => Ok(Err(text.as_bytes().to_vec())),

@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// How error messages name a library.
 const LIBRARY: &str = "user_function";
+const TOO_LARGE: &str = "ERR nothing was done: the script needs too much memory while the library loads. Build large \
+                         values inside of its functions, or store them in keys";
 /// Reads the first line of a library. Returns its name and the rest, which starts with the line break.
 fn header(code: &[u8]) -> Result<(String, &[u8]), Reply> {
     let error = |text: &str| Reply::error(format!("ERR {text}"));
@@ -105,7 +107,7 @@ impl Libraries {
             let Ok(name) = Libraries::name_of(code) else { continue };
             match before.remove(&name).filter(|library| library.code == *code) {
                 Some(library) => drop(self.loaded.insert(name, library)),
-                None => drop(self.load(code)),
+                None => drop(self.install(code, false)),
             }
             // A library that was stopped takes the functions of all others along.
             if self.interpreter.is_none() {
@@ -119,12 +121,17 @@ impl Libraries {
     /// # Errors
     /// The error reply. Nothing has changed.
     pub fn load(&mut self, code: &Bytes) -> Result<&Library, Reply> {
+        self.install(code, true)
+    }
+
+    /// Only a new library has a limit on the memory that it keeps: the others were accepted, in another order.
+    fn install(&mut self, code: &Bytes, is_new: bool) -> Result<&Library, Reply> {
         let (name, body) = header(code)?;
         // One command can load thousands of libraries, each too short to ask.
         if self.supervisor.as_ref().is_some_and(|supervisor| !supervisor.may_continue()) {
             return Err(Stopped::KILLED.into());
         }
-        let functions = self.run(body)?;
+        let functions = self.run(body, is_new)?;
         if functions.is_empty() {
             return Err(Reply::error("ERR No functions registered"));
         }
@@ -143,13 +150,14 @@ impl Libraries {
     }
 
     /// Runs the text of a library. Returns the functions that it registers.
-    fn run(&mut self, body: &[u8]) -> Result<Vec<Registered>, Reply> {
+    fn run(&mut self, body: &[u8], is_new: bool) -> Result<Vec<Registered>, Reply> {
         let (interpreter, registry) = self.interpreter()?;
         *registry.get() = Some(Vec::new());
+        let limit = is_new.then(|| interpreter.library_limit(body.len()));
         let result = interpreter.compile(body, LIBRARY).and_then(|compiled| match compiled {
             Ok(body) => {
                 let failed = |why: Vec<u8>| [b"ERR Error registering functions: ", &why[..]].concat();
-                Ok(interpreter.load_library(&body)?.map_err(failed))
+                Ok(interpreter.load_library(&body, limit)?.map_err(failed))
             }
             Err(why) => Ok(Err(format!("ERR Error compiling function: {why}").into_bytes())),
         });
@@ -159,7 +167,8 @@ impl Libraries {
             Ok(Err(why)) => Err(Reply::error(why)),
             Err(stopped) => {
                 self.stop();
-                Err(stopped.into())
+                let is_too_large = is_new && stopped == Stopped::TOO_LARGE;
+                Err(if is_too_large { Reply::error(TOO_LARGE) } else { stopped.into() })
             }
         }
     }
