@@ -338,6 +338,20 @@ fn a_voter_that_needs_a_snapshot_does_not_campaign() {
     }
 }
 
+/// The leader of an idle group sends only heartbeats to a member that had all entries before its restart.
+#[test]
+fn found_a_voter_that_needs_a_snapshot_requests_it_after_a_heartbeat() {
+    for lacks_data in [false, true] {
+        let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        let mut member = Lone::new(Restored { lacks_data, snapshot, ..Restored::default() });
+        let body = Body::Heartbeat { commit: LogIndex(0), round: 1 };
+        member.step(Input::Message { from: id(2), message: Message { term: Term(1), body } });
+        let is_request = |body: &Body| matches!(body, Body::SnapshotProgress { index: LogIndex(0), .. });
+        assert_eq!(member.sent_to(2).iter().any(is_request), lacks_data);
+    }
+}
+
 /// If a quorum needs a snapshot, the leader cannot commit more, so it has no newer one.
 #[test]
 fn found_a_voter_that_needs_a_snapshot_takes_one_at_its_commit_index() {

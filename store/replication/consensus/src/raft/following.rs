@@ -174,6 +174,7 @@ impl Raft {
         if round > 0 {
             self.send(leader, Body::HeartbeatReply { round }, out);
         }
+        self.remind_of_snapshot(leader, out);
         bug!(CommitBeyondMatched, commit = commit.min(self.log.last_index()));
         // In this term, this member has acknowledged the entries up to `commit` from its disk. So its log is equal up
         // to there.

@@ -27,6 +27,8 @@ use std::time::Duration;
 
 /// The value of `next` in [`Body::SnapshotProgress`] after the installation.
 const INSTALLED: u64 = u64::MAX;
+/// `next` in a [`Body::SnapshotProgress`] without an index: the member still needs a snapshot.
+const REMINDER: u64 = 1;
 /// A piece is repeated a second later for each this many bytes. Otherwise, repeated pieces would fill a slow link.
 const SLOWEST_BYTES_PER_S: usize = 256 << 10;
 
@@ -116,6 +118,9 @@ impl Raft {
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_heard(now);
         if index == LogIndex(0) {
+            if next == REMINDER && progress.state() == ProgressState::Snapshot {
+                return;
+            }
             // The timer starts a snapshot. Until then, the state machine has stored a state that is new enough.
             return progress.become_snapshot(now);
         }
@@ -144,6 +149,15 @@ impl Raft {
     /// The state machine has no data, so it cannot apply entries.
     pub(super) fn request_snapshot(&self, leader: NodeId, out: &mut Vec<Effect>) {
         self.send(leader, Body::SnapshotProgress { index: LogIndex(0), next: 0 }, out);
+    }
+
+    /// Requests a snapshot from a leader that sends no entries, because it believes that this member has all of them.
+    /// Unlike [`Raft::request_snapshot`], this does not restart a transfer.
+    pub(super) fn remind_of_snapshot(&self, leader: NodeId, out: &mut Vec<Effect>) {
+        if self.needs_snapshot() && !self.is_installing() && self.log.configuration().is_voter(self.config.id)
+        {
+            self.send(leader, Body::SnapshotProgress { index: LogIndex(0), next: REMINDER }, out);
+        }
     }
 
     /// Whether the state machine has deleted its data, and has not received a snapshot since.
