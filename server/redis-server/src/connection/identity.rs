@@ -6,10 +6,14 @@ use crate::commands::{client, is, syntax_error};
 use crate::store::{AuthFailure, Session, Store};
 use bytes::Bytes;
 use quorate_resp::{Protocol, Reply, parse_integer};
+use quorate_types::RequestFailure;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The user if `AUTH` has only a password.
 const DEFAULT_USER: Bytes = Bytes::from_static(b"default");
+/// How long a login may wait if its client has closed its side. Tools such as `nc` do that, and still read the replies.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn auth(&mut self, arguments: &[Bytes]) -> Reply {
@@ -18,7 +22,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             [_, user, password] => (user, password),
             _ => return syntax_error(),
         };
-        match self.session.authenticate(user, password).await {
+        match self.authenticate(user, password).await {
             Err(AuthFailure::NotRequired) if arguments.len() == 2 => Reply::error(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
@@ -27,6 +31,23 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Ok(()) => Reply::OK,
                 Err(refusal) => refusal,
             },
+        }
+    }
+
+    /// Checks a password. A check that has to wait ends when the client disconnects, so that abandoned guesses do not
+    /// delay the logins behind them.
+    async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
+        let abandoned = async {
+            tokio::time::sleep(HALF_CLOSED_TIMEOUT).await;
+            self.wire.ended().await;
+        };
+        tokio::select! {
+            biased;
+            outcome = self.session.authenticate(user, password) => outcome,
+            () = abandoned => {
+                self.state.is_closing = true;
+                Err(AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))
+            }
         }
     }
 
@@ -83,7 +104,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             };
         }
         if let Some((user, password)) = login {
-            let outcome = self.session.authenticate(user, password).await;
+            let outcome = self.authenticate(user, password).await;
             if let Err(refusal) = self.identified(user, &outcome) {
                 return refusal;
             }
