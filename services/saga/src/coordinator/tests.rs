@@ -212,6 +212,20 @@ fn an_order_moves_the_saga_to_the_node_that_gets_it() {
     );
 }
 
+#[test]
+fn a_record_with_other_steps_than_its_definition_is_not_driven() {
+    let ledger = MemoryLedger::default();
+    let (mut first, mut second) = (Node::new("n1", 7, &ledger), Node::new("n2", 8, &ledger));
+    first.start(json!({ "city": "Oslo" }));
+    let (saga, revision) = first.record("t").expect("it exists");
+    for steps in [Vec::new(), saga.steps[1..].to_vec(), [&saga.steps[..], &saga.steps[..]].concat()] {
+        let mut saga = saga.clone();
+        saga.steps = steps;
+        second.step(Input::Operate { request: 2, saga, revision, order: cancel() });
+        assert_eq!((&second.refusal, second.calls.len()), (&Some(Refusal::UnknownDefinition), 0));
+    }
+}
+
 /// Otherwise, a node would call the service for ever, although another node has ended the saga.
 #[test]
 fn a_node_notices_that_a_stuck_saga_was_moved() {

@@ -25,7 +25,10 @@ impl Versions {
     }
 
     pub(super) fn of(&self, saga: &Saga) -> Option<Arc<Definition>> {
-        self.0.get(&saga.definition)?.get(&saga.version).cloned()
+        let definition = self.0.get(&saga.definition)?.get(&saga.version)?;
+        // Any user with write access to its key can store a record with other steps.
+        let names = definition.steps.iter().map(|step| &step.name);
+        names.eq(saga.steps.iter().map(|step| &step.name)).then(|| definition.clone())
     }
 
     /// How long the records of ended sagas are kept.

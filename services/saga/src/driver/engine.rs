@@ -453,7 +453,7 @@ async fn load(ledger: &impl Ledger, id: String) -> Input {
     loop {
         match find(ledger, &id).await {
             Ok(entry) => {
-                let read = |entry: Entry| Some((serde_json::from_slice(&entry.value).ok()?, entry.revision));
+                let read = |entry: Entry| Some((super::sweep::record_of(&entry)?, entry.revision));
                 return Input::Loaded { id, found: entry.and_then(read) };
             }
             Err(error) => {
