@@ -4,9 +4,10 @@ use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::redis::RedisSession;
 use quorate_http::parsed_document_len_bytes;
 use quorate_kv::{KeyRange, RangeRequest, View};
-use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict};
+use quorate_limits::driver::{Counter, KEYS, Limits, Uncounted, Verdict, counter_key};
 use quorate_limits::{Count, Entry, Limit, Rules};
-use quorate_redis_server::Memory;
+use quorate_redis_data::Command;
+use quorate_redis_server::{Memory, Session};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Lock, Revision};
 use std::collections::BTreeMap;
@@ -43,6 +44,20 @@ fn parse(text: &[u8]) -> Result<Rules, String> {
         return Err("they are too large".to_owned());
     }
     Rules::parse(str::from_utf8(text).map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+}
+
+/// Checks whether the user may change the counter for `entries`. This comes first, so that a refusal does not reveal
+/// which rules exist.
+///
+/// # Errors
+/// The text of the refusal.
+pub(crate) fn permit(session: &RedisSession, domain: &str, entries: &[Entry]) -> Result<(), Bytes> {
+    let count = vec![Bytes::from_static(b"incr"), counter_key(domain, entries).into()];
+    let count = Command::parse(count, 0).expect("the command exists");
+    match session.permit(&count).map_err(|refusal| refusal.reply()) {
+        Err(Reply::Error(text)) => Err(text),
+        _ => Ok(()),
+    }
 }
 
 impl NodeLimits {

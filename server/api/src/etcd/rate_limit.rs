@@ -13,6 +13,9 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
     let redis =
         redis.ok_or_else(|| Status::failed_precondition("no keyspace with Redis data is declared"))?;
     let mut session = redis.session_of(call.caller.as_ref().map(|caller| caller.name.as_str()));
+    let permitted =
+        descriptors.iter().try_for_each(|(entries, _)| crate::limits::permit(&session, &domain, entries));
+    permitted.map_err(|refusal| Status::unavailable(String::from_utf8_lossy(&refusal)))?;
     let view = server.default_keyspace().keyspace.local_view();
     let Some(rules) = server.limits.rules(&view, &domain) else {
         return Reply::new(&envoy::response(&vec![None; descriptors.len()]));

@@ -85,6 +85,7 @@ pub(super) async fn limit(server: &Server, request: Request<RequestBody>) -> Res
         }
     };
     let mut session = session(server, request.headers())?;
+    crate::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
     let view = server.default_keyspace().keyspace.local_view();
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
     let caller = (&mut session, &server.options.memory);

@@ -150,7 +150,8 @@ fn alone(limit: &Limit, is_admitted: bool, left: u32) -> Verdict {
 }
 
 /// The key of a counter. No value can name the counter of another request.
-fn counter_key(domain: &str, entries: &[Entry]) -> String {
+#[must_use]
+pub fn counter_key(domain: &str, entries: &[Entry]) -> String {
     let mut key = format!("{KEYS}{domain}");
     for Entry { key: name, value } in entries {
         let value = value.replace('%', "%25").replace('/', "%2F");

@@ -15,4 +15,4 @@ mod limits;
 mod simulation;
 
 pub use ledger::LedgerLimits;
-pub use limits::{Counter, KEYS, Limits, Uncounted, Verdict};
+pub use limits::{Counter, KEYS, Limits, Uncounted, Verdict, counter_key};
