@@ -10,6 +10,7 @@
 
 use crate::flag::Flag;
 use crate::slow::Limit;
+use quorate_tls::Incomplete;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -28,6 +29,7 @@ struct Shared {
     refused: AtomicU64,
     stalled: AtomicU64,
     warnings: Limit,
+    silent: Arc<Incomplete>,
 }
 
 /// An open connection. It counts until this is dropped.
@@ -57,7 +59,14 @@ impl Connections {
             refused: AtomicU64::new(0),
             stalled: AtomicU64::new(0),
             warnings: Limit::new(Instant::now()),
+            silent: Arc::new(Incomplete::new(max.div_ceil(2))),
         }))
+    }
+
+    /// The connections of all ports that have not sent a byte yet. They may use half of the limit. Beyond that, the
+    /// oldest one is closed, so that active clients can connect.
+    pub(crate) fn silent(&self) -> Arc<Incomplete> {
+        self.0.silent.clone()
     }
 
     /// Adds a connection. `None` if there are too many, which is logged and counted.

@@ -84,10 +84,8 @@ async fn accept(
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
-    // Silent connections may use half of the limit. Beyond that, the oldest one is closed, so that active clients can
-    // connect.
     let places = server.options.port_connections();
-    let silent = Arc::new(Incomplete::new(places.max().div_ceil(2)));
+    let silent = places.silent();
     let mut connections = JoinSet::new();
     let mut listener = Listener::new(listener);
     loop {

@@ -60,10 +60,11 @@ async fn variables_are_shown_as_json() {
 async fn silent_connections_make_room_for_one_another() {
     let fixture = Fixture::start().await;
     let options = ServerOptions { connections: Connections::new(8), ..ServerOptions::default() };
-    let front = serve_with(fixture.node.handle().clone(), options).await;
+    let front = serve_with(fixture.node.handle().clone(), options.clone()).await;
+    let second = serve_with(fixture.node.handle().clone(), options).await;
     let mut silent = Vec::new();
-    for _ in 0..12 {
-        silent.push(TcpStream::connect(front.address).await.unwrap());
+    for address in [front.address, second.address].into_iter().cycle().take(12) {
+        silent.push(TcpStream::connect(address).await.unwrap());
         if silent.len() > 4 {
             // Several threads serve them, so it is not always the oldest one of this client.
             let reads = silent.iter_mut().map(|socket| Box::pin(async { socket.read(&mut [0]).await }));
@@ -74,6 +75,7 @@ async fn silent_connections_make_room_for_one_another() {
     }
     assert_eq!(http_get(front.address, "/health").await.0, 200);
     drop(silent);
+    second.close().await;
     front.close().await;
     fixture.close().await;
 }
