@@ -80,7 +80,7 @@ mod tests {
         let spans = ["b", "a", "b"].map(|member| {
             let tracer = Tracer::new(member, 1_000_000, 7, SpanSender::channel().0);
             let (context, _) = tracer.begin(None).expect("recorded");
-            let mut span = tracer.span(context, Some(context.span), "step", (now, now));
+            let mut span = tracer.span(context, Some(context.span), "step", now, now);
             span.attributes = vec![("n", SpanValue::Number(7))];
             span.error = Some("no room".to_owned());
             span

@@ -66,6 +66,22 @@ async fn a_stranger_gets_the_same_response_whatever_exists() {
 }
 
 #[tokio::test]
+async fn a_user_without_rights_cannot_tell_which_limits_exist() {
+    let guarded = Guarded::with(KEYSPACES, TTL).await;
+    let root = format!("Authorization: {}\r\n", guarded.root);
+    let rules =
+        r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 5}}]}"#;
+    assert_eq!(http(&guarded.front, "PUT /v1/limits/carts", &root, rules).await.0, 200);
+    let user = format!("Authorization: {}\r\n", guarded.ann);
+    for (path, for_root) in [("carts/user=ann", 200), ("carts/other=ann", 200), ("missing/user=ann", 404)] {
+        let line = format!("POST /v1/limits/{path}");
+        assert_eq!(http(&guarded.front, &line, &root, "").await.0, for_root, "{path}");
+        assert_eq!(http(&guarded.front, &line, &user, "").await.0, 403, "{path}");
+    }
+    guarded.close().await;
+}
+
+#[tokio::test]
 async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
     let guarded = Guarded::start().await;
     for (key, end) in [("sagas/", "sagas0"), ("idempotency/", "idempotency0")] {
