@@ -3,11 +3,11 @@
 mod control;
 mod packets;
 
-use crate::failure::Failure;
-use crate::logging::LogArgs;
-use crate::serving::{self, StopSignals};
 use http_body_util::Full;
 use quorate_chaos::Chaos;
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_serve::serving::{self, StopSignals};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tokio::net::TcpListener;

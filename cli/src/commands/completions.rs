@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use clap_complete::Shell;
 
 use super::Cli;
-use crate::failure::Failure;
+use quorate_command::failure::Failure;
 
 /// Print a completion script for your shell
 #[derive(clap::Args, Debug)]

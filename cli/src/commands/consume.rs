@@ -1,12 +1,12 @@
 //! `quorate consume`: applies the messages of a topic.
 
-use crate::args::duration;
-use crate::client_tls::ClientTlsArgs;
-use crate::failure::Failure;
-use crate::logging::LogArgs;
-use crate::metrics_page::{self, Metric};
-use crate::serving::{self, StopSignals};
+use quorate_command::args::duration;
+use quorate_command::client_tls::ClientTlsArgs;
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
 use quorate_relay::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target};
+use quorate_serve::metrics_page::{self, Metric};
+use quorate_serve::serving::{self, StopSignals};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,12 +1,11 @@
 //! `quorate diagnose`: finds the cause of an incident in traces.
 
-mod live;
-
-use crate::args::duration;
-use crate::failure::Failure;
-use crate::output::{grouped, print_json};
-use crate::serving;
+use quorate_admin::collector;
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_command::output::{grouped, print_json};
 use quorate_diagnose::{Diagnosis, Spans, Unknown, diagnose};
+use quorate_serve::serving;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::net::SocketAddr;
@@ -56,7 +55,7 @@ fn window(text: &str) -> Result<Range<f64>, &'static str> {
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
         let mut spans = match self.listen {
-            Some(address) => serving::run(live::receive(address, self.time))?,
+            Some(address) => serving::run(collector::receive(address, self.time))?,
             None => Spans::default(),
         };
         for path in &self.files {

@@ -2,10 +2,10 @@
 
 mod probe;
 
-use crate::failure::Failure;
-use crate::output::print_json;
-use crate::serving::{self, StopSignals};
 use quorate_chaos::experiment::{Experiment, Journal, Run, Status, TEMPLATES, run};
+use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
+use quorate_serve::serving::{self, StopSignals};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 

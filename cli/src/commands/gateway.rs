@@ -1,9 +1,9 @@
 //! `quorate gateway`: a reverse proxy with policies against cascading failures.
 
-use crate::failure::Failure;
-use crate::logging::LogArgs;
-use crate::serving::{self, StopSignals};
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
 use quorate_gateway::{Config, Control, Gateway};
+use quorate_serve::serving::{self, StopSignals};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

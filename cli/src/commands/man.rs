@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::CommandFactory;
 
 use super::Cli;
-use crate::failure::Failure;
+use quorate_command::failure::Failure;
 
 /// Write the man pages, one for each command
 #[derive(clap::Args, Debug)]

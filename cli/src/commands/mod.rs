@@ -1,31 +1,19 @@
-//! The commands, one file each.
+//! The list of commands. A command is here if it only has flags and printing. The others are in the crates that they
+//! run: `quorate_serve`, `quorate_admin` and `quorate_lab`.
 
-mod bench;
 mod chaos;
 mod check;
 mod completions;
 mod consume;
-mod demo;
 mod diagnose;
-mod doctor;
-mod etcd;
 mod experiment;
 mod gateway;
-mod import;
-mod init;
 mod kv;
 mod man;
-mod member;
 mod plan;
 mod relay;
-mod saga;
-mod serve;
-mod sidecar;
 mod sim;
-mod snapshot;
-mod status;
 mod txn;
-mod up;
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -33,7 +21,10 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::failure::{EXIT_CODES, Failure};
+use quorate_admin::{bench, doctor, import, init, member, saga, snapshot, status};
+use quorate_command::failure::{EXIT_CODES, Failure};
+use quorate_lab::{demo, up};
+use quorate_serve::{etcd, node, sidecar};
 
 /// A replicated key-value store for etcd and Redis clients
 #[derive(Parser, Debug)]
@@ -49,7 +40,7 @@ enum Command {
     Up(up::Args),
     Demo(demo::Args),
     Init(init::Args),
-    Serve(serve::Args),
+    Serve(node::Args),
     Etcd(etcd::Args),
     Plan(plan::Args),
     Status(status::Args),

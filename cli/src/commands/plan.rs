@@ -1,8 +1,9 @@
 //! `quorate plan`: what a declaration file guarantees, before you start a node with it.
 
-use crate::failure::Failure;
-use crate::local_cluster::{self, DATA_DIR};
-use crate::serving::declarations;
+use quorate_command::connection::DATA_DIR;
+use quorate_command::failure::Failure;
+use quorate_lab::local_cluster;
+use quorate_serve::serving::declarations;
 use std::path::{Path, PathBuf};
 
 /// Print the guarantees and costs of each operation on each declared keyspace.

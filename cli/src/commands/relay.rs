@@ -1,24 +1,24 @@
 //! `quorate relay`: publishes the events of an outbox table.
 
-use crate::args::duration;
-use crate::client_tls::ClientTlsArgs;
-use crate::connection::block_on;
-use crate::failure::Failure;
-use crate::logging::LogArgs;
-use crate::metrics_page::{self, Metric};
-use crate::output::{counted, print_columns};
-use crate::serving::{self, StopSignals};
+use quorate_command::args::duration;
+use quorate_command::client_tls::ClientTlsArgs;
+use quorate_command::connection::block_on;
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_command::output::{counted, print_columns};
 use quorate_postgres::DatabaseError;
 use quorate_relay::{DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table, Target};
+use quorate_serve::metrics_page;
+use quorate_serve::relay_metrics;
+use quorate_serve::serving::{self, StopSignals};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio_postgres::Config;
 
 /// How many dead letters are listed.
 const LISTED_MAX: usize = 1_000;
-const METRICS_PREFIX: &str = "quorate_relay";
 
 /// A number of attempts, or a time.
 fn give_up(text: &str) -> Result<GiveUp, &'static str> {
@@ -168,7 +168,8 @@ impl Args {
         let metrics = Arc::new(Metrics::default());
         if let Some(address) = self.listen_metrics {
             let metrics = metrics.clone();
-            metrics_page::serve(address, METRICS_PREFIX, move || rows(&metrics)).await?;
+            metrics_page::serve(address, relay_metrics::PREFIX, move || relay_metrics::rows(&metrics))
+                .await?;
         }
         let stop = async { drop(signals.wait(&[]).await) };
         let ended = quorate_relay::run(&config, &options, target, metrics.clone(), stop).await;
@@ -177,53 +178,4 @@ impl Args {
         tracing::info!(published, dead, "the relay has ended");
         ended.map_err(|error| Failure::new(error.to_string()))
     }
-}
-
-/// The metrics of a relay that was just started.
-pub(super) fn metrics_text() -> String {
-    metrics_page::text(METRICS_PREFIX, rows(&Metrics::default())).into_text()
-}
-
-fn rows(metrics: &Metrics) -> Vec<Metric> {
-    let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    vec![
-        (
-            "published_events_total",
-            "counter",
-            "Events that the receiver has accepted.",
-            read(&metrics.published),
-        ),
-        (
-            "failed_attempts_total",
-            "counter",
-            "Attempts that will be repeated.",
-            read(&metrics.failed_attempts),
-        ),
-        ("dead_letters_total", "counter", "Events that were moved to the dead letters.", read(&metrics.dead)),
-        ("waiting_events", "gauge", "Events in the table, counted up to 100000.", read(&metrics.waiting)),
-        (
-            "oldest_event_seconds",
-            "gauge",
-            "How long the oldest event has waited since this relay first read it.",
-            read(&metrics.oldest_s),
-        ),
-        (
-            "retained_wal_bytes",
-            "gauge",
-            "Write-ahead log that PostgreSQL keeps for the replication slot.",
-            read(&metrics.retained_wal_len_bytes),
-        ),
-        (
-            "blocked_aggregates",
-            "gauge",
-            "Aggregates whose first event cannot be published.",
-            read(&metrics.blocked),
-        ),
-        (
-            "is_active",
-            "gauge",
-            "0 while another relay is active.",
-            metrics.is_active.load(Ordering::Relaxed).into(),
-        ),
-    ]
 }

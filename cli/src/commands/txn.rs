@@ -2,13 +2,13 @@
 
 mod print;
 
-use crate::args::duration;
-use crate::connection::{ConnectionArgs, block_on};
-use crate::failure::Failure;
-use crate::logging::LogArgs;
-use crate::output::print_json;
-use crate::serving::StopSignals;
+use quorate_command::args::duration;
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_command::output::print_json;
 use quorate_postgres::{Server, connect};
+use quorate_serve::serving::StopSignals;
 use quorate_tls::TlsOptions;
 use quorate_two_phase_commit::{Connections, Decision, Event, Outcome, Participant, Sweeping, commit};
 use serde_json::json;

@@ -62,9 +62,3 @@ pub use listener::{ServeError, serve};
 pub use options::{COMPATIBILITY_VERSION, Port, ServerOptions, WRITE_OVERHEAD_LEN_BYTES};
 pub use redis::{RedisSession, RedisStore};
 pub use sagas::{NodeLedger, Sagas, start_sagas};
-
-/// The allocator of the program. Many small buffers are allocated on one thread and freed on another, for which the
-/// system's allocator takes locks. It is declared here because the crate of the command line is not optimized.
-#[cfg(not(test))]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

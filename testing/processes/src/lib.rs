@@ -1,14 +1,21 @@
 //! Starts servers on this machine: processes, their free ports, and a PostgreSQL for tests.
 //!
-//! Free ports are also for local clusters of the binary. Everything else is for tests: whatever goes wrong there ends
-//! the test by a panic.
+//! It is only for tests: whatever goes wrong ends the test with a panic.
 
 #![forbid(unsafe_code)]
 
-mod ports;
 mod postgres;
 mod process;
 
-pub use ports::{free_address, free_port, listen_from};
 pub use postgres::postgres_database;
 pub use process::Process;
+pub use quorate_os::free_port;
+
+/// Returns a free address on loopback.
+///
+/// # Panics
+/// If there is none.
+#[must_use]
+pub fn free_address() -> String {
+    format!("127.0.0.1:{}", free_port().expect("a free port"))
+}

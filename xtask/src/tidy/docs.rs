@@ -21,6 +21,8 @@ const ROOTS: [&str; 12] = [
     "xtask/",
     ".ci/",
 ];
+/// The list of the commands of `quorate`.
+const COMMANDS: &str = "cli/src/commands/mod.rs";
 /// Where the commands of `cargo xtask` are defined.
 const XTASK_TABLES: [&str; 2] = ["xtask/src/commands.rs", "xtask/src/interop.rs"];
 /// Lines of `ARCHITECTURE.md`.
@@ -116,24 +118,23 @@ fn bad_command(tree: &Tree, line: &str) -> Option<String> {
             .filter_map(|path| tree.file(path))
             .any(|file| file.text.contains(&format!("name: \"{name}\"")))
     } else {
-        let stem = name.replace('-', "_");
-        let names = [format!("/{stem}.rs"), format!("/{stem}")];
-        let mut sources = tree.paths.iter().filter(|path| path.starts_with("cli/src/"));
-        name.starts_with('-') || sources.any(|path| names.iter().any(|end| path.ends_with(end)))
+        let variant = format!("\n    {}(", name.replace('-', ""));
+        name.starts_with('-')
+            || tree.file(COMMANDS).is_some_and(|file| file.text.to_lowercase().contains(&variant))
     };
     (!exists).then(|| format!("there is no command `{}{name}`", sort))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{EXPECTED, check};
+    use super::{COMMANDS, EXPECTED, check};
     use crate::tree::Tree;
 
     fn objections(path: &str, text: &str) -> usize {
         let mut files: Vec<_> =
             EXPECTED.iter().map(|path| (*path, "")).filter(|file| file.0 != path).collect();
         files.extend([
-            ("cli/src/up.rs", ""),
+            (COMMANDS, "enum Command {\n    Up(up::Args),\n}"),
             ("store/data/kv/src/lib.rs", ""),
             ("xtask/src/commands.rs", "name: \"ci\""),
             (path, text),

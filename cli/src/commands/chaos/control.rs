@@ -1,11 +1,11 @@
 //! The commands that control a running proxy: `quorate chaos toxic add …`. They also work with Toxiproxy.
 
 use super::packets::{DelayArgs, DropArgs};
-use crate::connection::{block_on, url};
-use crate::failure::Failure;
-use crate::output::{grouped, print_json};
 use http::Request;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_command::connection::{block_on, url};
+use quorate_command::failure::Failure;
+use quorate_command::output::{grouped, print_json};
 use quorate_http::HttpClient;
 use serde_json::{Map, Value, json};
 use std::time::Duration;

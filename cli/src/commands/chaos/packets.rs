@@ -1,10 +1,10 @@
 //! `quorate chaos drop` and `quorate chaos delay`: faults for all packets, without a proxy.
 
-use crate::args::duration;
-use crate::failure::Failure;
-use crate::output::grouped;
-use crate::serving::StopSignals;
 use quorate_chaos::{Direction, DroppedPackets, PacketFault};
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_command::output::grouped;
+use quorate_serve::serving::StopSignals;
 use std::net::IpAddr;
 use std::time::Duration;
 

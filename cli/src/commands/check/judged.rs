@@ -1,6 +1,5 @@
 //! The result for one file, and how it is printed.
 
-use crate::output::counted;
 use quorate_check::explain;
 use quorate_check::explain::verify::Check;
 use quorate_check::format::Format;
@@ -9,6 +8,7 @@ use quorate_check::judge;
 use quorate_check::level::Level;
 use quorate_check::subject::Subject;
 use quorate_check::verdict::{Answer, Refutation, Report, Verdict, Violation, Witness};
+use quorate_command::output::counted;
 use serde_json::{Value, json};
 use std::fmt::{self, Write as _};
 use std::time::Duration;

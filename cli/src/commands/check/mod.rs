@@ -1,15 +1,12 @@
 //! `quorate check`: which consistency models a history satisfies.
 
 mod judged;
-mod meter;
 mod progress;
 mod streamed;
 
-use crate::args;
-use crate::failure::Failure;
 use judged::Judged;
-use meter::{Meter, Metered, Threads};
 use progress::Progress;
+use quorate_admin::check_limits::{Meter, Metered, Threads};
 use quorate_check::explain;
 use quorate_check::format::{self, BadInput, Format, Loaded, Reason};
 use quorate_check::history::{History, Value};
@@ -17,6 +14,8 @@ use quorate_check::judge::{self, BadHistory, Settings};
 use quorate_check::level::Level;
 use quorate_check::subject::Subject;
 use quorate_check::verdict::Answer;
+use quorate_command::args;
+use quorate_command::failure::Failure;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! A line on the terminal that shows the progress of a long check.
 
-use super::meter::Meter;
+use quorate_admin::check_limits::Meter;
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};

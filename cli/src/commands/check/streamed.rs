@@ -1,7 +1,7 @@
 //! `quorate check --stream`: histories that do not fit into memory.
 
 use super::Obstacle;
-use super::meter::Meter;
+use quorate_admin::check_limits::Meter;
 use quorate_check::format::{self, BadInput, Event, EventKind, Format};
 use quorate_check::judge::{Allowance, Share};
 use quorate_check::level::Level;

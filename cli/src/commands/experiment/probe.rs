@@ -1,11 +1,11 @@
 //! `quorate experiment probe`: checks latency and errors of a page. Other than a single request, this sees one slow
 //! instance.
 
-use crate::args::duration;
-use crate::failure::Failure;
-use crate::output::print_json;
 use http::header::CONNECTION;
 use http::{Request, Uri};
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
 use quorate_http::HttpClient;
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;

@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use quorate_client::{Client, Keys, pb};
 
 use super::KeysArgs;
-use crate::failure::Failure;
-use crate::output::{delete_json, print_json, text};
+use super::json::delete_json;
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Delete keys, and print how many were deleted
 #[derive(clap::Args, Clone, Debug)]

@@ -8,8 +8,9 @@ use quorate_client::pb::range_request::{SortOrder, SortTarget};
 use quorate_client::{Client, Keys, pb};
 
 use super::KeysArgs;
-use crate::failure::Failure;
-use crate::output::{print_json, range_json, text};
+use super::json::range_json;
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Read keys
 ///

@@ -6,9 +6,9 @@ use clap::Subcommand;
 use quorate_client::{Client, pb};
 use serde_json::json;
 
-use crate::args::lease_id;
-use crate::failure::Failure;
-use crate::output::{print_json, text};
+use quorate_command::args::lease_id;
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Manage leases: when a lease expires, its keys are deleted
 #[derive(clap::Args, Debug)]

@@ -2,6 +2,7 @@
 
 mod del;
 mod get;
+mod json;
 mod lease;
 mod put;
 mod status;
@@ -12,8 +13,8 @@ mod watch;
 use clap::Subcommand;
 use quorate_client::Keys;
 
-use crate::connection::{ConnectionArgs, block_on};
-use crate::failure::Failure;
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
 
 /// Read, write and watch keys of any etcd v3 server
 #[derive(clap::Args, Debug)]

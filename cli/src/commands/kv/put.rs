@@ -5,9 +5,10 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use quorate_client::{Client, pb};
 
-use crate::args::lease_id;
-use crate::failure::Failure;
-use crate::output::{print_json, put_json, revision, text};
+use super::json::{put_json, revision};
+use quorate_command::args::lease_id;
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Write a key
 #[derive(clap::Args, Clone, Debug)]

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use quorate_client::pb;
 use serde_json::{Value, json};
 
-use crate::connection::ConnectionArgs;
-use crate::failure::Failure;
-use crate::output::print_json;
+use quorate_command::connection::ConnectionArgs;
+use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
 
 /// Print the status of each endpoint
 ///

@@ -6,9 +6,10 @@ use quorate_client::pb::response_op::Response;
 use quorate_client::{Client, Txn, pb};
 use serde_json::{Value, json};
 
+use super::json::{delete_json, put_json, range_json, revision};
 use super::txn_text;
-use crate::failure::Failure;
-use crate::output::{delete_json, print_json, put_json, range_json, revision, text};
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Execute several operations atomically, if conditions hold
 ///

@@ -10,7 +10,7 @@ use clap::Parser;
 use quorate_client::{Compare, Op, Subject, Txn};
 
 use super::{del, get, put};
-use crate::args::lease_id;
+use quorate_command::args::lease_id;
 
 /// Conditions, and operations for both outcomes.
 const PARTS: usize = 3;

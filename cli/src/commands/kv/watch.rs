@@ -6,8 +6,9 @@ use quorate_client::mvccpb::Event;
 use quorate_client::{Client, WatchOptions};
 
 use super::KeysArgs;
-use crate::failure::Failure;
-use crate::output::{event_json, event_name, print_json, text};
+use super::json::{event_json, event_name};
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_json, text};
 
 /// Print changes of keys as they happen
 ///

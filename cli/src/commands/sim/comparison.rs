@@ -1,6 +1,6 @@
 //! `quorate sim --compare`.
 
-use crate::output::print_json;
+use quorate_command::output::print_json;
 use quorate_sim::compare::{Cost, Row, chart, compare, table};
 use serde_json::{Value, json};
 use std::io::{self, Write};

@@ -1,7 +1,7 @@
 //! Options for random scenarios.
 
-use crate::failure::Failure;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use quorate_command::failure::Failure;
 use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
 use quorate_sim::protocols::Protocol;
 use quorate_sim::run::can_run;

@@ -3,8 +3,8 @@
 use super::drawn::command;
 use super::progress::Line;
 use super::{Args, Ending};
-use crate::failure::Failure;
-use crate::output::counted;
+use quorate_command::failure::Failure;
+use quorate_command::output::counted;
 use quorate_sim::shrink::{self, Options, Shrunk, Size, shrink};
 use quorate_sim::trace::Explanation;
 use quorate_sim::{Scenario, Violation, explain};

@@ -9,8 +9,8 @@ mod progress;
 mod single;
 mod summary;
 
-use crate::failure::Failure;
 use drawn::Drawn;
+use quorate_command::failure::Failure;
 use quorate_sim::Scenario;
 use std::ops::Range;
 use std::path::PathBuf;

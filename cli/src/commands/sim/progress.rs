@@ -1,7 +1,7 @@
 //! A line on the terminal that shows the progress.
 
 use super::summary::span;
-use crate::output::grouped;
+use quorate_command::output::grouped;
 use quorate_sim::{campaign, shrink};
 use quorate_types::Lock;
 use std::io::{IsTerminal, Write};

@@ -1,7 +1,7 @@
 //! Statistics of a run or a campaign, as a table or as JSON.
 
-use crate::output::counted;
-use crate::output::grouped;
+use quorate_command::output::counted;
+use quorate_command::output::grouped;
 use quorate_sim::Counts;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -124,7 +124,7 @@ pub(super) fn span(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Work, span};
-    use crate::output::grouped;
+    use quorate_command::output::grouped;
     use quorate_sim::Counts;
     use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Prepared transactions as text.
 
-use crate::output::print_columns;
+use quorate_command::output::print_columns;
 use quorate_two_phase_commit::{Database, Decision, Findings, InDoubt};
 use serde_json::{Value, json};
 

@@ -1,0 +1,331 @@
+//! Runs each node in its own process, so that you can kill one and watch it restart.
+//!
+//! A child shuts down cleanly when its standard input closes. So all children stop with their parent, however the
+//! parent exits.
+
+use quorate_command::args::flags;
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_driver::{Member, PeerSecret, node_id};
+use quorate_serve::node::CLOCK_AHEAD;
+use quorate_serve::redis_port::Followers;
+use quorate_serve::traces::TraceArgs;
+use quorate_serve::upkeep::UpkeepArgs;
+use rustix::process::{self, Pid};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+/// In the data directory of each node.
+pub(crate) const PID_FILE: &str = "pid";
+/// How often to report that a child is not ready yet. It may have much data to load.
+const REASSURANCE: Duration = Duration::from_secs(20);
+/// How long a child may take to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a killed node stays down, so that you can watch the other nodes meanwhile.
+const RESTART_PAUSE: Duration = Duration::from_secs(5);
+/// A node that shuts down cleanly so soon after its start was removed from the cluster. A restart would not help.
+const NOTHING_TO_DO: Duration = Duration::from_secs(3);
+
+/// Settings that all children share.
+pub(crate) struct ChildrenConfig {
+    pub(crate) token: String,
+    pub(crate) members: Vec<Member>,
+    /// Where the members listen for each other, in their order. Empty: at their peer addresses.
+    pub(crate) listen_peer: Vec<String>,
+    /// The address for Redis clients of each member, in the order of the members.
+    pub(crate) redis: Vec<String>,
+    pub(crate) redis_followers: Followers,
+    /// The parent of the members' data directories, which have the members' names.
+    pub(crate) data: PathBuf,
+    /// The file with the `[[keyspace]]` declarations.
+    pub(crate) declarations: Option<PathBuf>,
+    pub(crate) upkeep: UpkeepArgs,
+    pub(crate) log: LogArgs,
+    pub(crate) traces: TraceArgs,
+}
+
+impl ChildrenConfig {
+    /// A new cluster on this machine with one node for each name, and its data in `dir`.
+    ///
+    /// # Errors
+    /// A [`Failure`] if there is no free port.
+    pub(crate) fn temporary(dir: &Path, names: &[&str]) -> Result<ChildrenConfig, Failure> {
+        let free = || {
+            let port = quorate_os::free_port();
+            port.map_err(|error| Failure::new(format!("no free port: {error}")))
+        };
+        let token = "temporary".to_owned();
+        let member = |name: &&str| {
+            Ok(Member {
+                client_urls: vec![format!("http://127.0.0.1:{}", free()?)],
+                ..Member::new(node_id(&token, name), name, &format!("127.0.0.1:{}", free()?))
+            })
+        };
+        let members = names.iter().map(member).collect::<Result<Vec<_>, Failure>>()?;
+        let redis = names.iter().map(|_| Ok(format!("127.0.0.1:{}", free()?)));
+        Ok(ChildrenConfig {
+            redis: redis.collect::<Result<Vec<_>, Failure>>()?,
+            token,
+            members,
+            listen_peer: Vec::new(),
+            redis_followers: Followers::Redirect,
+            data: dir.to_owned(),
+            declarations: None,
+            upkeep: UpkeepArgs::default(),
+            log: LogArgs::default(),
+            traces: TraceArgs::default(),
+        })
+    }
+}
+
+/// What a signal does to a child.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Signal {
+    /// It stops at once, as if it had crashed, and is restarted after a moment. Then its clock is right.
+    Kill,
+    /// It does nothing until [`Signal::Resume`].
+    Pause,
+    Resume,
+    /// Its wall clock becomes wrong.
+    ClockAhead(Duration),
+}
+
+impl Signal {
+    /// `input` is that of the process.
+    async fn send(self, process: &Child, input: Option<&mut ChildStdin>) {
+        let signal = match self {
+            Signal::ClockAhead(ahead) => {
+                let line = format!("{CLOCK_AHEAD}{}\n", ahead.as_millis());
+                if let Some(input) = input
+                    && let Err(error) = input.write_all(line.as_bytes()).await
+                {
+                    eprintln!("cannot change the clock of a node: {error}");
+                }
+                return;
+            }
+            Signal::Kill => process::Signal::KILL,
+            Signal::Pause => process::Signal::STOP,
+            Signal::Resume => process::Signal::CONT,
+        };
+        // Until the child was waited for, no other process gets its id.
+        let id = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        if let Some(Err(error)) = id.map(|id| process::kill_process(id, signal)) {
+            eprintln!("cannot send a signal to a node: {error}");
+        }
+    }
+}
+
+/// To the task of each child, in the order of the members.
+#[derive(Clone, Default)]
+pub(crate) struct Signals(Vec<mpsc::UnboundedSender<Signal>>);
+
+impl Signals {
+    /// Sends a signal to a child, by its member's position.
+    pub(crate) fn send(&self, position: usize, signal: Signal) {
+        // A child that was removed from the cluster gets no signals.
+        let _ = self.0[position].send(signal);
+    }
+}
+
+/// Running children. A task for each one restarts it when it exits.
+pub(crate) struct Children {
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+    pub(crate) signals: Signals,
+    /// Their process ids at the start, in the order of the members.
+    pub(crate) pids: Vec<u32>,
+}
+
+impl Children {
+    /// Starts all children and waits until each one is ready.
+    pub(crate) async fn start(config: &ChildrenConfig) -> Result<Self, Failure> {
+        let program = std::env::current_exe()?;
+        PeerSecret::make(&secret_file(config))?;
+        let (stop, stopped) = watch::channel(false);
+        let mut children =
+            Children { stop, tasks: JoinSet::new(), signals: Signals::default(), pids: Vec::new() };
+        let mut starting = Vec::new();
+        for (position, (member, redis)) in config.members.iter().zip(&config.redis).enumerate() {
+            let mut arguments = arguments(config, member, redis)?;
+            if let Some(address) = config.listen_peer.get(position) {
+                arguments.extend(["--listen-peer".to_owned(), address.clone()]);
+            }
+            let pid_file = PidFile(config.data.join(&member.name).join(PID_FILE));
+            pid_file.remove();
+            let process = spawn(&program, &arguments)?;
+            starting.push((member.name.clone(), arguments, process, pid_file));
+        }
+        for (name, arguments, mut process, pid_file) in starting {
+            wait_until_ready(&name, &mut process).await?;
+            pid_file.write(&process)?;
+            children.pids.push(process.id().unwrap_or_default());
+            let (program, stop_requested) = (program.clone(), stopped.clone());
+            let (sender, mut signals) = mpsc::unbounded_channel();
+            children.signals.0.push(sender);
+            children.tasks.spawn(async move {
+                watch_over(&name, &program, &arguments, (process, pid_file), stop_requested, &mut signals)
+                    .await;
+            });
+        }
+        Ok(children)
+    }
+
+    /// Shuts down all children cleanly.
+    pub(crate) async fn stop(mut self) {
+        self.stop.send_replace(true);
+        while self.tasks.join_next().await.is_some() {}
+    }
+}
+
+/// The file with the process id of a running node.
+struct PidFile(PathBuf);
+
+impl PidFile {
+    /// The node must be ready: it accepts no unknown files in a new data directory.
+    fn write(&self, process: &Child) -> Result<(), Failure> {
+        let id = process.id().unwrap_or_default();
+        fs::write(&self.0, format!("{id}\n")).map_err(|source| Failure::File { path: self.0.clone(), source })
+    }
+
+    /// Another process can get the same id once the node has exited.
+    fn remove(&self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        self.remove();
+    }
+}
+
+/// The file with the peer secret, so that other users of this host cannot act as a member.
+fn secret_file(config: &ChildrenConfig) -> PathBuf {
+    config.data.join("peer-secret")
+}
+
+fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Vec<String>, Failure> {
+    let cluster: Vec<String> =
+        config.members.iter().map(|member| format!("{}={}", member.name, member.peer_address())).collect();
+    let client = member.client_urls.first().map_or("", |url| url.trim_start_matches("http://"));
+    let mut arguments: Vec<String> = ["serve", "--until-stdin-closes"].map(str::to_owned).to_vec();
+    let mut flag = |name: &str, value: String| arguments.extend([name.to_owned(), value]);
+    flag("--name", member.name.clone());
+    flag("--data", config.data.join(&member.name).display().to_string());
+    flag("--listen-client", client.to_owned());
+    flag("--listen-redis", redis.to_owned());
+    flag("--redis-followers", config.redis_followers.name().to_owned());
+    flag("--cluster", cluster.join(","));
+    flag("--cluster-token", config.token.clone());
+    flag("--peer-secret-file", secret_file(config).display().to_string());
+    if let Some(file) = &config.declarations {
+        flag("--config", file.display().to_string());
+    }
+    arguments.extend(flags(&config.upkeep)?);
+    arguments.extend(flags(&config.log)?);
+    arguments.extend(flags(&config.traces)?);
+    Ok(arguments)
+}
+
+fn spawn(program: &Path, arguments: &[String]) -> Result<Child, Failure> {
+    Command::new(program)
+        .args(arguments)
+        .env("QUORATE_LOG", std::env::var("QUORATE_LOG").unwrap_or_else(|_| "warn".to_owned()))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(|error| Failure::new(format!("cannot start {}: {error}", program.display())))
+}
+
+/// Waits until the child reports that it is ready, or exits.
+async fn wait_until_ready(name: &str, process: &mut Child) -> Result<(), Failure> {
+    let Some(output) = process.stdout.take() else { return Ok(()) };
+    let mut lines = BufReader::new(output).lines();
+    loop {
+        match tokio::time::timeout(REASSURANCE, lines.next_line()).await {
+            Ok(Ok(Some(line))) if line.starts_with("ready") => return Ok(()),
+            Ok(_) => {
+                let words = format!("{name} exited before it was ready; see its message above");
+                return Err(Failure::new(words));
+            }
+            Err(_) => eprintln!("{name} is still loading its data …"),
+        }
+    }
+}
+
+async fn watch_over(
+    name: &str,
+    program: &Path,
+    arguments: &[String],
+    (mut process, pid_file): (Child, PidFile),
+    mut stopped: watch::Receiver<bool>,
+    signals: &mut mpsc::UnboundedReceiver<Signal>,
+) {
+    let mut started_at = Instant::now();
+    loop {
+        // `Child::wait` closes the child's input, so the input is kept here.
+        let mut input = process.stdin.take();
+        let mut stop = stopped.clone();
+        let ended = async {
+            loop {
+                tokio::select! {
+                    status = process.wait() => return status,
+                    Some(signal) = signals.recv() => signal.send(&process, input.as_mut()).await,
+                }
+            }
+        };
+        tokio::select! {
+            status = ended => {
+                pid_file.remove();
+                let has_succeeded = status.as_ref().is_ok_and(std::process::ExitStatus::success);
+                let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
+                if has_succeeded && started_at.elapsed() < NOTHING_TO_DO {
+                    eprintln!("{name} exited soon after its start ({how}), as removed members do; it is not restarted");
+                    return;
+                }
+                eprintln!("{name} exited ({how}); restarting it in {} s", RESTART_PAUSE.as_secs());
+            }
+            () = stop_requested(&mut stop) => {
+                Signal::Resume.send(&process, None).await;
+                drop(input);
+                if tokio::time::timeout(STOP_TIMEOUT, process.wait()).await.is_err() {
+                    eprintln!("{name} did not stop within {STOP_TIMEOUT:?}; killing it");
+                    let _ = process.kill().await;
+                }
+                return;
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(RESTART_PAUSE) => {}
+            () = stop_requested(&mut stopped) => return,
+        }
+        match spawn(program, arguments) {
+            Ok(next) => (process, started_at) = (next, Instant::now()),
+            Err(failure) => {
+                eprintln!("{name}: {failure}");
+                return;
+            }
+        }
+        let ready = tokio::select! {
+            ready = wait_until_ready(name, &mut process) => ready,
+            () = stop_requested(&mut stopped) => continue,
+        };
+        match ready.and_then(|()| pid_file.write(&process)) {
+            Ok(()) => eprintln!("{name} is running again as process {}", process.id().unwrap_or_default()),
+            Err(failure) => eprintln!("{failure}"),
+        }
+    }
+}
+
+/// Waits until the flag is set, or its sender is dropped.
+async fn stop_requested(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}

@@ -1,0 +1,255 @@
+//! `quorate demo orders`: orders over several services, of which some fail, while a node of the cluster is killed.
+
+mod page;
+mod services;
+mod shop;
+mod throughput;
+mod verdict;
+
+use super::lateness::Lateness;
+use super::leaderboard;
+use crate::children::{Children, ChildrenConfig};
+use quorate_command::args::duration;
+use quorate_command::failure::Failure;
+use quorate_command::output::{grouped, print_json};
+use quorate_saga::{Saga, Status};
+use quorate_serve::serving::{self, StopSignals};
+use serde_json::json;
+use shop::{Shop, Trouble};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::task::JoinSet;
+use tokio_postgres::Config;
+use verdict::AllBooks;
+
+/// When troubles begin and end, in percent of the duration.
+const TROUBLES: [(u32, Trouble); 5] = [
+    (15, Trouble::PaymentSlow),
+    (35, Trouble::PaymentFast),
+    (50, Trouble::InventoryDown),
+    (65, Trouble::InventoryUp),
+    (75, Trouble::NodeKilled),
+];
+
+/// Take orders over several services, and lose none halfway
+///
+/// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a courier at the same
+/// time, waits until the customer approves, charges a card and is confirmed. A timer sends a mail two seconds later; in
+/// a real shop, it would wait for days. Meanwhile, the payment service becomes slow and loses responses, the inventory
+/// is down for a while, and a node that drives orders is killed. An operator repairs orders that are stuck. At the end,
+/// the demo compares every order with the books of the services: it is either confirmed or completely undone.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate demo orders
+  quorate demo orders --rate 12000 --duration 1m
+  quorate demo orders --html orders.html
+  quorate demo orders --in-flight 64
+  quorate demo orders --postgres postgres://postgres@127.0.0.1/postgres
+  quorate demo orders --json")]
+pub(super) struct Args {
+    /// Orders per minute
+    #[arg(long, value_name = "N", default_value = "5000", value_parser = clap::value_parser!(u32).range(60..=100_000))]
+    rate: u32,
+    /// How long customers place orders
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
+    duration: Duration,
+    /// Measure the throughput instead: keep this number of orders in flight, without any trouble
+    #[arg(long, value_name = "N", conflicts_with = "rate", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    in_flight: Option<u16>,
+    /// Number of nodes, for the throughput. With one, there is only one copy of the data
+    #[arg(long, value_name = "N", requires = "in_flight", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=3))]
+    nodes: u8,
+    /// Let the services use this PostgreSQL database instead of their memory. The demo replaces the schemas
+    /// quorate_demo_inventory, quorate_demo_courier, quorate_demo_payment, quorate_demo_orders and quorate_demo_mailer
+    #[arg(long, value_name = "URL")]
+    postgres: Option<Config>,
+    /// Write a page that shows what happened to each order
+    #[arg(long, value_name = "FILE", conflicts_with = "in_flight")]
+    html: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// How the orders ended.
+struct Ended {
+    sagas: BTreeMap<String, Saga>,
+    books: AllBooks,
+    /// The orders that an operator has repaired.
+    repaired: u64,
+    /// How long customers waited until their order was saved.
+    placed: Vec<Duration>,
+    /// What went wrong, with its Unix time in milliseconds.
+    troubles: Vec<(u64, &'static str)>,
+}
+
+impl Args {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        serving::run(self.go())
+    }
+
+    async fn go(self) -> Result<(), Failure> {
+        let mut stop = StopSignals::listen()?;
+        let dir = tempfile::Builder::new().prefix("quorate-demo-").tempdir()?;
+        let mut config = ChildrenConfig::temporary(dir.path(), &leaderboard::NODES)?;
+        config.members.truncate(self.nodes.into());
+        config.redis.truncate(self.nodes.into());
+        let names: Vec<&str> = config.members.iter().map(|member| member.name.as_str()).collect();
+        eprintln!("starting five services, and in processes of their own: {} …", names.join(", "));
+        let children = Children::start(&config).await?;
+        if let Some(in_flight) = self.in_flight {
+            let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
+            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), true).await?;
+            let load = (usize::from(in_flight), self.duration);
+            let outcome = throughput::measure(&shop, &children.pids, load, self.json).await;
+            children.stop().await;
+            return outcome;
+        }
+        let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
+        let lateness = Lateness::start();
+        let outcome = tokio::select! {
+            outcome = self.play(urls.collect(), &children) => outcome,
+            stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
+        };
+        let busy = lateness.warning();
+        children.stop().await;
+        self.report(&outcome?, busy.as_deref())
+    }
+
+    async fn play(&self, nodes: Vec<String>, children: &Children) -> Result<Ended, Failure> {
+        let mut shop = Shop::open(nodes, self.postgres.as_ref(), false).await?;
+        let started = Instant::now();
+        let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
+        let mut seconds = tokio::time::interval(Duration::from_secs(1));
+        let mut troubles = TROUBLES.into_iter().peekable();
+        let (mut placing, mut count, mut caused) = (JoinSet::new(), 0, Vec::new());
+        while started.elapsed() < self.duration {
+            tokio::select! {
+                _ = orders.tick() => {
+                    placing.spawn(shop.place(count));
+                    count += 1;
+                }
+                _ = seconds.tick() => eprintln!("{:>4} s  {}", started.elapsed().as_secs(), shop.progress(count)),
+            }
+            let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
+            if let Some((_, trouble)) = troubles.next_if(|(begins, _)| percent >= u128::from(*begins)) {
+                eprintln!("        {}", trouble.describe());
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                caused.push((now.as_millis() as u64, trouble.describe()));
+                shop.cause(trouble, children).await?;
+            }
+        }
+        let mut placed = Vec::new();
+        while let Some(order) = placing.join_next().await {
+            let order = order.map_err(|error| Failure::new(error.to_string()))?;
+            placed.push(order.map_err(Failure::new)?);
+        }
+        eprintln!("        no more orders; waiting until each one has ended …");
+        let mut repaired = 0;
+        let operator = async {
+            loop {
+                repaired += shop.repair().await;
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+        };
+        let sagas = tokio::select! {
+            sagas = shop.ended(count) => sagas?,
+            () = operator => unreachable!("operators do not stop"),
+        };
+        let books = shop.books().await?;
+        verdict::check(&sagas, &books).map_err(Failure::new)?;
+        Ok(Ended { sagas, books, repaired, placed, troubles: caused })
+    }
+
+    fn report(&self, ended: &Ended, busy: Option<&str>) -> Result<(), Failure> {
+        let Ended { sagas, books, repaired, placed, .. } = ended;
+        if let Some(path) = &self.html {
+            std::fs::write(path, page::page(ended))
+                .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+            eprintln!("        {} shows every order", path.display());
+        }
+        let confirmed = sagas.values().filter(|saga| saga.status == Status::Completed).count();
+        let undone = sagas.len() - confirmed;
+        let taken_over = sagas.values().filter(|saga| saga.drivers.len() > 1).count();
+        let waited = percentiles(placed.iter().map(|time| time.as_millis() as u64));
+        let total = percentiles(sagas.values().map(took_ms));
+        let services = [
+            ("inventory", &books.inventory),
+            ("courier", &books.courier),
+            ("payment", &books.payment),
+            ("orders", &books.orders),
+            ("mailer", &books.mailer),
+        ];
+        if self.json {
+            let value = json!({
+                "orders": sagas.len(), "confirmed": confirmed, "undone": undone, "half_done": 0,
+                "taken_over": taken_over, "repaired": repaired,
+                "placed_p50_ms": waited[0], "placed_p99_ms": waited[1],
+                "ended_p50_ms": total[0], "ended_p99_ms": total[1],
+                "requests": services.iter().map(|(_, books)| books.requests).sum::<u64>(),
+                "too_busy": busy,
+            });
+            return Ok(print_json(&value)?);
+        }
+        println!("\n{:<11}{:>9}{:>10}{:>8}{:>8}", "service", "requests", "repeated", "done", "undone");
+        for (name, books) in services {
+            let numbers =
+                [books.requests, books.repeated, books.done.len() as u64, books.undone.len() as u64];
+            let [requests, repeated, done, undone] = numbers.map(grouped);
+            println!("{name:<11}{requests:>9}{repeated:>10}{done:>8}{undone:>8}");
+        }
+        let interesting = |saga: &&Saga| (saga.drivers.len(), saga.reason.is_none(), took_ms(saga));
+        if let Some(saga) = sagas.values().max_by_key(interesting) {
+            println!("\nWhat happened to {}:", saga.id);
+            for moment in saga.timeline() {
+                println!("{:>9} ms  {}", grouped(moment.after_ms), moment.text);
+            }
+        }
+        println!(
+            "\nOf {} orders, {} are confirmed and {} are completely undone. None is half done.",
+            grouped(sagas.len() as u64),
+            grouped(confirmed as u64),
+            grouped(undone as u64)
+        );
+        println!("Nobody was charged twice, or without a reservation.");
+        println!("  {} orders were taken over from the killed node", grouped(taken_over as u64));
+        let timers = sagas.values().filter(|saga| is_timer_taken_over(saga)).count();
+        println!(
+            "  each confirmed order got one mail {} s later; {} of these timers had started on the killed node",
+            shop::MAIL_AFTER.as_secs(),
+            grouped(timers as u64)
+        );
+        println!(
+            "  {} orders were stuck, until an operator said that the card was not charged",
+            grouped(*repaired)
+        );
+        println!("  until an order was accepted:      p50 {} ms, p99 {} ms", waited[0], waited[1]);
+        println!("  until it was confirmed or undone: p50 {} ms, p99 {} ms", total[0], grouped(total[1]));
+        busy.iter().for_each(|busy| println!("{busy}"));
+        Ok(())
+    }
+}
+
+/// Whether another node continued while the order waited for its mail.
+fn is_timer_taken_over(saga: &Saga) -> bool {
+    let waiting = saga.steps.iter().find(|step| step.name == "deliver");
+    let Some((started, ended)) = waiting.and_then(|step| step.started_at_ms.zip(step.ended_at_ms)) else {
+        return false;
+    };
+    saga.drivers.iter().skip(1).any(|driver| (started..=ended).contains(&driver.since_ms))
+}
+
+/// How long it took until the order was confirmed or undone. The mail comes later.
+fn took_ms(saga: &Saga) -> u64 {
+    let confirmed = saga.steps.iter().find(|step| step.name == "confirm").and_then(|step| step.ended_at_ms);
+    let ended_at_ms = confirmed.or(saga.ended_at_ms).unwrap_or_default();
+    ended_at_ms.saturating_sub(saga.created_at_ms)
+}
+
+/// The median and the 99th percentile.
+fn percentiles(values: impl Iterator<Item = u64>) -> [u64; 2] {
+    let mut values: Vec<u64> = values.collect();
+    values.sort_unstable();
+    [50, 99].map(|percent| values.get(values.len() * percent / 100).copied().unwrap_or_default())
+}

@@ -1,0 +1,471 @@
+//! `quorate up`: runs a whole cluster in one process, to try it out and for development.
+
+use crate::children::{Children, ChildrenConfig, PID_FILE};
+use crate::interactive;
+use crate::local_cluster::{self, Published};
+use crate::regions::{self, RegionNetwork, round_trip};
+use quorate_api::{ServerOptions, start_sagas};
+use quorate_command::connection::DATA_DIR;
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_command::output::counted;
+use quorate_driver::{Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
+use quorate_redis_server::Memory;
+use quorate_serve::open_files::OpenFiles;
+use quorate_serve::redis_port::{Followers, RedisPort};
+use quorate_serve::serving::{self, Served, StopSignals, declarations};
+use quorate_serve::traces::{TraceArgs, Traces};
+use quorate_serve::upkeep::UpkeepArgs;
+use serde::{Deserialize, Serialize};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const CLUSTER_FILE: &str = "cluster.toml";
+const DEFAULT_PORT: u16 = 2379;
+const DEFAULT_REDIS_PORT: u16 = 6379;
+const DEFAULT_NODES: usize = 3;
+const MAX_NODES: usize = 9;
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Start a durable local cluster, or resume it.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate up                        three nodes, data in ./quorate-data
+  quorate up --nodes 1 --port 5000  one node, clients on port 5000
+  quorate up --ephemeral            three nodes, data in memory
+  quorate up --processes            one process for each node, so that you can kill one
+  quorate up --config FILE          with the [[keyspace]] declarations in FILE
+  quorate up --regions eu,us,ap     one node in each region, 80 ms apart
+  quorate up --lab                  a page where a click cuts a link or stops a node
+
+Ctrl-C stops the cluster. The next `quorate up` resumes it with its data and keyspaces.")]
+pub struct Args {
+    /// Number of nodes [default: 3, or as many as the data directory has]
+    #[arg(long)]
+    nodes: Option<usize>,
+    /// Client port of the first node; the others use the next free ports [default: 2379, or the next free one]
+    #[arg(long)]
+    port: Option<u16>,
+    /// Port of the first node for Redis clients; the others use the next free ports [default: 6379, or the next free
+    /// one]
+    #[arg(long)]
+    redis_port: Option<u16>,
+    /// What a follower does with Redis commands that only the leader can execute
+    #[arg(long, value_enum, default_value_t)]
+    redis_followers: Followers,
+    /// Directory for the data of all nodes
+    #[arg(long, default_value = DATA_DIR)]
+    data: PathBuf,
+    /// Keep all data in memory
+    #[arg(long, conflicts_with = "data")]
+    ephemeral: bool,
+    /// Run each node in its own process, and write its process ID to DATA/NODE/pid, so that you can kill one; it
+    /// restarts after a few seconds
+    #[arg(long, conflicts_with = "ephemeral")]
+    processes: bool,
+    /// A TOML file with `[[keyspace]]` declarations; see `quorate plan --help` [default: that of the last run with the
+    /// same data]
+    #[arg(long)]
+    config: Option<PathBuf>,
+    /// Simulate regions with these names, comma-separated. Nodes are named after their regions, and you can cut a
+    /// region off while the cluster runs
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = region_name, conflicts_with = "processes")]
+    regions: Vec<String>,
+    /// Round-trip time between regions
+    #[arg(long, value_name = "TIME", default_value = "80ms", value_parser = round_trip, requires = "regions")]
+    latency: Duration,
+    /// Start a temporary cluster of three nodes, and a page on which you can cut links, stop nodes, and see what the
+    /// clients of each consistency level get. --port is the port of the page [default: 2370, or the next free one]
+    #[arg(long, conflicts_with_all = ["nodes", "redis_port", "redis_followers", "data", "ephemeral", "processes", "config", "regions"])]
+    lab: bool,
+    #[command(flatten)]
+    upkeep: UpkeepArgs,
+    #[command(flatten)]
+    log: LogArgs,
+    #[command(flatten)]
+    traces: TraceArgs,
+}
+
+fn region_name(text: &str) -> Result<String, &'static str> {
+    let is_name = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    if is_name { Ok(text.to_owned()) } else { Err("use lowercase letters, such as eu,us,ap") }
+}
+
+/// The description of the cluster in a data directory.
+#[derive(Serialize, Deserialize)]
+struct ClusterFile {
+    token: String,
+    nodes: usize,
+    /// The nodes belong to them in turn.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    regions: Vec<String>,
+}
+
+impl ClusterFile {
+    /// The name of the node at `position`, which starts with its region, if there are any.
+    fn name(&self, position: usize) -> String {
+        match self.regions.get(position % self.regions.len().max(1)) {
+            Some(region) => format!("{region}{}", position / self.regions.len() + 1),
+            None => format!("n{}", position + 1),
+        }
+    }
+}
+
+impl Args {
+    pub fn run(self) -> Result<(), Failure> {
+        if self.lab {
+            return serving::run(interactive::run(self.port));
+        }
+        // Two first starts at the same time would each create a cluster.
+        let _lock = (!self.ephemeral).then(|| local_cluster::lock(&self.data)).transpose()?;
+        serving::run(self.go())
+    }
+
+    /// Runs until it receives a signal to stop. Fails if the cluster cannot start or has to stop.
+    async fn go(self) -> Result<(), Failure> {
+        self.log.start("warn")?;
+        let mut stop = StopSignals::listen()?;
+        let config = match self.ephemeral {
+            true => self.config.clone(),
+            false => local_cluster::declaration_file(&self.data, self.config.as_deref()),
+        };
+        let declarations = declarations(config.as_deref())?;
+        let cluster = self.cluster()?;
+        let clients = listen("--port", self.port, DEFAULT_PORT, cluster.nodes)?;
+        let redis = listen("--redis-port", self.redis_port, DEFAULT_REDIS_PORT, cluster.nodes)?;
+        let mut members = members(&cluster, &clients)?;
+        if self.processes {
+            let addresses = redis.iter().map(|listener| redis_address(port_of(listener))).collect();
+            // The processes of the nodes open these ports themselves.
+            drop((clients, redis));
+            return self.run_processes(cluster, config, members, addresses, stop).await;
+        }
+        let traces = self.traces.start()?;
+        let redis_ports: Vec<u16> = redis.iter().map(port_of).collect();
+        let files = OpenFiles::raise(members.len(), redis_ports.len());
+        let regions: Vec<&str> = cluster.regions.iter().map(String::as_str).collect();
+        let network = match regions[..] {
+            [] => None,
+            _ => Some(RegionNetwork::start(self.latency, &regions, &mut members).await?),
+        };
+        let memory = Memory::default();
+        let ports = (&members[..], &redis_ports[..]);
+        let nodes =
+            self.start_nodes(&cluster, ports, &declarations, (&traces, &memory, files), network.as_ref())?;
+        let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
+        let fronts = handles.iter().cloned().zip(clients);
+        let connections = files.connections();
+        let front = |(handle, listener)| {
+            let sagas = start_sagas(&handle, vec!["*".to_owned()]).map_err(serving::no_threads)?;
+            let connections = connections.clone();
+            let (sagas, memory) = (Some(sagas), memory.clone());
+            Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
+        };
+        let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
+        for (handle, listener) in handles.iter().zip(redis) {
+            let address = redis_address(port_of(&listener));
+            let mut port = RedisPort::new(listener, address, self.redis_followers, memory.clone());
+            files.limit_redis(&mut port.config);
+            served.serve_redis(handle, port, None)?;
+        }
+        let started = Instant::now();
+        let leader = wait_for_leader(&handles).await?;
+        let _published = self.publish(&members, config.as_deref())?;
+        self.greet(&members, &redis_ports, &leader, started.elapsed());
+        if let Some(network) = &network {
+            println!(
+                "Type `cut {}` to cut this region off, and `heal` to connect it again.",
+                cluster.regions[0]
+            );
+            network.read_commands(cluster.regions.clone());
+        }
+        let outcome = served.until_stopped(&mut stop, &handles).await;
+        eprintln!("stopping: transferring the leadership and writing the tables to disk …");
+        served.stop().await;
+        for node in nodes {
+            node.shut_down().await;
+        }
+        drop(handles);
+        traces.finish().await;
+        outcome
+    }
+
+    /// Runs one process for each node, until it receives a signal to stop.
+    async fn run_processes(
+        &self,
+        cluster: ClusterFile,
+        declarations: Option<PathBuf>,
+        members: Vec<Member>,
+        redis: Vec<String>,
+        mut stop: StopSignals,
+    ) -> Result<(), Failure> {
+        let started = Instant::now();
+        let config = ChildrenConfig {
+            token: cluster.token,
+            members,
+            listen_peer: Vec::new(),
+            redis,
+            redis_followers: self.redis_followers,
+            data: self.data.clone(),
+            declarations,
+            upkeep: self.upkeep.clone(),
+            log: self.log.clone(),
+            traces: self.traces.clone(),
+        };
+        let children = tokio::select! {
+            children = Children::start(&config) => children?,
+            // The children exit with this process, whatever they are doing.
+            stopped = stop.wait(&[]) => return stopped,
+        };
+        let port = |address: &String| address.rsplit(':').next().and_then(|port| port.parse().ok());
+        let redis_ports: Vec<u16> = config.redis.iter().filter_map(port).collect();
+        let _published = self.publish(&config.members, config.declarations.as_deref())?;
+        self.greet(&config.members, &redis_ports, "", started.elapsed());
+        let pid_file = self.data.join(&config.members[0].name).join(PID_FILE);
+        println!("To kill a node: kill -9 $(cat {})", pid_file.display());
+        let outcome = stop.wait(&[]).await;
+        eprintln!("stopping …");
+        children.stop().await;
+        outcome
+    }
+
+    fn start_nodes(
+        &self,
+        cluster: &ClusterFile,
+        (members, redis_ports): (&[Member], &[u16]),
+        declarations: &Declarations,
+        (traces, memory, files): (&Traces, &Memory, OpenFiles),
+        network: Option<&RegionNetwork>,
+    ) -> Result<Vec<Running>, Failure> {
+        let upkeep = self.upkeep.options()?;
+        let secret = PeerSecret::draw()?;
+        let config = |member: &Member, redis_port, tracer| NodeConfig {
+            name: member.name.clone(),
+            cluster_token: cluster.token.clone(),
+            members: members.to_vec(),
+            join: Vec::new(),
+            data_dir: (!self.ephemeral).then(|| self.data.join(&member.name)),
+            listen_peer: network
+                .and_then(|network| network.node_address(member))
+                .or_else(|| Some(member.peer_address().to_owned())),
+            peer_secret: Some(secret.clone()),
+            redis_address: redis_address(redis_port),
+            declarations: declarations.clone(),
+            timing: network.map_or_else(Timing::default, |_| regions::timing(self.latency)),
+            watch_progress_interval: None,
+            upkeep: upkeep.clone(),
+            memory_meter: Some(Arc::new(memory.clone())),
+            open_files_max: Some(files.node_files_max()),
+            tracer,
+            ..NodeConfig::default()
+        };
+        members
+            .iter()
+            .zip(redis_ports)
+            .map(|(member, redis_port)| {
+                let tracer = traces.tracer(&member.name)?;
+                start(&config(member, *redis_port, tracer))
+                    .map_err(|error| Failure::new(format!("{}: {error}", member.name)))
+            })
+            .collect()
+    }
+
+    /// The cluster in the data directory, or a new one.
+    fn cluster(&self) -> Result<ClusterFile, Failure> {
+        let wished = self.nodes;
+        if wished.is_some_and(|nodes| nodes == 0 || nodes > MAX_NODES) {
+            return Err(Failure::Usage(format!("--nodes must be from 1 to {MAX_NODES}")));
+        }
+        let new = || {
+            if wished.is_some_and(|nodes| nodes < self.regions.len()) {
+                return Err(Failure::Usage(
+                    "--nodes is less than the number of regions: each one needs a node".to_owned(),
+                ));
+            }
+            let token =
+                format!("up-{:016x}", getrandom::u64().map_err(|error| Failure::new(error.to_string()))?);
+            let nodes = wished.unwrap_or(DEFAULT_NODES.max(self.regions.len()));
+            Ok(ClusterFile { token, nodes, regions: self.regions.clone() })
+        };
+        if self.ephemeral {
+            return new();
+        }
+        let path = self.data.join(CLUSTER_FILE);
+        let failed = |what: &str, error: &dyn std::fmt::Display| {
+            Failure::new(format!("cannot {what} {}: {error}", path.display()))
+        };
+        match std::fs::read_to_string(&path) {
+            Ok(text) => {
+                let file: ClusterFile =
+                    toml::from_str(&text).map_err(|error| failed("understand", &error))?;
+                match wished {
+                    Some(nodes) if nodes != file.nodes => Err(Failure::new(format!(
+                        "{} contains a cluster of {} nodes, not {nodes}: remove --nodes, or choose another directory with --data",
+                        self.data.display(),
+                        file.nodes
+                    ))),
+                    _ if !self.regions.is_empty() && self.regions != file.regions => {
+                        Err(Failure::new(format!(
+                            "{} contains a cluster with other regions: remove --regions, or choose another directory with --data",
+                            self.data.display()
+                        )))
+                    }
+                    _ => Ok(file),
+                }
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let file = new()?;
+                write_new(&path, &file).map_err(|error| failed("write", &error))?;
+                Ok(file)
+            }
+            Err(error) => Err(failed("read", &error)),
+        }
+    }
+
+    /// Saves the endpoints for other commands, and the keyspaces for the next run. An ephemeral cluster saves nothing.
+    fn publish(&self, members: &[Member], declarations: Option<&Path>) -> Result<Option<Published>, Failure> {
+        if self.ephemeral {
+            return Ok(None);
+        }
+        let published = Published::new(&self.data, &endpoints(members), declarations);
+        published.map(Some).map_err(|source| Failure::File { path: self.data.clone(), source })
+    }
+
+    fn greet(&self, members: &[Member], redis_ports: &[u16], leader: &str, took: Duration) {
+        let endpoints = endpoints(members);
+        println!(
+            "A cluster of {} is ready ({} ms).",
+            counted(members.len(), "node", "nodes"),
+            took.as_millis()
+        );
+        println!();
+        for (member, redis_port) in members.iter().zip(redis_ports) {
+            let role = if member.name == leader { "  leader" } else { "" };
+            println!(
+                "  {}  clients {}  Redis clients 127.0.0.1:{redis_port}  peers {}{role}",
+                member.name,
+                member.client_urls.join(","),
+                member.peer_address()
+            );
+        }
+        match self.ephemeral {
+            true => println!("\n  data in memory: it is lost when the cluster stops"),
+            false => println!("\n  data in {}", self.data.display()),
+        }
+        self.warn_of_other_servers(&endpoints, redis_ports);
+        if let Some(endpoint) = endpoints.first() {
+            println!("\nSee the cluster in a browser: http://{endpoint}/");
+        }
+        println!("\nTry, in another terminal:\n");
+        let flag = match endpoints.first() {
+            Some(&"127.0.0.1:2379") => String::new(),
+            _ => format!("--endpoints {} ", endpoints.join(",")),
+        };
+        println!("  etcdctl {flag}put greeting hello");
+        println!("  etcdctl {flag}get greeting");
+        let redis_port = redis_ports.first().copied().unwrap_or(DEFAULT_REDIS_PORT);
+        let flag = if redis_port == DEFAULT_REDIS_PORT { String::new() } else { format!("-p {redis_port} ") };
+        println!("  redis-cli {flag}incr visits");
+        // With `cargo run`, there is no `quorate` in the path.
+        let program = std::env::args().next().unwrap_or_else(|| "quorate".to_owned());
+        let is_found = !self.ephemeral && self.data == Path::new(DATA_DIR);
+        let flag = if is_found { String::new() } else { format!(" --endpoints {}", endpoints.join(",")) };
+        println!("  {program} status{flag}");
+        let resumes = if self.ephemeral { "" } else { "; the same command resumes it" };
+        println!("\nCtrl-C stops the cluster{resumes}.");
+    }
+
+    /// Warns if another server uses a default port: commands without a port connect to that server.
+    fn warn_of_other_servers(&self, endpoints: &[&str], redis_ports: &[u16]) {
+        let is_usual = |endpoint: &&str| endpoint.ends_with(&format!(":{DEFAULT_PORT}"));
+        let others = [
+            (self.port.is_none() && !endpoints.first().is_some_and(is_usual), DEFAULT_PORT, "etcdctl"),
+            (
+                self.redis_port.is_none() && redis_ports.first() != Some(&DEFAULT_REDIS_PORT),
+                DEFAULT_REDIS_PORT,
+                "redis-cli",
+            ),
+        ];
+        for (_, port, client) in others.iter().filter(|(is_taken, ..)| *is_taken) {
+            println!(
+                "\n  Port {port} is used by another server: `{client}` without a port connects to that server, not to this \
+                 cluster."
+            );
+        }
+    }
+}
+
+/// The nodes' client addresses.
+fn endpoints(members: &[Member]) -> Vec<&str> {
+    let urls = members.iter().flat_map(|member| &member.client_urls);
+    urls.map(|url| url.trim_start_matches("http://")).collect()
+}
+
+/// Listens on `port`, or else on the next free port from `default` on, and on the next free ones after it.
+fn listen(flag: &str, port: Option<u16>, default: u16, count: usize) -> Result<Vec<TcpListener>, Failure> {
+    let first = port.unwrap_or(default);
+    let mut next = first;
+    let mut listeners = Vec::new();
+    for _ in 0..count {
+        let listener = quorate_os::listen_from(next).map_err(|error| {
+            Failure::new(format!("no free port from {next} on: {error}; choose another one with {flag}"))
+        })?;
+        next = port_of(&listener).saturating_add(1);
+        listeners.push(listener);
+    }
+    if port.is_some_and(|port| port != port_of(&listeners[0])) {
+        return Err(Failure::new(format!("port {first} is in use; choose another one with {flag}")));
+    }
+    Ok(listeners)
+}
+
+fn port_of(listener: &TcpListener) -> u16 {
+    listener.local_addr().map_or(0, |address| address.port())
+}
+
+fn redis_address(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+fn write_new(path: &Path, file: &ClusterFile) -> std::io::Result<()> {
+    let text = toml::to_string(file).map_err(std::io::Error::other)?;
+    let temporary = path.with_extension("toml.new");
+    std::fs::write(&temporary, text)?;
+    std::fs::File::open(&temporary)?.sync_all()?;
+    std::fs::rename(&temporary, path)?;
+    std::fs::File::open(path.parent().expect("a file in a directory"))?.sync_all()
+}
+
+fn members(cluster: &ClusterFile, clients: &[TcpListener]) -> Result<Vec<Member>, Failure> {
+    let member = |(position, client): (usize, &TcpListener)| {
+        let name = cluster.name(position);
+        let port = quorate_os::free_port()
+            .map_err(|error| Failure::new(format!("no free port for peers: {error}")))?;
+        Ok(Member {
+            client_urls: vec![format!("http://127.0.0.1:{}", port_of(client))],
+            ..Member::new(node_id(&cluster.token, &name), &name, &format!("127.0.0.1:{port}"))
+        })
+    };
+    clients.iter().enumerate().map(member).collect()
+}
+
+/// Waits until all nodes agree on a leader of the default keyspace, and returns its name.
+async fn wait_for_leader(nodes: &[Handle]) -> Result<String, Failure> {
+    let deadline = tokio::time::Instant::now() + LEADER_TIMEOUT;
+    let mut leader = None;
+    for node in nodes {
+        let keyspace = node.keyspace(DEFAULT_KEYSPACE).expect("the default keyspace always exists");
+        let mut status = keyspace.status();
+        let known = status.wait_for(|status| status.leader.is_some());
+        match tokio::time::timeout_at(deadline, known).await {
+            Ok(Ok(status)) => leader = status.leader,
+            _ => return Err(Failure::new(format!("no leader was elected within {LEADER_TIMEOUT:?}"))),
+        }
+    }
+    let name =
+        |id| nodes[0].members().iter().find(|member| member.id == id).map(|member| member.name.clone());
+    Ok(leader.and_then(name).unwrap_or_default())
+}

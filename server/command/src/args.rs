@@ -1,0 +1,163 @@
+//! Parsers for values on the command line, and options that can also be in a file.
+
+use crate::failure::Failure;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use toml::{Table, Value};
+
+/// A duration such as `500ms`, `10s`, `2m` or `1h`.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    const INVALID: &str = "use a whole number with a unit: 500ms, 10s, 2m or 1h";
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let number: u64 = number.parse().map_err(|_| INVALID)?;
+    let unit_ms = match unit {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => return Err(INVALID),
+    };
+    number.checked_mul(unit_ms).map(Duration::from_millis).ok_or("the time is too long")
+}
+
+/// A duration such as `500ms` or `2m`. A number without a unit is in seconds.
+pub fn seconds(text: &str) -> Result<Duration, &'static str> {
+    match text.parse() {
+        Ok(seconds) => Ok(Duration::from_secs(seconds)),
+        Err(_) => duration(text),
+    }
+}
+
+/// A memory size such as `512M` or `8G`.
+pub fn bytes(text: &str) -> Result<u64, &'static str> {
+    const INVALID: &str = "use a whole number with a unit: 64K, 512M or 8G";
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let number: u64 = number.parse().map_err(|_| INVALID)?;
+    let shift = match unit {
+        "K" | "KB" | "kb" | "KiB" => 10,
+        "M" | "MB" | "mb" | "MiB" => 20,
+        "G" | "GB" | "gb" | "GiB" => 30,
+        _ => return Err(INVALID),
+    };
+    number.checked_mul(1 << shift).ok_or("the size is too large")
+}
+
+/// The URL of a member for its peers.
+pub fn peer_url(text: &str) -> Result<String, &'static str> {
+    let address = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
+    let is_url = address.is_some_and(|address| address.contains(':'));
+    if is_url { Ok(text.to_owned()) } else { Err("use a URL such as http://10.0.0.4:2380") }
+}
+
+/// A lease ID in hexadecimal, as this program prints it.
+pub fn lease_id(text: &str) -> Result<i64, &'static str> {
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    u64::from_str_radix(digits, 16)
+        .map(u64::cast_signed)
+        .map_err(|_| "use the ID as it was printed, in hexadecimal")
+}
+
+/// Options of `A` in the text of a TOML file. A list can be an array or comma-separated text, like on the command line.
+///
+/// # Errors
+/// The syntax error or the invalid option.
+pub fn parse_file<A: clap::Args + DeserializeOwned>(text: &str) -> Result<A, toml::de::Error> {
+    let mut file: Table = toml::from_str(text)?;
+    for option in A::augment_args(clap::Command::new("")).get_arguments() {
+        let is_list = option.get_value_names().is_some_and(|names| names[0].ends_with(",…"));
+        let Some(value) = option.get_long().and_then(|name| file.get_mut(name)).filter(|_| is_list) else {
+            continue;
+        };
+        *value = match (std::mem::replace(value, false.into()), option.get_value_delimiter()) {
+            (Value::String(text), Some(comma)) => {
+                Value::Array(text.split(comma).map(|item| item.trim().into()).collect())
+            }
+            (Value::Array(items), None) if items.iter().all(Value::is_str) => {
+                Value::String(items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
+            }
+            (other, _) => other,
+        };
+    }
+    file.try_into()
+}
+
+/// The options in `flags`, with the missing ones from `file`.
+///
+/// # Errors
+/// A [`Failure`] that says which value cannot be in a file.
+pub fn or<T: Serialize + DeserializeOwned>(flags: &T, file: &T) -> Result<T, Failure> {
+    let wrong = |error: &dyn std::fmt::Display| Failure::Usage(format!("invalid option: {error}"));
+    let mut all = Table::try_from(file).map_err(|error| wrong(&error))?;
+    all.extend(Table::try_from(flags).map_err(|error| wrong(&error))?);
+    all.try_into().map_err(|error| wrong(&error))
+}
+
+/// The options as flags.
+///
+/// # Errors
+/// As [`or`].
+pub fn flags(options: &impl Serialize) -> Result<Vec<String>, Failure> {
+    let table =
+        Table::try_from(options).map_err(|error| Failure::Usage(format!("invalid option: {error}")))?;
+    let flag = |(name, value)| match value {
+        Value::String(text) => format!("--{name}={text}"),
+        other => format!("--{name}={other}"),
+    };
+    Ok(table.into_iter().map(flag).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    #[test]
+    fn durations_need_a_unit() {
+        let check = |text, expect: Option<u64>| {
+            assert_eq!(super::duration(text).ok(), expect.map(Duration::from_millis), "{text}");
+        };
+        check("500ms", Some(500));
+        check("10s", Some(10_000));
+        check("2m", Some(120_000));
+        check("1h", Some(3_600_000));
+        check("10", None);
+        check("s", None);
+        check("1.5s", None);
+        check("99999999999999999999s", None);
+        check("18446744073709551615h", None);
+    }
+
+    #[test]
+    fn seconds_need_none() {
+        assert_eq!(super::seconds("30"), Ok(Duration::from_secs(30)));
+        assert_eq!(super::seconds("30ms"), Ok(Duration::from_millis(30)));
+        assert!(super::seconds("soon").is_err());
+    }
+
+    #[test]
+    fn memory_needs_a_unit() {
+        let check = |text, expect: Option<u64>| assert_eq!(super::bytes(text).ok(), expect, "{text}");
+        check("512M", Some(512 << 20));
+        check("4GiB", Some(4 << 30));
+        check("1K", Some(1024));
+        check("4", None);
+        check("G", None);
+        check("99999999999999G", None);
+    }
+
+    #[test]
+    fn a_name_is_no_peer_url() {
+        assert_eq!(super::peer_url("http://10.0.0.4:2380").as_deref(), Ok("http://10.0.0.4:2380"));
+        assert!(["n4", "10.0.0.4:2380", "http://10.0.0.4"].iter().all(|text| super::peer_url(text).is_err()));
+    }
+
+    #[test]
+    fn lease_ids_are_hexadecimal_of_either_sign() {
+        assert_eq!(super::lease_id("12c8a209cc3ae709"), Ok(0x12c8_a209_cc3a_e709));
+        assert_eq!(super::lease_id("0xff"), Ok(255));
+        assert_eq!(super::lease_id("ffffffffffffffff"), Ok(-1));
+        assert!(super::lease_id("xyz").is_err());
+    }
+}

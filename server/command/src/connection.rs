@@ -1,0 +1,153 @@
+//! Options of all commands that connect to a cluster.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::{Client, Config, User};
+
+use crate::args::duration;
+use crate::client_tls::ClientTlsArgs;
+use crate::failure::Failure;
+
+/// The default data directory of `quorate up`, where other commands look for its endpoints.
+pub const DATA_DIR: &str = "quorate-data";
+/// The file in that directory with the endpoints, while the cluster runs.
+pub const ENDPOINTS_FILE: &str = "endpoints";
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The first one has etcd's default port. `quorate up` uses the others, too.
+const USUAL_ENDPOINTS: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
+
+/// The address of the cluster, and the user.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Connection")]
+pub struct ConnectionArgs {
+    /// Addresses of one or more servers, comma-separated; the others are used if one fails [default: those of `quorate
+    /// up` in this directory, else 127.0.0.1:2379, or 2380 or 2381 if nothing listens there]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_ENDPOINTS",
+        value_name = "HOST:PORT,...",
+        value_delimiter = ','
+    )]
+    pub endpoints: Vec<String>,
+    /// Time limit for a request, including retries [default: 5s]
+    #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
+    pub timeout: Option<Duration>,
+    /// The keyspace to use [default: the default keyspace]
+    #[arg(long, global = true, env = "QUORATE_KEYSPACE", value_name = "NAME")]
+    pub keyspace: Option<String>,
+    /// User name, optionally with the password
+    #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
+    pub user: Option<String>,
+    /// Password of the user
+    #[arg(long, global = true, env = "QUORATE_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
+    pub password: Option<String>,
+    #[command(flatten)]
+    pub tls: ClientTlsArgs,
+}
+
+impl ConnectionArgs {
+    pub fn endpoints(&self) -> Vec<String> {
+        if !self.endpoints.is_empty() {
+            return self.endpoints.clone();
+        }
+        let local = local_endpoints(Path::new(DATA_DIR));
+        if !local.is_empty() {
+            return local;
+        }
+        // If the first node of a local cluster is down, the others still respond.
+        let is_open = |endpoint: &&str| TcpStream::connect(endpoint).is_ok();
+        let usual = USUAL_ENDPOINTS.into_iter().find(is_open).unwrap_or(USUAL_ENDPOINTS[0]);
+        vec![usual.to_owned()]
+    }
+
+    /// A client for all endpoints. It connects with its first request.
+    pub fn client(&self) -> Result<Client, Failure> {
+        self.connect_with(&self.endpoints(), |_| {})
+    }
+
+    /// A client for this endpoint only.
+    pub fn client_of(&self, endpoint: &str) -> Result<Client, Failure> {
+        self.connect_with(&[endpoint.to_owned()], |_| {})
+    }
+
+    /// A client for these endpoints, with some settings changed.
+    pub fn connect_with(
+        &self,
+        endpoints: &[String],
+        change: impl FnOnce(&mut Config),
+    ) -> Result<Client, Failure> {
+        let mut config = Config::new(endpoints.iter().cloned());
+        config.timeout = self.timeout.unwrap_or(TIMEOUT);
+        // A command sends a single write, so a write session would cost more than it gains.
+        config.exactly_once = false;
+        config.tls = self.tls.options();
+        config.keyspace.clone_from(&self.keyspace);
+        config.user = self.user()?;
+        change(&mut config);
+        Ok(Client::connect(config)?)
+    }
+
+    /// The user, if one was given.
+    pub fn user(&self) -> Result<Option<User>, Failure> {
+        self.user.as_deref().map(|user| login(user, self.password.as_deref())).transpose()
+    }
+}
+
+/// The endpoints of the cluster that uses the data in `data`; empty if it does not run.
+pub fn local_endpoints(data: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(data.join(ENDPOINTS_FILE)).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+/// The user from `--user` and `--password`.
+pub fn login(user: &str, password: Option<&str>) -> Result<User, Failure> {
+    let (name, password) = match password {
+        Some(password) => (user, password),
+        None => user.split_once(':').ok_or_else(|| {
+            Failure::Usage(
+                "the password is missing: use --user NAME:PASSWORD, --password, or the variable QUORATE_PASSWORD"
+                    .to_owned(),
+            )
+        })?,
+    };
+    Ok(User { name: name.to_owned(), password: password.to_owned() })
+}
+
+/// The URL of a path at an endpoint. Without a scheme, the endpoint uses HTTPS if there are TLS options.
+pub fn url(endpoint: &str, path: &str, has_tls: bool) -> String {
+    let scheme = match endpoint.contains("://") {
+        true => "",
+        false if has_tls => "https://",
+        false => "http://",
+    };
+    format!("{scheme}{}{path}", endpoint.trim_end_matches('/'))
+}
+
+/// Runs a command's requests on this thread.
+pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::login;
+
+    #[test]
+    fn a_password_comes_with_the_name_or_beside_it() {
+        let check = |user, password, expect: Option<(&str, &str)>| {
+            let found = login(user, password).ok().map(|user| (user.name, user.password));
+            let expect = expect.map(|(name, password)| (name.to_owned(), password.to_owned()));
+            assert_eq!(found, expect, "{user} {password:?}");
+        };
+        check("ann:pw", None, Some(("ann", "pw")));
+        check("ann:p:w", None, Some(("ann", "p:w")));
+        check("ann:", None, Some(("ann", "")));
+        check("ann", Some("pw"), Some(("ann", "pw")));
+        check("a:b", Some("pw"), Some(("a:b", "pw")));
+        check("ann", None, None);
+    }
+}

@@ -1,0 +1,23 @@
+//! Assembles a running node from its settings: ports, TLS, authentication, limits, traces, and the signals that stop it.
+//!
+//! Each struct of settings is both a group of flags and a part of the configuration file. [`node`] starts one node.
+//! Local clusters start several ones in a process, with the same modules.
+
+#![forbid(unsafe_code)]
+
+pub mod etcd;
+mod limits;
+mod listening;
+pub mod metrics_page;
+pub mod node;
+pub mod open_files;
+mod otlp;
+mod ready;
+pub mod redis_port;
+pub mod relay_metrics;
+mod server_auth;
+mod server_tls;
+pub mod serving;
+pub mod sidecar;
+pub mod traces;
+pub mod upkeep;

@@ -1,0 +1,93 @@
+//! Limits for clients, as flags and in a file. Names and meanings are etcd's, where etcd has them.
+
+use crate::upkeep::duration;
+use quorate_api::ServerOptions;
+use quorate_command::failure::Failure;
+use quorate_driver::StorageOptions;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const UNIT_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=256 << 20;
+/// etcd rejects shorter intervals.
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+#[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct LimitArgs {
+    /// Maximum size of a write request [default: 1572864]
+    #[arg(long, value_name = "BYTES")]
+    max_request_bytes: Option<usize>,
+    /// Maximum number of comparisons, and of operations in each branch of a transaction [default: 128]
+    #[arg(long, value_name = "NUMBER")]
+    max_txn_ops: Option<usize>,
+    /// Reject writes that add data while less than this is free on the disk [default: 268435456; on a smaller
+    /// disk 5 %, but at least 134217728 or a third]
+    #[arg(long, value_name = "BYTES")]
+    disk_reserve_bytes: Option<u64>,
+    /// Maximum size of the log while it keeps entries for a member that catches up [default: 4294967296]
+    #[arg(long, value_name = "BYTES")]
+    log_retention_bytes: Option<u64>,
+    /// Size of write buffers and log segments, from 65536 to 268435456. Smaller ones need less memory and disk
+    /// space, and more CPU time [default: 16777216]
+    #[arg(long, value_name = "BYTES")]
+    storage_unit_bytes: Option<u64>,
+    /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
+    #[arg(long, value_name = "TIME")]
+    watch_progress_notify_interval: Option<String>,
+}
+
+impl LimitArgs {
+    pub(crate) fn apply(&self, options: &mut ServerOptions) {
+        options.max_request_len_bytes = self.max_request_bytes.unwrap_or(options.max_request_len_bytes);
+        options.txn_operations_max = self.max_txn_ops.unwrap_or(options.txn_operations_max);
+    }
+
+    /// How the node uses its disk.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the flag.
+    pub(crate) fn storage(&self) -> Result<StorageOptions, Failure> {
+        let default = StorageOptions::default();
+        let unit_bytes = self.storage_unit_bytes.unwrap_or(default.unit_bytes);
+        if !UNIT_BYTES.contains(&unit_bytes) {
+            let (min, max) = UNIT_BYTES.into_inner();
+            return Err(Failure::Usage(format!(
+                "--storage-unit-bytes: {unit_bytes} must be from {min} to {max}"
+            )));
+        }
+        let log_retention_bytes = self.log_retention_bytes.unwrap_or(default.log_retention_bytes);
+        Ok(StorageOptions { reserve_bytes: self.disk_reserve_bytes, unit_bytes, log_retention_bytes })
+    }
+
+    /// The interval of progress notifications, if it was set.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the flag.
+    pub(crate) fn watch_progress_interval(&self) -> Result<Option<Duration>, Failure> {
+        let Some(text) = &self.watch_progress_notify_interval else { return Ok(None) };
+        let interval = duration(text).filter(|interval| *interval >= PROGRESS_INTERVAL_MIN);
+        interval.map(Some).ok_or_else(|| {
+            let flag = "--watch-progress-notify-interval";
+            Failure::Usage(format!("{flag}: {text:?} must be a time of at least 100ms, such as 10m"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LimitArgs;
+    use quorate_api::ServerOptions;
+    use std::time::Duration;
+
+    #[test]
+    fn what_was_given_counts() {
+        let text = "max-txn-ops = 1000\nwatch-progress-notify-interval = \"1m\"";
+        let args: LimitArgs = toml::from_str(text).expect("valid");
+        let mut options = ServerOptions::default();
+        args.apply(&mut options);
+        assert_eq!((options.txn_operations_max, options.max_request_len_bytes), (1000, 3 << 19));
+        assert_eq!(args.watch_progress_interval().ok(), Some(Some(Duration::from_secs(60))));
+        let short: LimitArgs = toml::from_str("watch-progress-notify-interval = \"1ms\"").expect("valid");
+        assert!(short.watch_progress_interval().is_err());
+    }
+}

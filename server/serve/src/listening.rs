@@ -1,0 +1,165 @@
+//! The addresses on which a node listens for clients, and what each port serves.
+
+use quorate_api::{Port, ServerOptions};
+use quorate_command::failure::Failure;
+use quorate_tls::Acceptor;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+
+const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
+
+/// On the command line or in the file. Several addresses are comma-separated.
+#[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct ListenArgs {
+    /// Addresses to listen on for clients, comma-separated [default: 127.0.0.1:2379]
+    #[arg(long, value_name = "HOST:PORT,…")]
+    listen_client: Option<String>,
+    /// Addresses for HTTP clients, comma-separated; the client port then serves only gRPC [default: the client port
+    /// serves both]
+    #[arg(long, value_name = "HOST:PORT,…")]
+    listen_client_http: Option<String>,
+    /// Additional addresses for /metrics and health checks, comma-separated; plain text, unless an address starts with
+    /// https:// [default: none]
+    #[arg(long, value_name = "HOST:PORT,…")]
+    listen_metrics: Option<String>,
+}
+
+/// An address on which a node listens.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Endpoint {
+    address: String,
+    port: Port,
+    /// Whether it uses TLS, if TLS is configured for clients.
+    is_secure: bool,
+}
+
+/// All ports of a node's front ends.
+#[derive(Debug)]
+pub(crate) struct Endpoints(Vec<Endpoint>);
+
+impl ListenArgs {
+    /// The addresses to listen on.
+    pub(crate) fn endpoints(&self) -> Endpoints {
+        let clients = if self.listen_client_http.is_some() { Port::Grpc } else { Port::Clients };
+        let of = |addresses: Option<&str>, port: Port| -> Vec<Endpoint> {
+            let addresses = addresses.unwrap_or_default().split(',').map(str::trim);
+            addresses
+                .filter(|address| !address.is_empty())
+                .map(|address| Endpoint::new(address, port))
+                .collect()
+        };
+        let mut endpoints = of(self.listen_client.as_deref().or(Some(DEFAULT_ADDRESS)), clients);
+        endpoints.extend(of(self.listen_client_http.as_deref(), Port::Http));
+        endpoints.extend(of(self.listen_metrics.as_deref(), Port::Metrics));
+        Endpoints(endpoints)
+    }
+}
+
+impl Endpoint {
+    fn new(address: &str, port: Port) -> Self {
+        let (address, is_secure) = match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
+            (Some(rest), _) => (rest, true),
+            (None, Some(rest)) => (rest, false),
+            (None, None) => (address, port != Port::Metrics),
+        };
+        Endpoint { address: address.trim_end_matches('/').to_owned(), port, is_secure }
+    }
+}
+
+impl Endpoints {
+    /// The addresses for client requests.
+    pub(crate) fn of_clients(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|endpoint| endpoint.port.takes_calls()).map(|endpoint| endpoint.address.as_str())
+    }
+
+    /// Opens all ports.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the address.
+    pub(crate) fn bind(&self) -> Result<Ports, Failure> {
+        let bind = |endpoint: &Endpoint| match TcpListener::bind(&endpoint.address) {
+            Ok(listener) => Ok((listener, endpoint.clone())),
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Err(Failure::Usage(format!(
+                "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+                endpoint.address
+            ))),
+            Err(error) => {
+                Err(Failure::new(format!("cannot listen for clients on {}: {error}", endpoint.address)))
+            }
+        };
+        Ok(Ports(self.0.iter().map(bind).collect::<Result<_, _>>()?))
+    }
+}
+
+/// Open ports.
+#[derive(Debug)]
+pub(crate) struct Ports(Vec<(TcpListener, Endpoint)>);
+
+impl Ports {
+    /// The URLs for client requests. See [`reachable`].
+    pub(crate) fn client_urls(&self, has_tls: bool, peer_address: &str) -> Vec<String> {
+        let calls = self.0.iter().filter(|(_, endpoint)| endpoint.port.takes_calls());
+        let addresses =
+            calls.filter_map(|(listener, endpoint)| Some((listener.local_addr().ok()?, endpoint)));
+        let scheme = |endpoint: &Endpoint| if has_tls && endpoint.is_secure { "https" } else { "http" };
+        let url =
+            |(address, endpoint)| format!("{}://{}", scheme(endpoint), reachable(address, peer_address));
+        addresses.map(url).collect()
+    }
+
+    /// The ports with the settings of their front ends.
+    pub(crate) fn fronts(
+        self,
+        tls: Option<&Acceptor>,
+        options: &ServerOptions,
+    ) -> impl Iterator<Item = (TcpListener, ServerOptions)> {
+        self.0.into_iter().map(move |(listener, endpoint)| {
+            let tls = tls.filter(|_| endpoint.is_secure).cloned();
+            (listener, ServerOptions { tls, port: endpoint.port, ..options.clone() })
+        })
+    }
+}
+
+/// Where other machines reach a port. If the node listens on all interfaces, it is on the host of the peer address.
+pub(crate) fn reachable(port: SocketAddr, peer_address: &str) -> String {
+    match peer_address.rsplit_once(':') {
+        Some((host, _)) if port.ip().is_unspecified() && !host.is_empty() => {
+            format!("{host}:{}", port.port())
+        }
+        _ => port.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ListenArgs;
+
+    #[test]
+    fn each_address_gets_its_use() {
+        let check = |client: Option<&str>, http: Option<&str>, metrics: Option<&str>, expect: &str| {
+            let owned = |text: Option<&str>| text.map(str::to_owned);
+            let args = ListenArgs {
+                listen_client: owned(client),
+                listen_client_http: owned(http),
+                listen_metrics: owned(metrics),
+            };
+            let endpoints = args.endpoints();
+            let reported: Vec<String> = endpoints
+                .0
+                .iter()
+                .map(|endpoint| format!("{:?} {} {}", endpoint.port, endpoint.address, endpoint.is_secure))
+                .collect();
+            assert_eq!(reported.join(", "), expect);
+        };
+        check(None, None, None, "Clients 127.0.0.1:2379 true");
+        check(Some("a:1,b:2"), None, Some("c:3"), "Clients a:1 true, Clients b:2 true, Metrics c:3 false");
+        check(
+            Some("a:1"),
+            Some("http://b:2/"),
+            Some("https://c:3,http://d:4"),
+            "Grpc a:1 true, Http b:2 false, Metrics c:3 true, Metrics d:4 false",
+        );
+    }
+}

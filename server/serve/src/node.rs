@@ -1,0 +1,517 @@
+//! `quorate serve`: runs one node of a cluster.
+
+use crate::limits::LimitArgs;
+use crate::listening::{Endpoints, ListenArgs, reachable};
+use crate::open_files::OpenFiles;
+use crate::ready::{announce, notify_systemd};
+use crate::redis_port::RedisArgs;
+use crate::server_auth::ServerAuthArgs;
+use crate::server_tls::ServerTlsArgs;
+use crate::serving::{self, Served, StopSignals, with_redis};
+use crate::traces::TraceArgs;
+use crate::upkeep::UpkeepArgs;
+use quorate_api::{ServerOptions, start_sagas};
+use quorate_command::args::{or, parse_file};
+use quorate_command::failure::Failure;
+use quorate_command::logging::LogArgs;
+use quorate_driver::{EntryId, Member, NodeConfig, Timing, is_exposed, node_id, start};
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, is_name};
+use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A line on standard input with this prefix and a number sets the node's clock ahead by that many milliseconds.
+pub const CLOCK_AHEAD: &str = "clock-ahead-ms ";
+const DEFAULT_NAME: &str = "n1";
+
+/// Run one node of a cluster.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate serve --name n1 --data /var/lib/quorate \\
+      --listen-client 10.0.0.1:2379 --listen-peer 10.0.0.1:2380 \\
+      --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380 \\
+      --cluster-token prod --peer-secret-file peer-secret
+  quorate serve --config node.toml
+  quorate serve --name n4 --listen-client 10.0.0.4:2379 \\
+      --cluster n4=10.0.0.4:2380 --join 10.0.0.1:2380,10.0.0.2:2380 \\
+      --peer-secret-file peer-secret
+
+The same settings in a file (flags override them):
+  name = \"n1\"
+  data = \"/var/lib/quorate\"
+  listen-client = \"10.0.0.1:2379\"
+  listen-peer = \"10.0.0.1:2380\"
+  cluster-token = \"prod\"
+  peer-secret-file = \"/etc/quorate/peer-secret\"
+  [cluster]
+  n1 = \"10.0.0.1:2380\"
+  n2 = \"10.0.0.2:2380\"
+  n3 = \"10.0.0.3:2380\"
+  [[keyspace]]
+  name = \"catalog\"
+  level = \"sequential\"
+
+Start all initial members with the same cluster, token and keyspaces. Later, change the members with `quorate member`: add a new member there before it joins.")]
+pub struct Args {
+    /// A TOML file with any of these settings and `[[keyspace]]` declarations
+    #[arg(long)]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    options: Options,
+    /// Vote even though a crash may have lost writes that this node acknowledged from memory (durability = "memory").
+    /// Use this only if an election waits for a node that is permanently lost: writes that only that node has are lost
+    #[arg(long)]
+    accept_lost_writes: bool,
+    /// Do not apply this log entry, at which the node crashes, but fetch a snapshot from a leader that has applied it.
+    /// Nothing is lost. The node's log names the entry; see docs/crash-loops.md
+    #[arg(long, value_name = "ENTRY")]
+    fetch_snapshot: Vec<EntryId>,
+    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all members, and then start
+    /// all with this flag; see docs/crash-loops.md
+    #[arg(long, value_name = "ENTRY")]
+    skip_entry: Vec<EntryId>,
+    /// Shut down cleanly when standard input closes
+    #[arg(long, hide = true)]
+    until_stdin_closes: bool,
+}
+
+/// On the command line or in the file.
+#[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Options {
+    /// Name of this node in the cluster [default: n1]
+    #[arg(long)]
+    name: Option<String>,
+    /// Data directory [default: quorate-data/NAME]
+    #[arg(long)]
+    data: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    listen: ListenArgs,
+    #[command(flatten)]
+    #[serde(flatten)]
+    redis: RedisArgs,
+    /// URL that clients use to reach this node [default: http:// or https:// and the listening address, or the peer
+    /// host if it listens on all interfaces]
+    #[arg(long, value_name = "URL")]
+    advertise_client: Option<String>,
+    /// Addresses to listen on for peers, comma-separated [default: this node's address in --cluster]
+    #[arg(long, value_name = "HOST:PORT,…")]
+    listen_peer: Option<String>,
+    /// All initial members with their peer addresses, comma-separated; list a member with several addresses several
+    /// times [default: this node alone]
+    #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
+    cluster: Option<BTreeMap<String, String>>,
+    /// Peer addresses of a running cluster to join; first run `quorate member add` there
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    join: Vec<String>,
+    /// Region of this node, such as a data center: the copies of a keyspace with `replicas` are spread over the regions
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
+    /// This node's share of the data in keyspaces with `replicas`, relative to other nodes [default: 1]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=100))]
+    weight: Option<u16>,
+    /// Name of the cluster; nodes with different tokens never connect to each other [default: quorate]
+    #[arg(long)]
+    cluster_token: Option<String>,
+    /// With `existing`, the node refuses to start without data or a cluster to join [default: new]
+    #[arg(long, value_name = "new|existing", value_parser = ["new", "existing"])]
+    cluster_state: Option<String>,
+    /// Log requests that take at least this long, with the likely cause [default: 300]
+    #[arg(long, value_name = "MS")]
+    slow_call_ms: Option<u64>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    limits: LimitArgs,
+    /// Interval between heartbeats of a leader [default: 50]
+    #[arg(long, value_name = "MS")]
+    heartbeat_ms: Option<u64>,
+    /// A follower starts an election after one to two times this long without a heartbeat [default: 150]
+    #[arg(long, value_name = "MS")]
+    election_ms: Option<u64>,
+    /// Serve linearizable reads from the leader without contacting other members, assuming that clocks drift by less
+    /// than this number of millionths [default: off]
+    #[arg(long, value_name = "PPM")]
+    lease_read_drift_ppm: Option<u32>,
+    /// Origins of web pages that may use the HTTP API, comma-separated; `*` stands for all [default: none]
+    #[arg(long, value_name = "ORIGIN,…")]
+    cors: Option<String>,
+    /// Do not serve the console, the web page that shows the cluster
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    no_console: bool,
+    /// Host names that HTTP clients without TLS may use for this node, comma-separated; `*` stands for all [default:
+    /// all; on the same machine, data is shown only for localhost]
+    #[arg(long, value_name = "HOST,…")]
+    host_whitelist: Option<String>,
+    /// Host names that sagas may call, comma-separated; `*` stands for all [default: all if only this machine can reach
+    /// the client ports, otherwise none]
+    #[arg(long, value_name = "HOST,…")]
+    saga_hosts: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    upkeep: UpkeepArgs,
+    #[command(flatten)]
+    #[serde(flatten)]
+    tls: ServerTlsArgs,
+    #[command(flatten)]
+    #[serde(flatten)]
+    log: LogArgs,
+    #[command(flatten)]
+    #[serde(flatten)]
+    traces: TraceArgs,
+    #[command(flatten)]
+    #[serde(flatten)]
+    auth: ServerAuthArgs,
+    /// Only in the file. Parsed by [`Declarations::parse`].
+    #[arg(skip)]
+    #[serde(default, skip_serializing)]
+    keyspace: Vec<toml::Table>,
+}
+
+struct Settings {
+    endpoints: Endpoints,
+    redis: RedisArgs,
+    client_tls: Option<TlsOptions>,
+    serving: ServerOptions,
+    node: NodeConfig,
+}
+
+/// The hosts that sagas may call. Who reaches a client port can save a saga, so a node that strangers may reach calls
+/// only hosts that are listed.
+fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Vec<String> {
+    match listed {
+        Some(hosts) => list(&hosts),
+        None if endpoints.of_clients().any(is_exposed) => Vec::new(),
+        None => vec!["*".to_owned()],
+    }
+}
+
+impl Args {
+    pub fn run(self) -> Result<(), Failure> {
+        serving::run(self.go())
+    }
+
+    /// Runs until it receives a signal to stop. Fails if the node cannot start or has to stop.
+    async fn go(mut self) -> Result<(), Failure> {
+        let declarations = self.read_file()?;
+        self.options.log.start("info")?;
+        let traces = self.options.traces.start()?;
+        let until_stdin_closes = self.until_stdin_closes;
+        let saga_hosts = self.options.saga_hosts.take();
+        let mut stop = StopSignals::listen()?;
+        let settings = self.options.settings(declarations, self.accept_lost_writes)?;
+        let Settings { endpoints, redis, client_tls, mut serving, node: mut config } = settings;
+        (config.crash_loop.skipped, config.crash_loop.fetched) = (self.skip_entry, self.fetch_snapshot);
+        config.tracer = traces.tracer(&config.name)?;
+        let tls = acceptor("clients", client_tls.as_ref(), HTTP)?;
+        let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
+        serving.certificates.extend(tls.clone().map(|acceptor| ("clients", acceptor)));
+        serving.certificates.extend(of_peers.map(|acceptor| ("peers", acceptor)));
+        tokio::spawn(warn_before_expiry(client_tls.iter().chain(&config.peer_tls).cloned().collect()));
+        let ports = endpoints.bind()?;
+        let me = config.members.iter().find(|member| member.name == config.name);
+        let mut redis = redis.bind(&serving.memory, me.map_or("", Member::peer_address))?;
+        let files = OpenFiles::raise(1, redis.iter().len());
+        (serving.connections, serving.metrics_connections) =
+            (files.connections(), files.metrics_connections());
+        config.open_files_max = Some(files.node_files_max());
+        if let Some(port) = &mut redis {
+            files.limit_redis(&mut port.config);
+        }
+        config.redis_address = redis.as_ref().map(|port| port.address.clone()).unwrap_or_default();
+        if let Some(me) = config.members.iter_mut().find(|member| member.name == config.name)
+            && me.client_urls.is_empty()
+        {
+            me.client_urls = ports.client_urls(tls.is_some(), me.peer_address());
+        }
+        config.memory_meter = Some(Arc::new(serving.memory.clone()));
+        let running = start(&config).map_err(|error| Failure::new(error.to_string()))?;
+        let handle = running.handle().clone();
+        let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints));
+        serving.sagas = Some(sagas.map_err(serving::no_threads)?);
+        let fronts = ports.fronts(tls.as_ref(), &serving);
+        let mut served =
+            Served::start(fronts.map(|(listener, options)| (handle.clone(), listener, options)))?;
+        if let Some(port) = redis {
+            served.serve_redis(&handle, port, tls)?;
+        }
+        let default = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
+        let addresses = endpoints.of_clients().collect::<Vec<_>>().join(",");
+        let (name, id, cluster) = (handle.name(), handle.node_id(), handle.cluster_id());
+        let line = format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
+        tokio::spawn(announce(default.status(), line));
+        drop(default);
+        let nodes = [handle];
+        let outcome = tokio::select! {
+            outcome = served.until_stopped(&mut stop, &nodes) => outcome,
+            () = stdin_closed(), if until_stdin_closes => Ok(()),
+        };
+        tracing::info!("stopping");
+        notify_systemd("STOPPING=1");
+        served.stop().await;
+        running.shut_down().await;
+        drop(nodes);
+        traces.finish().await;
+        outcome
+    }
+
+    /// Adds what is only in the file to the options. Returns the declared keyspaces.
+    fn read_file(&mut self) -> Result<Declarations, Failure> {
+        let Some(path) = &self.config else { return with_redis(Declarations::default()) };
+        let (file, declarations) = Options::read(path)?;
+        self.options = or(&self.options, &file)?;
+        with_redis(declarations)
+    }
+}
+
+/// What other commands need from a node's configuration.
+pub struct NodeFiles {
+    pub data: PathBuf,
+    /// Files that only the node may read.
+    pub secrets: Vec<PathBuf>,
+    /// Where programs on this machine reach the node.
+    pub endpoint: Option<String>,
+}
+
+impl NodeFiles {
+    /// # Errors
+    /// A [`Failure`] that says what is wrong with the configuration.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        let (options, _) = Options::read(path)?;
+        Ok(NodeFiles {
+            secrets: options.tls.secrets().map(Path::to_owned).collect(),
+            data: options.data_dir(),
+            endpoint: options.endpoint(),
+        })
+    }
+}
+
+impl Options {
+    /// The settings and the keyspaces in a file.
+    fn read(path: &Path) -> Result<(Self, Declarations), Failure> {
+        let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
+        let text = std::fs::read_to_string(path).map_err(|error| in_file(&error))?;
+        let file: Options = parse_file(&text).map_err(|error| in_file(&error))?;
+        let keyspaces = toml::to_string(&BTreeMap::from([("keyspace", &file.keyspace)]))
+            .map_err(|error| in_file(&error))?;
+        let declarations = Declarations::parse(&keyspaces).map_err(|error| in_file(&error))?;
+        Ok((file, declarations))
+    }
+
+    fn data_dir(&self) -> PathBuf {
+        let name = self.name.as_deref().unwrap_or(DEFAULT_NAME);
+        self.data.clone().unwrap_or_else(|| Path::new("quorate-data").join(name))
+    }
+
+    fn endpoint(&self) -> Option<String> {
+        let endpoints = self.listen.endpoints();
+        let address = endpoints.of_clients().next()?;
+        let address = address.parse().map_or(address.to_owned(), |port| reachable(port, "localhost:"));
+        Some(if self.tls.is_on_for_clients() { format!("https://{address}") } else { address })
+    }
+
+    fn settings(self, declarations: Declarations, accepts_loss: bool) -> Result<Settings, Failure> {
+        let data = self.data_dir();
+        let name = self.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
+        let cluster_token = self.cluster_token.unwrap_or_else(|| "quorate".to_owned());
+        let cluster = self.cluster.unwrap_or_else(|| BTreeMap::from([(name.clone(), String::new())]));
+        let client_urls: Vec<String> = self.advertise_client.into_iter().collect();
+        let member = |(member, address): (&String, &String)| {
+            Member::new(node_id(&cluster_token, member), member, address)
+        };
+        let mut members: Vec<Member> = cluster.iter().map(member).collect();
+        if let Some(me) = members.iter_mut().find(|member| member.name == name) {
+            me.client_urls.clone_from(&client_urls);
+            me.region = region(self.region)?;
+            me.weight = self.weight.unwrap_or_default();
+        }
+        let own_address = cluster.get(&name).filter(|address| !address.is_empty()).cloned();
+        let endpoints = self.listen.endpoints();
+        let addresses: Vec<&str> =
+            endpoints.of_clients().chain(client_urls.iter().map(String::as_str)).collect();
+        let state = self.cluster_state;
+        let join = joined(state.as_deref(), self.join, &cluster, &name);
+        check_state(state.as_deref(), &data, &join)?;
+        let client_tls = self.tls.for_clients(&data, &addresses)?;
+        let listen_peer = self.listen_peer.or_else(|| own_address.clone());
+        let addresses: Vec<&str> =
+            listen_peer.iter().chain(&own_address).flat_map(|addresses| addresses.split(',')).collect();
+        let peer_tls = self.tls.for_peers(&data, &addresses)?;
+        let node = NodeConfig {
+            data_dir: Some(data),
+            listen_peer,
+            peer_tls,
+            peer_secret: self.tls.peer_secret()?,
+            trusts_peer_network: self.tls.trusts_peer_network(),
+            name,
+            cluster_token,
+            members,
+            join,
+            declarations,
+            storage: self.limits.storage()?,
+            timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
+            watch_progress_interval: self.limits.watch_progress_interval()?,
+            upkeep: self.upkeep.options()?,
+            accepts_loss,
+            script_instructions_max: self.redis.script_instructions_max(),
+            ..NodeConfig::default()
+        };
+        let mut serving = ServerOptions { auth: self.auth.options()?, ..ServerOptions::default() };
+        serving.slow_call = self.slow_call_ms.map_or(serving.slow_call, Duration::from_millis);
+        serving.cors = self.cors.as_deref().map(list);
+        serving.console = !self.no_console;
+        serving.host_whitelist = self.host_whitelist.as_deref().map(list);
+        self.limits.apply(&mut serving);
+        serving.memory = self.redis.memory()?;
+        Ok(Settings { endpoints, redis: self.redis, client_tls, serving, node })
+    }
+}
+
+fn acceptor(
+    port: &str,
+    tls: Option<&TlsOptions>,
+    alpn: &'static [&'static str],
+) -> Result<Option<Acceptor>, Failure> {
+    let acceptor = tls.map(|options| Acceptor::new(options, alpn)).transpose();
+    acceptor.map_err(|error| Failure::new(format!("TLS for {port}: {error}")))
+}
+
+/// The given region, if it is valid.
+fn region(name: Option<String>) -> Result<String, Failure> {
+    let name = name.unwrap_or_default();
+    if name.is_empty() || is_name(&name) {
+        return Ok(name);
+    }
+    Err(Failure::Usage(format!("--region: {name:?} is invalid: use lowercase letters, digits and '-'")))
+}
+
+/// The given values, and defaults for the others.
+fn timing(heartbeat_ms: Option<u64>, election_ms: Option<u64>, lease_read_drift_ppm: Option<u32>) -> Timing {
+    let mut timing = Timing { lease_read_drift_ppm, ..Timing::default() };
+    if let Some(ms) = heartbeat_ms {
+        timing.heartbeat = Duration::from_millis(ms);
+    }
+    if let Some(ms) = election_ms {
+        timing.election_min = Duration::from_millis(ms);
+        timing.election_max = Duration::from_millis(ms.saturating_mul(2));
+    }
+    timing
+}
+
+/// The members to contact in order to join a cluster. With `--cluster-state existing` and without `--join`, these are
+/// all other members, as in etcd.
+fn joined(
+    state: Option<&str>,
+    join: Vec<String>,
+    cluster: &BTreeMap<String, String>,
+    name: &str,
+) -> Vec<String> {
+    if state != Some("existing") || !join.is_empty() {
+        return join;
+    }
+    let others = cluster.iter().filter(|(member, _)| *member != name);
+    others.flat_map(|(_, addresses)| list(addresses)).collect()
+}
+
+/// Splits a comma-separated list.
+fn list(text: &str) -> Vec<String> {
+    text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
+}
+
+/// With `--cluster-state existing`, refuses to start with an empty directory: a member that lost its data has also lost
+/// the votes and entries that it acknowledged.
+fn check_state(wanted: Option<&str>, data: &Path, join: &[String]) -> Result<(), Failure> {
+    let is_there = std::fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some());
+    if wanted == Some("existing") && !is_there && join.is_empty() {
+        return Err(Failure::new(format!(
+            "--cluster-state existing: {} contains no data, and there is no other member to join. Restore the directory, \
+             specify a member with --join, or remove this flag to start a new cluster",
+            data.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Waits until standard input is closed. Before that, the parent process can make the clock wrong, to inject a fault.
+async fn stdin_closed() {
+    let (closed, waiting) = tokio::sync::oneshot::channel::<()>();
+    // This needs its own thread, so that the process does not wait for it when it exits for another reason.
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            if let Some(Ok(ahead_ms)) = line.strip_prefix(CLOCK_AHEAD).map(str::parse) {
+                quorate_driver::set_clock_ahead(ahead_ms);
+            }
+        }
+        drop(closed);
+    });
+    let _ = waiting.await;
+}
+
+/// The members' names and peer addresses. A member that is listed several times has several addresses, comma-separated.
+pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut cluster: BTreeMap<String, String> = BTreeMap::new();
+    for member in text.split(',') {
+        let parts =
+            member.split_once('=').filter(|(name, address)| !name.is_empty() && address.contains(':'));
+        let Some((name, address)) = parts else {
+            return Err(format!("{member:?} does not have the form NAME=HOST:PORT"));
+        };
+        let addresses = cluster.entry(name.to_owned()).or_default();
+        if !addresses.is_empty() {
+            addresses.push(',');
+        }
+        addresses.push_str(address);
+    }
+    Ok(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Options, parse_cluster};
+    use quorate_command::args::{or, parse_file};
+
+    #[test]
+    fn a_list_in_the_file_is_text_or_an_array() {
+        let read = |text: &str| {
+            let options = parse_file::<Options>(text).map_err(|error| error.to_string())?;
+            let options = or(&Options::default(), &options).map_err(|error| error.to_string())?;
+            toml::to_string(&options).map_err(|error| error.to_string())
+        };
+        let lists = ["join", "listen-client", "listen-peer", "saga-hosts", "peer-cert-allowed-cn"];
+        for name in lists {
+            let text = read(&format!("{name} = \"a:1,b:2\""));
+            assert_eq!(text, read(&format!("{name} = [\"a:1\", \"b:2\"]")), "{name}");
+            assert!(text.is_ok_and(|text| text.contains("b:2")), "{name}");
+        }
+        let wrong = read("join = 5").expect_err("no list");
+        assert!(wrong.contains("join"), "{wrong}");
+    }
+
+    #[test]
+    fn the_packaged_settings_and_their_suggestions_are_valid() {
+        let text = include_str!("../../../packaging/quorate.toml");
+        parse_file::<Options>(text).expect("the settings are valid");
+        let is_setting = |line: &&str| line.starts_with('[') || line.contains(" = ");
+        let suggested: Vec<_> =
+            text.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_setting).collect();
+        let suggested: Options = parse_file(&suggested.join("\n")).expect("the suggestions are valid");
+        assert_eq!(suggested.cluster.map(|cluster| cluster.len()), Some(3));
+    }
+
+    #[test]
+    fn clusters_are_understood_or_refused() {
+        let cluster = parse_cluster("a=h:1,b=h:2,a=i:1").expect("two members");
+        assert_eq!(
+            cluster.into_iter().collect::<Vec<_>>(),
+            [("a".into(), "h:1,i:1".into()), ("b".into(), "h:2".into())]
+        );
+        assert!(parse_cluster("a").is_err());
+        assert!(parse_cluster("a=h").is_err());
+        assert!(parse_cluster("").is_err());
+    }
+}

@@ -1,0 +1,133 @@
+//! The port for Redis clients and its settings.
+
+use crate::listening::reachable;
+use quorate_command::args::bytes;
+use quorate_command::failure::Failure;
+use quorate_driver::help_before_sleep;
+use quorate_redis_server::{Config, Memory};
+use serde::{Deserialize, Serialize};
+use std::net::TcpListener;
+
+/// The longest request or transaction of a Redis client. Its effects must fit into an entry of the log, and it into a
+/// message between members.
+const REQUEST_LEN_MAX_BYTES: usize = 48 << 20;
+
+/// What a follower does with a command that only the leader can execute.
+#[derive(clap::ValueEnum, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub enum Followers {
+    /// Forward the command to the leader
+    #[default]
+    Forward,
+    /// Redirect the client to the leader, as Redis Cluster does; needs a client that supports it
+    Redirect,
+}
+
+impl Followers {
+    /// The name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Followers::Forward => "forward",
+            Followers::Redirect => "redirect",
+        }
+    }
+}
+
+/// On the command line or in the file.
+#[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub struct RedisArgs {
+    /// Address to listen on for Redis clients, with TLS if it is configured for clients [default: none]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen_redis: Option<String>,
+    /// Address of this node in redirects to Redis clients [default: the listening address, or the peer host if it
+    /// listens on all interfaces]
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise_redis: Option<String>,
+    /// What a follower does with Redis commands that only the leader can execute [default: forward]
+    #[arg(long, value_enum, hide_default_value = true)]
+    redis_followers: Option<Followers>,
+    /// Memory of the process above which caches shrink and other Redis writes fail; 0 means no limit [default: 75 % of
+    /// the available memory]
+    #[arg(long, value_name = "SIZE")]
+    redis_maxmemory: Option<String>,
+    /// How many Lua instructions a script may execute; 0 means no limit [default: 1000000000, about ten seconds]
+    #[arg(long, value_name = "NUMBER")]
+    redis_script_instructions: Option<u64>,
+}
+
+impl RedisArgs {
+    /// The memory limit.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the flag.
+    pub fn memory(&self) -> Result<Memory, Failure> {
+        match self.redis_maxmemory.as_deref() {
+            None => Ok(Memory::default()),
+            Some("0") => Ok(Memory::new(0)),
+            Some(text) => bytes(text)
+                .map(Memory::new)
+                .map_err(|error| Failure::Usage(format!("--redis-maxmemory: {error}"))),
+        }
+    }
+
+    /// How many instructions a script may execute, if it is set.
+    pub fn script_instructions_max(&self) -> Option<u64> {
+        self.redis_script_instructions.map(|max| if max == 0 { u64::MAX } else { max })
+    }
+
+    /// Opens the port, if the node serves Redis clients. `peer_address` is the node's address for its peers.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the address.
+    pub fn bind(&self, memory: &Memory, peer_address: &str) -> Result<Option<RedisPort>, Failure> {
+        let Some(address) = &self.listen_redis else { return Ok(None) };
+        let failed = |error| Failure::new(format!("cannot listen for Redis clients on {address}: {error}"));
+        let listener = TcpListener::bind(address).map_err(failed)?;
+        let local = listener.local_addr().map_err(failed)?;
+        let advertised = self.advertise_redis.clone().unwrap_or_else(|| reachable(local, peer_address));
+        let followers = self.redis_followers.unwrap_or_default();
+        Ok(Some(RedisPort::new(listener, advertised, followers, memory.clone())))
+    }
+}
+
+/// An open port for Redis clients.
+pub struct RedisPort {
+    pub listener: TcpListener,
+    /// The `host:port` of this node in redirects.
+    pub address: String,
+    pub config: Config,
+}
+
+impl RedisPort {
+    pub fn new(listener: TcpListener, address: String, followers: Followers, memory: Memory) -> RedisPort {
+        let redirects = followers == Followers::Redirect;
+        let mut config = Config { redirects, memory, before_sleep: help_before_sleep, ..Config::default() };
+        config.limits.argument_len_max_bytes = REQUEST_LEN_MAX_BYTES;
+        config.limits.request_len_max_bytes = REQUEST_LEN_MAX_BYTES;
+        RedisPort { listener, address, config }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RedisArgs;
+
+    #[test]
+    fn clients_are_sent_to_where_the_node_can_be_reached() {
+        let check = |listen: &str, advertise: Option<&str>, peer_address: &str, host: &str| {
+            let args = RedisArgs {
+                listen_redis: Some(listen.to_owned()),
+                advertise_redis: advertise.map(str::to_owned),
+                ..RedisArgs::default()
+            };
+            let memory = args.memory().expect("there is a default");
+            let port = args.bind(&memory, peer_address).expect("a free port").expect("it was asked for");
+            assert_eq!(port.address.rsplit_once(':').map(|(host, _)| host), Some(host));
+        };
+        check("127.0.0.1:0", None, "n1.example:2380", "127.0.0.1");
+        check("0.0.0.0:0", None, "n1.example:2380", "n1.example");
+        check("0.0.0.0:0", None, "", "0.0.0.0");
+        check("0.0.0.0:0", Some("redis.example:7000"), "n1.example:2380", "redis.example");
+    }
+}

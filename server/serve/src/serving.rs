@@ -1,0 +1,261 @@
+//! Common parts of `up` and `serve`: front ends, and when to stop.
+
+use crate::redis_port::RedisPort;
+use quorate_api::{AuthOptions, RedisStore, ServerOptions, serve};
+use quorate_command::failure::Failure;
+use quorate_driver::{Handle, NodeFailure};
+use quorate_node::declaration::Declarations;
+use quorate_tls::Acceptor;
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Duration;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// How long open requests may take when the process stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a node whose log has stopped looks for room on its disk.
+const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs a server's main task in its own runtime.
+///
+/// # Errors
+/// The task's failure, or that the runtime cannot start.
+pub fn run<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_threads)?;
+    runtime.block_on(task)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "a closure for `map_err`")]
+pub fn no_threads(error: io::Error) -> Failure {
+    Failure::new(format!("cannot start threads: {error}"))
+}
+
+/// Running front ends.
+pub struct Served {
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<Result<(), Failure>>,
+}
+
+impl Served {
+    /// Serves each node on its listener, with the given settings.
+    ///
+    /// # Errors
+    /// A [`Failure`] if a listener cannot be used.
+    pub fn start(
+        fronts: impl IntoIterator<Item = (Handle, TcpListener, ServerOptions)>,
+    ) -> Result<Self, Failure> {
+        let (stop, stopped) = watch::channel(false);
+        let mut tasks = JoinSet::new();
+        for (node, listener, options) in fronts {
+            let listener = listener
+                .set_nonblocking(true)
+                .and_then(|()| tokio::net::TcpListener::from_std(listener))
+                .map_err(|error| Failure::new(format!("cannot listen for clients: {error}")))?;
+            let mut stopped = stopped.clone();
+            tasks.spawn(async move {
+                let stop = async move {
+                    let _ = stopped.wait_for(|stop| *stop).await;
+                };
+                let served = serve(listener, node, options, stop).await;
+                served.map_err(|error| Failure::new(format!("cannot serve clients: {error}")))
+            });
+        }
+        Ok(Served { stop, tasks })
+    }
+
+    /// Serves Redis clients, if the node has a keyspace with Redis data.
+    ///
+    /// # Errors
+    /// A [`Failure`] if the listener cannot be used.
+    pub fn serve_redis(
+        &mut self,
+        node: &Handle,
+        port: RedisPort,
+        tls: Option<Acceptor>,
+    ) -> Result<(), Failure> {
+        let Some(redis) = RedisStore::new(node, AuthOptions::default().bcrypt_cost) else { return Ok(()) };
+        let RedisPort { listener, config, .. } = port;
+        let listener = listener
+            .set_nonblocking(true)
+            .and_then(|()| tokio::net::TcpListener::from_std(listener))
+            .map_err(|error| Failure::new(format!("cannot listen for Redis clients: {error}")))?;
+        let config = quorate_redis_server::Config { tls, ..config };
+        let mut stopped = self.stop.subscribe();
+        self.tasks.spawn(async move {
+            let stop = async move {
+                let _ = stopped.wait_for(|stop| *stop).await;
+            };
+            let served = redis.serve(listener, config, stop).await;
+            served.map_err(|error| Failure::new(format!("cannot serve Redis clients: {error}")))
+        });
+        Ok(())
+    }
+
+    /// Returns as [`StopSignals::wait`], or when a front end cannot continue.
+    ///
+    /// # Errors
+    /// The [`Failure`] of the node or of the front end.
+    pub async fn until_stopped(&mut self, stop: &mut StopSignals, nodes: &[Handle]) -> Result<(), Failure> {
+        let first_failure = async {
+            while let Some(ended) = self.tasks.join_next().await {
+                if let Ok(Err(failure)) = ended {
+                    return failure;
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            stopped = stop.wait(nodes) => stopped,
+            failure = first_failure => Err(failure),
+        }
+    }
+
+    /// Accepts no new requests, waits a moment for open ones, and returns.
+    pub async fn stop(mut self) {
+        self.stop.send_replace(true);
+        let drained = async { while self.tasks.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+    }
+}
+
+/// The declarations in a file, if any, and the keyspaces that always exist: one for etcd clients and one for Redis
+/// clients.
+///
+/// # Errors
+/// A [`Failure`] that names the file.
+pub fn declarations(file: Option<&Path>) -> Result<Declarations, Failure> {
+    let Some(file) = file else { return with_redis(Declarations::default()) };
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| Failure::new(format!("cannot read {}: {error}", file.display())))?;
+    let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
+    let declared = Declarations::parse(&text).map_err(|error| in_file(&error))?;
+    declared.with_redis().map_err(|error| in_file(&error))
+}
+
+/// Adds a keyspace for Redis clients, if there is none.
+///
+/// # Errors
+/// A [`Failure`] if there are too many keyspaces.
+pub fn with_redis(declarations: Declarations) -> Result<Declarations, Failure> {
+    declarations.with_redis().map_err(|error| Failure::new(error.to_string()))
+}
+
+/// The signals that stop the process. Create this before the process reports that it is ready: otherwise, an early
+/// signal kills it.
+pub struct StopSignals {
+    interrupt: Signal,
+    terminate: Signal,
+    /// The terminal was closed. `None` if the process ignores that, as `nohup` demands.
+    hangup: Option<Signal>,
+}
+
+impl StopSignals {
+    ///
+    /// # Errors
+    /// A [`Failure`] if the system does not allow it.
+    pub fn listen() -> Result<Self, Failure> {
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::new(format!("cannot listen for signals: {error}")));
+        let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let hangup = ends_with_terminal(&status).then(|| listen(SignalKind::hangup())).transpose()?;
+        Ok(StopSignals { interrupt, terminate, hangup })
+    }
+
+    /// Returns when the process receives a signal to stop, or with an error when a node cannot continue.
+    ///
+    /// # Errors
+    /// A [`Failure`] with the node's message.
+    pub async fn wait(&mut self, nodes: &[Handle]) -> Result<(), Failure> {
+        let mut failures = JoinSet::new();
+        for node in nodes {
+            let mut failure = node.failure();
+            let name = node.name().to_owned();
+            failures.spawn(async move {
+                // A node whose log failed still serves reads. Only a failed state machine ends the process.
+                let fatal = |failure: &Option<NodeFailure>| {
+                    matches!(
+                        failure,
+                        Some(
+                            NodeFailure::Machine { .. }
+                                | NodeFailure::Panicked { .. }
+                                | NodeFailure::StartedBefore { .. }
+                                | NodeFailure::Removed
+                        )
+                    )
+                };
+                match failure.wait_for(fatal).await {
+                    // The node has nothing left to do, and a restart would not help.
+                    Ok(failure) if matches!(*failure, Some(NodeFailure::Removed)) => None,
+                    Ok(failure) => failure.as_ref().map(|failure| format!("{name}: {failure}")),
+                    Err(_) => None,
+                }
+            });
+        }
+        // Ends with the first failure, or when the last node has stopped cleanly; never if there were no nodes.
+        let first_failure = async {
+            if failures.is_empty() {
+                std::future::pending::<()>().await;
+            }
+            while let Some(ended) = failures.join_next().await {
+                if let Ok(Some(failure)) = ended {
+                    return Err(Failure::new(failure));
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            _ = self.interrupt.recv() => Ok(()),
+            _ = self.terminate.recv() => Ok(()),
+            Some(_) = async { self.hangup.as_mut()?.recv().await } => Ok(()),
+            ended = first_failure => ended,
+            name = room_again(nodes) => Err(Failure::new(format!(
+                "{name}: the disk was full, and has room again: start the node again, so that it accepts writes"
+            ))),
+        }
+    }
+}
+
+/// Whether the process would end if its terminal is closed, according to `/proc/self/status`. Without this file, nobody
+/// knows, and the signal keeps its meaning.
+fn ends_with_terminal(status: &str) -> bool {
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // Signals are counted from 1, and this is the first one.
+    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 0)
+}
+
+/// Returns the name of the first node whose log has stopped on a full disk, as soon as there is room again. Nothing but
+/// a restart helps it then.
+async fn room_again(nodes: &[Handle]) -> &str {
+    let mut were_full = vec![false; nodes.len()];
+    loop {
+        tokio::time::sleep(ROOM_INTERVAL).await;
+        for (node, was_full) in nodes.iter().zip(&mut were_full) {
+            let has_stopped = matches!(*node.failure().borrow(), Some(NodeFailure::Log { .. }));
+            let is_full = has_stopped && node.own_disk_is_low();
+            if *was_full && !is_full {
+                return node.name();
+            }
+            *was_full |= is_full;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ends_with_terminal;
+
+    #[test]
+    fn nohup_is_respected() {
+        let check = |mask: &str, expect| {
+            let status = format!("SigBlk:\t0000000000000000\nSigIgn:\t{mask}\nSigCgt:\t0000000000000001\n");
+            assert_eq!(ends_with_terminal(&status), expect, "{mask}");
+        };
+        check("0000000000001000", true);
+        check("0000000000001001", false);
+        assert!(!ends_with_terminal(""));
+    }
+}

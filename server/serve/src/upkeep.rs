@@ -1,0 +1,163 @@
+//! Automatic maintenance by the leader, as flags and in a file. Names and meanings are etcd's, but
+//! history is compacted by default.
+
+use quorate_command::failure::Failure;
+use quorate_driver::{AutoCompaction, Quota, UpkeepOptions};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+#[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub struct UpkeepArgs {
+    /// Reject writes that would make the keys and current values of a keyspace larger than this; 0 means no limit
+    /// [default: 0]
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
+    pub quota_backend_bytes: Option<i64>,
+    /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default: periodic]
+    #[arg(long, value_name = "MODE")]
+    pub auto_compaction_mode: Option<String>,
+    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns compaction off and
+    /// keeps everything [default: 1h, or 10000 revisions]
+    #[arg(long, value_name = "TIME|NUMBER")]
+    pub auto_compaction_retention: Option<String>,
+}
+
+impl UpkeepArgs {
+    /// The node's options. As in etcd, a negative quota means no limit.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the flag.
+    pub fn options(&self) -> Result<UpkeepOptions, Failure> {
+        let len_bytes = u64::try_from(self.quota_backend_bytes.unwrap_or(0)).unwrap_or(0);
+        let mode = self.auto_compaction_mode.as_deref().unwrap_or("periodic");
+        let default = if mode == "revision" { "10000" } else { "1h" };
+        let retention = self.auto_compaction_retention.as_deref().unwrap_or(default);
+        Ok(UpkeepOptions { quota: Quota { len_bytes }, auto_compaction: auto_compaction(mode, retention)? })
+    }
+}
+
+fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Failure> {
+    let number: Option<u64> = retention.parse().ok();
+    let bad = |expected: &str| {
+        Failure::new(format!("--auto-compaction-retention: {retention:?} is not {expected}"))
+    };
+    match mode {
+        _ if number == Some(0) => Ok(AutoCompaction::Off),
+        "revision" => {
+            let retention = number.ok_or_else(|| bad("a number of revisions, such as 1000"))?;
+            Ok(AutoCompaction::Revision { retention })
+        }
+        "periodic" => {
+            let hours = |hours: u64| hours.checked_mul(3600).map(Duration::from_secs);
+            let retention = number.map_or_else(|| duration(retention), hours);
+            let retention = retention.ok_or_else(|| bad("a time, such as 30m, or a number of hours"))?;
+            Ok(AutoCompaction::Periodic { retention })
+        }
+        _ => Err(Failure::new(format!("--auto-compaction-mode: {mode:?} must be periodic or revision"))),
+    }
+}
+
+const NS_PER_S: u64 = 1_000_000_000;
+const UNITS: [(&str, u64); 7] = [
+    ("ns", 1),
+    ("us", 1_000),
+    ("µs", 1_000),
+    ("ms", 1_000_000),
+    ("s", NS_PER_S),
+    ("m", 60 * NS_PER_S),
+    ("h", 3600 * NS_PER_S),
+];
+
+/// A duration in Go's format: numbers with units, such as `1h30m` or `1.5s`.
+pub fn duration(text: &str) -> Option<Duration> {
+    let mut rest = text;
+    let mut ns: u64 = 0;
+    while !rest.is_empty() {
+        let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, after) = rest.split_at(number_len);
+        let unit_len = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
+        let (unit, after) = after.split_at(unit_len);
+        let unit_ns = UNITS.iter().find(|(name, _)| *name == unit)?.1;
+        ns = ns.checked_add(scaled(number, unit_ns)?)?;
+        rest = after;
+    }
+    (!text.is_empty()).then(|| Duration::from_nanos(ns))
+}
+
+/// A decimal number times `unit_ns`, rounded down.
+fn scaled(number: &str, unit_ns: u64) -> Option<u64> {
+    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
+    if whole.is_empty() && part.is_empty() {
+        return None;
+    }
+    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
+    let mut ns = whole.checked_mul(unit_ns)?;
+    let mut digit_ns = unit_ns;
+    for digit in part.chars() {
+        digit_ns /= 10;
+        ns = ns.checked_add(u64::from(digit.to_digit(10)?) * digit_ns)?;
+    }
+    Some(ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UpkeepArgs, auto_compaction, duration};
+    use quorate_command::args::{flags, or};
+    use quorate_driver::AutoCompaction;
+    use std::time::Duration;
+
+    #[test]
+    fn flags_win_over_the_file() {
+        let args = |text| toml::from_str::<UpkeepArgs>(text).expect("valid");
+        let file = args("quota-backend-bytes = 5\nauto-compaction-retention = \"1h\"");
+        let both = or(&args("quota-backend-bytes = -1"), &file).expect("text and numbers");
+        let shown = flags(&both).expect("text and numbers");
+        assert_eq!(shown, ["--auto-compaction-retention=1h", "--quota-backend-bytes=-1"]);
+    }
+
+    #[test]
+    fn history_is_compacted_by_default() {
+        let check = |settings: &str, expect| {
+            let args: UpkeepArgs = toml::from_str(settings).expect("valid");
+            assert_eq!(args.options().ok().map(|options| options.auto_compaction), Some(expect));
+        };
+        check("", AutoCompaction::Periodic { retention: Duration::from_secs(3600) });
+        check("auto-compaction-mode = 'revision'", AutoCompaction::Revision { retention: 10_000 });
+        check("auto-compaction-retention = '0'", AutoCompaction::Off);
+    }
+
+    #[test]
+    fn times_are_read_as_go_writes_them() {
+        let check = |text: &str, expect: Option<u64>| {
+            assert_eq!(duration(text), expect.map(Duration::from_millis), "{text}");
+        };
+        check("1h", Some(3_600_000));
+        check("1h30m0.5s", Some(5_400_500));
+        check("250ms", Some(250));
+        check(".5s", Some(500));
+        for bad in ["", "1", "h", "1x", "1.2.3s", ".s", "-1h", "99999999999h"] {
+            check(bad, None);
+        }
+    }
+
+    #[test]
+    fn retentions() {
+        let check = |mode: &str, retention: &str, expect: Option<AutoCompaction>| {
+            assert_eq!(auto_compaction(mode, retention).ok(), expect, "{mode} {retention}");
+        };
+        let hours = |hours: u64| AutoCompaction::Periodic { retention: Duration::from_secs(hours * 3600) };
+        check("periodic", "2", Some(hours(2)));
+        check("periodic", "72h", Some(hours(72)));
+        check("periodic", "0", Some(AutoCompaction::Off));
+        check("revision", "1000", Some(AutoCompaction::Revision { retention: 1000 }));
+        check("revision", "1h", None);
+        check("periodic", "-1", None);
+        check("hourly", "1", None);
+    }
+    #[test]
+    fn a_negative_quota_is_none() {
+        let args = UpkeepArgs { quota_backend_bytes: Some(-1), ..UpkeepArgs::default() };
+        assert_eq!(args.options().expect("a quota alone").quota.len_bytes, 0);
+    }
+}

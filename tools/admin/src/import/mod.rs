@@ -1,0 +1,61 @@
+//! `quorate import`: copies the data of a running Redis or etcd, and then follows its changes.
+
+mod changes;
+mod deadlines;
+mod destination;
+mod etcd;
+mod redis;
+mod source;
+mod spool;
+
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
+use source::{Kind, Source};
+use std::path::PathBuf;
+
+/// Import the data of a running Redis or etcd, and follow its changes
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate import redis://10.0.0.5:6379 --to 127.0.0.1:6379 --follow
+  quorate import redis://:password@10.0.0.5 --to 10.0.0.1:6379,10.0.0.2:6379
+  quorate import etcd://10.0.0.5:2379 --to 127.0.0.1:2379 --follow
+
+To move without a pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, press Ctrl-C, and point the clients to the new address. After Ctrl-C (or SIGTERM), the command first applies everything that the source has.
+
+The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
+pub struct Args {
+    /// redis://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed; rediss:// and etcds:// use TLS
+    source: Source,
+    /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    to: Vec<String>,
+    /// Apply changes of the source until this command is stopped
+    #[arg(long)]
+    follow: bool,
+    /// Import into databases that already contain keys, and overwrite keys that are in both; all others stay
+    #[arg(long)]
+    replace: bool,
+    /// CA bundle to verify the source with [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    source_cacert: Option<PathBuf>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Args {
+    pub fn run(&self) -> Result<(), Failure> {
+        match self.source.kind {
+            Kind::Redis => block_on(redis::import(self)),
+            Kind::Etcd => block_on(etcd::import(self)),
+        }
+    }
+
+    /// The addresses that get the data.
+    fn destination(&self, usual: impl FnOnce() -> Vec<String>) -> Result<Vec<String>, Failure> {
+        let addresses = if self.to.is_empty() { usual() } else { self.to.clone() };
+        if addresses.iter().any(|address| self.source.addresses.contains(address)) {
+            return Err(Failure::Usage("the source is also the destination: use --to".to_owned()));
+        }
+        Ok(addresses)
+    }
+}

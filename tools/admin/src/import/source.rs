@@ -1,0 +1,101 @@
+//! Where to import from: `redis://USER:PASSWORD@HOST:PORT`, or `etcd://HOST:PORT,HOST:PORT`.
+
+use percent_encoding::percent_decode_str;
+use quorate_client::User;
+use quorate_command::failure::Failure;
+use quorate_tls::TlsOptions;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// What the source is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Redis,
+    Etcd,
+}
+
+/// A parsed URL.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub kind: Kind,
+    pub is_encrypted: bool,
+    pub user: Option<User>,
+    /// At least one.
+    pub addresses: Vec<String>,
+}
+
+/// The URL schemes, what they mean, and the usual port.
+const SCHEMES: [(&str, Kind, bool, u16); 4] = [
+    ("redis", Kind::Redis, false, 6379),
+    ("rediss", Kind::Redis, true, 6379),
+    ("etcd", Kind::Etcd, false, 2379),
+    ("etcds", Kind::Etcd, true, 2379),
+];
+
+impl FromStr for Source {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Source, String> {
+        let usage = || "use redis://HOST:PORT or etcd://HOST:PORT".to_owned();
+        let (scheme, rest) = text.split_once("://").ok_or_else(usage)?;
+        let known = SCHEMES.into_iter().find(|(name, ..)| *name == scheme);
+        let (_, kind, is_encrypted, port) = known.ok_or_else(usage)?;
+        let (user, hosts) = match rest.rsplit_once('@') {
+            Some((user, hosts)) => (Some(user_of(user)?), hosts),
+            None => (None, rest),
+        };
+        let hosts = hosts.trim_end_matches('/');
+        if hosts.is_empty() || hosts.contains('/') {
+            return Err(usage());
+        }
+        let has_port =
+            |host: &str| host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let address = |host: &str| if has_port(host) { host.to_owned() } else { format!("{host}:{port}") };
+        Ok(Source { kind, is_encrypted, user, addresses: hosts.split(',').map(address).collect() })
+    }
+}
+
+fn user_of(text: &str) -> Result<User, String> {
+    let (name, password) = text.split_once(':').ok_or("a user needs a password: NAME:PASSWORD@HOST")?;
+    let decoded = |text: &str| {
+        let decoded = percent_decode_str(text).decode_utf8();
+        decoded.map(|text| text.into_owned()).map_err(|_| "the user is not valid UTF-8".to_owned())
+    };
+    Ok(User { name: decoded(name)?, password: decoded(password)? })
+}
+
+impl Source {
+    /// The TLS options, if the URL demands TLS.
+    pub(super) fn tls(&self, trusted_ca: Option<&PathBuf>) -> Result<Option<TlsOptions>, Failure> {
+        if !self.is_encrypted && trusted_ca.is_some() {
+            let what = "--source-cacert needs a source with TLS: rediss:// or etcds://";
+            return Err(Failure::Usage(what.to_owned()));
+        }
+        Ok(self.is_encrypted.then(|| TlsOptions { trusted_ca: trusted_ca.cloned(), ..TlsOptions::default() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Kind, Source};
+
+    #[test]
+    fn a_url_names_servers_and_a_user() {
+        let source = |text: &str| text.parse::<Source>();
+        let redis = source("redis://:p%40ss@10.0.0.1").unwrap();
+        let user = redis.user.map(|user| (user.name, user.password));
+        assert_eq!(
+            (redis.kind, redis.addresses, redis.is_encrypted),
+            (Kind::Redis, vec!["10.0.0.1:6379".into()], false)
+        );
+        assert_eq!(user, Some((String::new(), "p@ss".to_owned())));
+        let etcd = source("etcds://a:1,b").unwrap();
+        assert_eq!(
+            (etcd.kind, etcd.addresses, etcd.is_encrypted),
+            (Kind::Etcd, vec!["a:1".into(), "b:2379".into()], true)
+        );
+        for wrong in ["127.0.0.1:6379", "http://a", "redis://", "redis://a/b/c", "redis://ann@a"] {
+            assert!(source(wrong).is_err(), "{wrong}");
+        }
+    }
+}

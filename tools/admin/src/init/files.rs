@@ -1,0 +1,332 @@
+//! The files, and what they contain.
+
+use super::cluster::Cluster;
+use super::monitoring::{alerts, dashboard, scraping};
+use super::node::{CONFIG_FILE, Node, PEER_PORT};
+use quorate_command::failure::Failure;
+use quorate_tls::{Authority, Identity, write_private};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Where the files of a node are on its machine.
+const INSTALLED: &str = "/etc/quorate";
+const DATA: &str = "/var/lib/quorate";
+const BACKUPS: &str = "/var/backups/quorate";
+const SECRET_FILE: &str = "peer-secret";
+const CA_FILE: &str = "ca.pem";
+const CLIENT_FILE: &str = "client.env";
+const CLIENT_PORT: u16 = 2379;
+const METRICS_PORT: u16 = 2381;
+const REDIS_PORT: u16 = 6379;
+
+/// The directory that gets the files.
+pub(super) struct Directory {
+    path: PathBuf,
+    authority: Authority,
+    secret: String,
+    password: String,
+    renews: bool,
+}
+
+impl Directory {
+    /// Creates the directory and its secrets, if there are none.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the file. Certificates are only renewed if the directory has their authority: clients
+    /// do not trust another one.
+    pub(super) fn open(path: &Path, renews: bool) -> Result<Self, Failure> {
+        if renews && !(path.join(CA_FILE).exists() && path.join("ca-key.pem").exists()) {
+            return Err(Failure::Usage(format!(
+                "{} has no ca.pem and ca-key.pem: use --dir with the directory that `quorate init` created at first",
+                path.display()
+            )));
+        }
+        create_private_dir(path)?;
+        let path = path.canonicalize().map_err(|source| Failure::File { path: path.to_owned(), source })?;
+        let authority = Authority::open(&path).map_err(|error| Failure::new(error.to_string()))?;
+        let secret = kept(&path.join(SECRET_FILE))?;
+        let password = kept(&path.join("root-password"))?;
+        Ok(Directory { path, authority, secret, password, renews })
+    }
+
+    /// Writes what is missing. Returns the new files.
+    ///
+    /// # Errors
+    /// A [`Failure`] that names the file. The command can be repeated.
+    pub(super) fn write(&self, nodes: &[Node], cluster: &Cluster) -> Result<Vec<PathBuf>, Failure> {
+        let mut written = Vec::new();
+        for node in nodes {
+            let dir = self.path.join(&node.name);
+            create_private_dir(&dir)?;
+            let identity = Identity { cert: dir.join("node.pem"), key: dir.join("node-key.pem") };
+            if self.renews || !identity.cert.exists() || !identity.key.exists() {
+                let hosts = [node.host.trim_matches(['[', ']']), "localhost", "127.0.0.1"].map(str::to_owned);
+                let issued = self.authority.issue(&node.name, &hosts, &identity);
+                issued.map_err(|error| Failure::new(error.to_string()))?;
+                written.extend([identity.cert, identity.key]);
+            }
+            let authority = fs::read_to_string(self.path.join(CA_FILE))?;
+            let texts = [
+                (CONFIG_FILE, configuration(node, cluster)),
+                (SECRET_FILE, format!("{}\n", self.secret)),
+                (CLIENT_FILE, self.client_settings(nodes, Path::new(INSTALLED))),
+                (CA_FILE, authority),
+            ];
+            for (name, text) in texts {
+                written.extend(create(dir.join(name), &text)?);
+            }
+        }
+        for dir in ["monitoring", "backup"] {
+            create_private_dir(&self.path.join(dir))?;
+        }
+        let metrics: Vec<String> = nodes.iter().map(|node| node.at(METRICS_PORT)).collect();
+        let texts = [
+            (CLIENT_FILE, self.client_settings(nodes, &self.path)),
+            ("monitoring/prometheus.yml", scraping(&metrics)),
+            ("monitoring/quorate-alerts.yml", alerts()),
+            ("monitoring/dashboard.json", dashboard()),
+            ("backup/quorate-backup.service", backup_service()),
+            ("backup/quorate-backup.timer", BACKUP_TIMER.to_owned()),
+        ];
+        for (name, text) in texts {
+            written.extend(create(self.path.join(name), &text)?);
+        }
+        Ok(written)
+    }
+
+    /// What existing files say about the cluster of these nodes.
+    ///
+    /// # Errors
+    /// The file that does not fit to them.
+    pub(super) fn cluster(&self, nodes: &[Node]) -> Result<Cluster, Failure> {
+        Cluster::read(&self.path, nodes)
+    }
+
+    /// Variables that `quorate` and `etcdctl` read.
+    fn client_settings(&self, nodes: &[Node], dir: &Path) -> String {
+        let endpoints: Vec<String> =
+            nodes.iter().map(|node| format!("https://{}", node.at(CLIENT_PORT))).collect();
+        let (endpoints, password) = (endpoints.join(","), &self.password);
+        let authority = quoted(&dir.join(CA_FILE));
+        format!(
+            "# Access as the user root, for `quorate` and `etcdctl`
+QUORATE_ENDPOINTS={endpoints}
+QUORATE_CACERT={authority}
+QUORATE_USER=root:{password}
+ETCDCTL_API=3
+ETCDCTL_ENDPOINTS={endpoints}
+ETCDCTL_CACERT={authority}
+"
+        )
+    }
+}
+
+/// A path for a shell. Systemd understands the quotes, too.
+fn quoted(path: &Path) -> String {
+    let path = path.display().to_string();
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
+    if path.chars().all(is_plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+}
+
+/// The secret in a file. Creates it, if it does not exist.
+fn kept(path: &Path) -> Result<String, Failure> {
+    if path.exists() {
+        let text = fs::read_to_string(path);
+        return text
+            .map(|text| text.trim().to_owned())
+            .map_err(|source| Failure::File { path: path.to_owned(), source });
+    }
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| Failure::new(error.to_string()))?;
+    let secret: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    create(path.to_owned(), &format!("{secret}\n"))?;
+    Ok(secret)
+}
+
+/// Writes a file that only its owner can read, unless it exists. Returns its path if it was written.
+fn create(path: PathBuf, text: &str) -> Result<Option<PathBuf>, Failure> {
+    if path.exists() {
+        return Ok(None);
+    }
+    write_private(&path, text).map_err(|error| Failure::new(error.to_string()))?;
+    Ok(Some(path))
+}
+
+fn create_private_dir(path: &Path) -> Result<(), Failure> {
+    let mut builder = fs::DirBuilder::new();
+    builder.recursive(true);
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.create(path).map_err(|source| Failure::File { path: path.to_owned(), source })
+}
+
+/// The configuration file of a node.
+fn configuration(node: &Node, cluster: &Cluster) -> String {
+    let Node { name, host } = node;
+    let listen = if node.has_dns_name() { "0.0.0.0" } else { host };
+    let advertised = match node.has_dns_name() {
+        true => format!(
+            "advertise-client = \"https://{host}:{CLIENT_PORT}\"\nadvertise-redis = \"{host}:{REDIS_PORT}\"\n"
+        ),
+        false => String::new(),
+    };
+    let (members, join) = match cluster.starts_with(node) {
+        true => (cluster.initial.clone(), String::new()),
+        false => (
+            vec![(name.clone(), node.at(PEER_PORT))],
+            format!("join = \"{}\"    # first run `quorate member add` there\n", cluster.join.join(",")),
+        ),
+    };
+    let members: String = members.iter().map(|(name, address)| format!("{name} = \"{address}\"\n")).collect();
+    let keyspaces = &cluster.keyspaces;
+    format!(
+        "# Settings of the node {name}. `quorate serve --help` lists all of them: each flag is also a setting here.
+
+name = \"{name}\"
+data = \"{DATA}\"
+cluster-token = \"production\"
+
+# etcd clients, HTTP and the console; Redis clients
+listen-client = \"{listen}:{CLIENT_PORT}\"
+listen-redis = \"{listen}:{REDIS_PORT}\"
+{advertised}cert-file = \"{INSTALLED}/node.pem\"
+key-file = \"{INSTALLED}/node-key.pem\"
+
+# /metrics and health checks, in plain text: they contain no data
+listen-metrics = \"{listen}:{METRICS_PORT}\"
+
+# The other nodes. The secret proves who belongs to the cluster
+listen-peer = \"{listen}:{PEER_PORT}\"
+peer-auto-tls = true
+peer-secret-file = \"{INSTALLED}/{SECRET_FILE}\"
+{join}
+[cluster]
+{members}
+# Keyspaces, the same on all nodes. Without any, there are `default` for etcd clients and `redis` for Redis clients
+# [[keyspace]]
+# name = \"catalog\"
+# level = \"sequential\"
+{keyspaces}"
+    )
+}
+
+/// A systemd unit. `+` runs a command as root, and `$$` and `%%` stand for single characters.
+fn backup_service() -> String {
+    format!(
+        "[Unit]
+Description=Backup of all keyspaces of Quorate
+
+[Service]
+Type=oneshot
+User=quorate
+EnvironmentFile={INSTALLED}/{CLIENT_FILE}
+ExecStartPre=+install -d -o quorate -g quorate -m 700 {BACKUPS}
+ExecStart=sh -c 'exec quorate snapshot save --all {BACKUPS}/$$(date +%%F-%%H%%M%%S)'
+# Backups are deleted after two weeks.
+ExecStartPost=find {BACKUPS} -mindepth 1 -maxdepth 1 -mtime +14 -exec rm -r {{}} +
+"
+    )
+}
+
+const BACKUP_TIMER: &str = "[Unit]
+Description=Daily backup of Quorate
+
+[Timer]
+OnCalendar=daily
+RandomizedDelaySec=1h
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+";
+
+#[cfg(test)]
+mod tests {
+    use super::{Directory, quoted};
+    use crate::init::node::Node;
+    use quorate_command::failure::Failure;
+    use quorate_serve::node::NodeFiles;
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    fn nodes(arguments: &[&str]) -> Vec<Node> {
+        Node::parse(&arguments.iter().map(ToString::to_string).collect::<Vec<_>>()).expect("valid")
+    }
+
+    fn write(dir: &Path, nodes: &[Node], renews: bool) -> Result<Vec<PathBuf>, Failure> {
+        let directory = Directory::open(dir, renews)?;
+        directory.write(nodes, &directory.cluster(nodes)?)
+    }
+
+    #[test]
+    fn files_are_private_valid_and_never_changed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("cluster");
+        let three = nodes(&["10.0.0.1", "b=db2.example", "10.0.0.3"]);
+        let write = |nodes: &[Node], renews| write(&path, nodes, renews);
+        assert_eq!(write(&three, false).expect("written").len(), 3 * 6 + 6);
+        for name in ["n1", "b", "n3"] {
+            let files =
+                NodeFiles::read(&path.join(name).join("quorate.toml")).expect("a valid configuration");
+            assert_eq!((files.data.as_path(), files.secrets.len()), (Path::new("/var/lib/quorate"), 2));
+        }
+        #[cfg(unix)]
+        for entry in
+            ["", "ca-key.pem", "client.env", "n1", "n1/node-key.pem", "n1/peer-secret", "n1/client.env"]
+        {
+            use std::os::unix::fs::PermissionsExt;
+            let mode = fs::metadata(path.join(entry)).expect("exists").permissions().mode();
+            assert_eq!(mode & 0o077, 0, "{entry}");
+        }
+        fs::write(path.join("n1/quorate.toml"), "# changed").expect("written");
+        let certificate = || fs::read(path.join("n1/node.pem")).expect("exists");
+        let old = certificate();
+        assert!(write(&three, false).expect("nothing to do").is_empty() && certificate() == old);
+        assert_eq!(write(&three, true).expect("renewed").len(), 6);
+        assert_ne!(certificate(), old);
+        assert_eq!(fs::read_to_string(path.join("n1/quorate.toml")).expect("exists"), "# changed");
+
+        let open = |dir: &str| Directory::open(&path.join(dir), true);
+        assert!(open("elsewhere").is_err() && !path.join("elsewhere").exists(), "another authority");
+        let moved = write(&nodes(&["n3=10.0.0.4"]), false);
+        assert!(
+            moved.is_err_and(|error| error.to_string().starts_with("n3 is on 10.0.0.3, not on 10.0.0.4"))
+        );
+    }
+
+    #[test]
+    fn a_later_node_joins() {
+        let all = nodes(&["10.0.0.1", "10.0.0.2"]);
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| dir.path().join(name).join("quorate.toml");
+        write(dir.path(), &all[..1], false).expect("written");
+        let keyspace = "[[keyspace]]\nlevel = \"sequential\"\nname = \"carts\"\n";
+        let first = fs::read_to_string(path("n1")).expect("exists") + keyspace;
+        fs::write(path("n1"), first).expect("written");
+        write(dir.path(), &all, false).expect("written");
+        let text = fs::read_to_string(path("n2")).expect("exists");
+        assert!(text.contains("join = \"10.0.0.1:2380\"") && !text.contains("n1 ="), "{text}");
+        assert!(text.contains("carts") && NodeFiles::read(&path("n2")).is_ok(), "{text}");
+    }
+    #[test]
+    fn an_interrupted_call_can_be_repeated() {
+        let three = nodes(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+        let dir = tempfile::tempdir().expect("a directory");
+        write(dir.path(), &three, false).expect("written");
+        let file = |path: &str| fs::read_to_string(dir.path().join(path)).expect("exists");
+        let (config, authority) = (file("n3/quorate.toml"), file("ca.pem"));
+        for lost in ["n2", "n3"] {
+            fs::remove_dir_all(dir.path().join(lost)).expect("removed");
+        }
+        fs::remove_file(dir.path().join("ca.pem")).expect("removed");
+        write(dir.path(), &three, false).expect("written");
+        assert_eq!(file("n3/quorate.toml"), config);
+        assert_ne!(file("ca.pem"), authority);
+    }
+
+    #[test]
+    fn paths_are_quoted_if_a_shell_needs_it() {
+        assert_eq!(quoted(Path::new("/etc/quorate/ca.pem")), "/etc/quorate/ca.pem");
+        assert_eq!(quoted(Path::new("/my $dir/a'b")), r"'/my $dir/a'\''b'");
+    }
+}

@@ -1,0 +1,16 @@
+//! Tools for operators: they set up, inspect, change, back up and measure a cluster.
+//!
+//! The options of each tool are a struct `Args`, whose fields are also the flags of its command.
+
+#![forbid(unsafe_code)]
+
+pub mod bench;
+pub mod check_limits;
+pub mod collector;
+pub mod doctor;
+pub mod import;
+pub mod init;
+pub mod member;
+pub mod saga;
+pub mod snapshot;
+pub mod status;

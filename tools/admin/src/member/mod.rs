@@ -1,0 +1,102 @@
+//! `quorate member`: changes the members of a running cluster.
+
+mod change;
+mod list;
+mod replace;
+
+use clap::Subcommand;
+use quorate_client::{Client, pb};
+
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
+
+/// List, add, remove and replace members of any etcd v3 cluster
+#[derive(clap::Args, Debug)]
+#[command(arg_required_else_help = true)]
+#[command(after_help = "Examples:
+  quorate member list
+  quorate member add http://10.0.0.4:2380
+  quorate member replace n3 http://10.0.0.4:2380
+  quorate member remove n3
+
+You can specify a member by its name or ID. A new member first receives all data without a vote. Once it has caught up, it gets its vote automatically. Changes that would cost the quorum are rejected.")]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+    /// Print JSON instead of a table
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    List(list::Args),
+    Add(change::Add),
+    Remove(change::Remove),
+    Update(change::Update),
+    Promote(change::Promote),
+    Replace(replace::Args),
+}
+
+impl Args {
+    pub fn run(self) -> Result<(), Failure> {
+        let json = self.json;
+        block_on(async {
+            let client = self.connection.client()?;
+            match self.command {
+                Command::List(args) => args.run(&client, json).await,
+                Command::Add(args) => args.run(&client, json).await,
+                Command::Remove(args) => args.run(&client, json).await,
+                Command::Update(args) => args.run(&client, json).await,
+                Command::Promote(args) => args.run(&client, json).await,
+                Command::Replace(args) => args.run(&client, &self.connection, json).await,
+            }
+        })
+    }
+}
+
+/// Finds a member by its name or by its ID in hexadecimal.
+async fn find(client: &Client, named: &str) -> Result<pb::Member, Failure> {
+    let members = client.member_list().await?.members;
+    let id = u64::from_str_radix(named, 16).ok();
+    let matches = |member: &&pb::Member| member.name == named || Some(member.id) == id;
+    let found: Vec<&pb::Member> = members.iter().filter(matches).collect();
+    match found[..] {
+        [member] => Ok(member.clone()),
+        [] => {
+            let known: Vec<String> = members.iter().map(shown).collect();
+            let known = known.join(", ");
+            Err(Failure::new(format!("no member has the name or ID {named:?}; the members are {known}")))
+        }
+        _ => {
+            let ids: Vec<String> = found.iter().map(|member| format!("{:x}", member.id)).collect();
+            Err(Failure::new(format!(
+                "several members match {named:?}: use one of the IDs {}",
+                ids.join(", ")
+            )))
+        }
+    }
+}
+
+/// A member's name, or its ID if it has none.
+fn shown(member: &pb::Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+/// The command that starts a new member. The options that protect the cluster are not known here.
+fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
+    let address = |member: &pb::Member| {
+        let url = member.peer_ur_ls.first().map(String::as_str).unwrap_or_default();
+        url.split_once("://").map_or(url, |(_, address)| address).to_owned()
+    };
+    let others = members.iter().filter(|member| member.id != added.id).map(address);
+    let others: Vec<String> = others.filter(|address| !address.is_empty()).collect();
+    format!(
+        "quorate serve --name NAME --data DIR --listen-client HOST:2379 --cluster NAME={} --join {} \\
+    --peer-secret-file FILE --config FILE   # or the certificates: what the other members are started with",
+        address(added),
+        others.join(",")
+    )
+}

@@ -1,0 +1,270 @@
+//! `quorate snapshot restore`: creates the data directory of a new cluster's node from a backup.
+
+use super::redis_file::{self, Census};
+use super::{KEYSPACES_FILE, file_name, say_origin};
+use quorate_backup::{Backup, Filled, LEASE_OF_UNKNOWN_TTL_S};
+use quorate_command::failure::Failure;
+use quorate_command::output::counted;
+use quorate_driver::{Member, NodeConfig, RESTORED, RestoreError, RestoredData, node_id, restore};
+use quorate_node::RestoredRedis;
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
+use quorate_serve::node::parse_cluster;
+use quorate_types::Revision;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// So that revisions do not run out, however often a cluster is restored.
+const BUMP_MAX: i64 = 1_000_000_000_000_000;
+
+/// Create the data directory of one node of a new cluster from backups
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate snapshot restore backup.db --cluster-token prod-2 \\
+      --data /var/lib/quorate --name n1 \\
+      --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
+  quorate snapshot restore /backup/2026-12-24 --cluster-token prod-2
+  quorate snapshot restore default.db orders.db --cluster-token prod-2
+  quorate snapshot restore backup.db --cluster-token prod-2 --revision 4711
+  quorate snapshot restore backup.db --cluster-token prod-2 --bump-revision 1000000000
+  quorate snapshot restore /var/lib/etcd --cluster-token moved
+
+Run this for every member with the same files, cluster, token and revisions. Then start each member with `quorate serve` and the same cluster and token. Use a token that no cluster had before: it keeps members of the old and the new cluster apart. Revisions stay the same without --bump-revision. Leases continue with their remaining time.")]
+pub(crate) struct Args {
+    /// A backup from Quorate or etcd, or the data directory of a stopped etcd; one for each keyspace. Or a directory
+    /// from `quorate snapshot save --all`
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Name of the new cluster; choose one that was never used before
+    #[arg(long)]
+    cluster_token: String,
+    /// Name of this node in the new cluster
+    #[arg(long, default_value = "n1")]
+    name: String,
+    /// Data directory to create; it must not contain data [default: quorate-data/NAME]
+    #[arg(long)]
+    data: Option<PathBuf>,
+    /// All members of the new cluster with their peer addresses, comma-separated [default: this node alone]
+    #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
+    cluster: Option<BTreeMap<String, String>>,
+    /// Restore into this keyspace; for several files, one for each, comma-separated [default: those that were saved]
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    keyspace: Vec<String>,
+    /// Leave out all changes after this revision; only with one file
+    #[arg(long)]
+    revision: Option<i64>,
+    /// Raise the revision by N, and mark all earlier ones as compacted
+    ///
+    /// Choose more than the old cluster can have written since the backup, such as 1000000000. Then revisions and
+    /// fencing tokens never decrease for clients that know the old cluster, and their watches report that they have
+    /// missed changes.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=BUMP_MAX))]
+    bump_revision: Option<i64>,
+    /// Accepted as in etcdutl: --bump-revision always does this
+    #[arg(long, requires = "bump_revision")]
+    mark_compacted: bool,
+    /// Accept a file without a checksum, such as a copied member/snap/db
+    #[arg(long)]
+    skip_hash_check: bool,
+}
+
+/// Where the data of a keyspace comes from.
+enum Source {
+    Keys(Backup),
+    /// A Redis dump file.
+    Redis(PathBuf),
+}
+
+/// What was restored into a keyspace.
+enum Report {
+    Keys(Filled),
+    Redis(Census),
+}
+
+/// The keyspaces to restore, by name.
+type Sources = BTreeMap<String, (Keyspace, Source)>;
+
+impl Args {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let (sources, later) = match &self.files[..] {
+            [dir] if dir.join(KEYSPACES_FILE).is_file() => self.directory(dir)?,
+            _ => (self.listed()?, Vec::new()),
+        };
+        let dir = self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name));
+        let config = self.config(&dir)?;
+        let keyspaces: Vec<Keyspace> = sources.values().map(|(keyspace, _)| keyspace.clone()).collect();
+        let reports = restore(&config, &keyspaces, |keyspace, tables| match &sources[&keyspace.name].1 {
+            Source::Keys(backup) => {
+                let upto = self.revision.map(Revision);
+                let (kv, filled) = backup
+                    .fill(tables, upto, self.bump_revision, RESTORED)
+                    .map_err(|error| stopped(&error))?;
+                Ok((RestoredData::Keys(kv), Report::Keys(filled)))
+            }
+            Source::Redis(file) => {
+                let mut data = RestoredRedis::new(tables);
+                let census = redis_file::restore(file, &mut data)?;
+                let state = data.finish(RESTORED);
+                let state = state.map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
+                Ok((RestoredData::Redis(state), Report::Redis(census)))
+            }
+        });
+        let reports = reports.map_err(|error| failure(&dir, &error))?;
+        for (keyspace, report) in keyspaces.iter().zip(&reports) {
+            print(&keyspace.name, &dir, report);
+        }
+        println!("start it with `quorate serve` and the same --name, --data, --cluster and --cluster-token");
+        if let ([files], true) = (&self.files[..], self.files[0].join(KEYSPACES_FILE).is_file()) {
+            println!("and with --config {}", files.join(KEYSPACES_FILE).display());
+        } else if keyspaces.len() > 1 || keyspaces[0].name != DEFAULT_KEYSPACE {
+            let others = keyspaces.iter().filter(|keyspace| keyspace.name != DEFAULT_KEYSPACE);
+            let others = others.map(|keyspace| format!("{:?}", keyspace.name)).collect::<Vec<_>>().join(", ");
+            println!(
+                "and with a --config that declares what was restored besides the default keyspace: {others}"
+            );
+        }
+        for file in later {
+            println!(
+                "once the cluster is running: quorate snapshot load {} --to HOST:PORT (a keyspace with parts or without a \
+                 leader)",
+                file.display()
+            );
+        }
+        Ok(())
+    }
+
+    /// The keyspaces in a directory from `quorate snapshot save --all`, and the files for those without a leader or
+    /// with parts, which need a running cluster.
+    fn directory(&self, dir: &Path) -> Result<(Sources, Vec<PathBuf>), Failure> {
+        if self.revision.is_some() || !self.keyspace.is_empty() {
+            return Err(Failure::Usage(
+                "--revision, --keyspace: these need single files, not a directory".into(),
+            ));
+        }
+        let path = dir.join(KEYSPACES_FILE);
+        let text =
+            fs::read_to_string(&path).map_err(|source| Failure::File { path: path.clone(), source })?;
+        let declared = Declarations::parse(&text);
+        let declared = declared.map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
+        let (mut sources, mut later) = (Sources::new(), Vec::new());
+        for keyspace in declared.iter() {
+            let file = dir.join(file_name(&keyspace.name, keyspace.data));
+            if !keyspace.level.has_leader() || keyspace.is_divided() {
+                later.push(file);
+                continue;
+            }
+            let source = match keyspace.data {
+                Data::Keys => Source::Keys(self.open(&file)?),
+                Data::Redis => Source::Redis(file),
+            };
+            sources.insert(keyspace.name.clone(), (keyspace.clone(), source));
+        }
+        Ok((sources, later))
+    }
+
+    /// The keyspaces in the given files.
+    fn listed(&self) -> Result<Sources, Failure> {
+        if self.revision.is_some() && self.files.len() > 1 {
+            return Err(Failure::Usage(
+                "--revision: each keyspace has its own revisions; restore one file".into(),
+            ));
+        }
+        if !self.keyspace.is_empty() && self.keyspace.len() != self.files.len() {
+            return Err(Failure::Usage(
+                "--keyspace: name one keyspace for each file, in the same order".into(),
+            ));
+        }
+        let mut sources = Sources::new();
+        for (number, file) in self.files.iter().enumerate() {
+            let backup = self.open(file)?;
+            let saved_from = backup.keyspace().map_err(|error| stopped(&error))?;
+            let keyspace = keyspace(self.keyspace.get(number).or(saved_from.as_ref()).map(String::as_str))?;
+            let name = keyspace.name.clone();
+            if sources.insert(name.clone(), (keyspace, Source::Keys(backup))).is_some() {
+                return Err(Failure::Usage(format!(
+                    "{} and an earlier file are both backups of keyspace {name:?}: restore one of them, or name others with \
+                     --keyspace",
+                    file.display(),
+                )));
+            }
+        }
+        Ok(sources)
+    }
+
+    fn open(&self, file: &Path) -> Result<Backup, Failure> {
+        if redis_file::is_one(file) {
+            return Err(Failure::new(format!(
+                "{} is a Redis dump file: start the cluster, then load the file with `quorate snapshot load`",
+                file.display()
+            )));
+        }
+        let backup = Backup::open(file, self.skip_hash_check).map_err(|error| stopped(&error))?;
+        say_origin(&backup);
+        backup.check_revision(self.revision.map(Revision)).map_err(|error| stopped(&error))?;
+        Ok(backup)
+    }
+
+    fn config(&self, dir: &Path) -> Result<NodeConfig, Failure> {
+        let alone = || BTreeMap::from([(self.name.clone(), String::new())]);
+        let cluster = self.cluster.clone().unwrap_or_else(alone);
+        if !cluster.contains_key(&self.name) {
+            return Err(Failure::Usage(format!(
+                "--cluster does not contain {:?}: set --name to this member's name, or add the member",
+                self.name
+            )));
+        }
+        let member = |(name, address): (&String, &String)| {
+            Member::new(node_id(&self.cluster_token, name), name, address)
+        };
+        Ok(NodeConfig {
+            name: self.name.clone(),
+            cluster_token: self.cluster_token.clone(),
+            members: cluster.iter().map(member).collect(),
+            data_dir: Some(dir.to_path_buf()),
+            ..NodeConfig::default()
+        })
+    }
+}
+
+/// The declaration of the restored keyspace. Its level can change when the node starts.
+fn keyspace(name: Option<&str>) -> Result<Keyspace, Failure> {
+    let name = name.unwrap_or(DEFAULT_KEYSPACE);
+    let declared = Declarations::parse(&format!("[[keyspace]]\nname = {name:?}\nlevel = \"linearizable\""));
+    let declared = declared.map_err(|error| Failure::Usage(format!("--keyspace: {error}")))?;
+    Ok(declared.get(name).expect("just declared").clone())
+}
+
+fn stopped(error: &impl ToString) -> Failure {
+    Failure::new(error.to_string())
+}
+
+fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
+    let advice = match error {
+        RestoreError::HasData { .. } | RestoreError::DataDir(_) => String::new(),
+        _ => format!("; remove {} before you try again", dir.display()),
+    };
+    Failure::new(format!("{error}{advice}"))
+}
+
+fn print(keyspace: &str, dir: &Path, report: &Report) {
+    let filled = match report {
+        Report::Keys(filled) => filled,
+        Report::Redis(census) => {
+            println!("restored {} of keyspace {keyspace:?} into {}", census.text(), dir.display());
+            return;
+        }
+    };
+    let keys = counted(usize::try_from(filled.keys).unwrap_or(usize::MAX), "key", "keys");
+    let leases = counted(filled.leases, "lease", "leases");
+    println!(
+        "restored {keys} and {leases} of keyspace {keyspace:?} at revision {} into {}",
+        filled.revision,
+        dir.display()
+    );
+    if filled.unknown_leases > 0 {
+        let ended = counted(usize::try_from(filled.unknown_leases).unwrap_or(usize::MAX), "lease", "leases");
+        println!(
+            "{ended} had expired after this revision and got {LEASE_OF_UNKNOWN_TTL_S} seconds, so that clients can renew them"
+        );
+    }
+}

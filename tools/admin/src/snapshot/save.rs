@@ -1,0 +1,234 @@
+//! `quorate snapshot save`: a backup of a running cluster.
+
+use super::{KEYSPACES_FILE, file_name, redis_file};
+use crate::status::{bytes, keyspaces};
+use quorate_backup::SUM_LEN_BYTES;
+use quorate_client::Client;
+use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::failure::Failure;
+use quorate_command::output::{print_columns, print_json};
+use quorate_command::progress::Progress;
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Keyspace};
+use quorate_serve::serving::StopSignals;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use tempfile::{Builder, NamedTempFile};
+
+const MIB: u64 = 1 << 20;
+
+/// Save a backup of a running cluster, from one of its nodes
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Examples:
+  quorate snapshot save backup.db
+  quorate snapshot save --endpoints 10.0.0.2:2379 /backup/$(date +%F).db
+  quorate snapshot save redis.rdb --keyspace redis
+  quorate snapshot save --all /backup/$(date +%F)
+
+A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE.")]
+pub(crate) struct Args {
+    /// The file to write; an existing file is replaced. With --all, the directory to create
+    file: PathBuf,
+    /// Save all keyspaces, each at a moment of its own
+    #[arg(long, conflicts_with = "keyspace")]
+    all: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// A complete backup of one keyspace.
+struct Saved {
+    keyspace: String,
+    file: PathBuf,
+    len_bytes: u64,
+}
+
+impl Args {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let (saved, others) = block_on(async {
+            let mut stop = StopSignals::listen()?;
+            let save = async {
+                match self.all {
+                    true => Ok((self.save_all().await?, Vec::new())),
+                    false => Ok((vec![self.save_one().await?], self.others().await)),
+                }
+            };
+            tokio::select! {
+                saved = save => saved,
+                _ = stop.wait(&[]) => Err(Failure::new("stopped before the backup was complete")),
+            }
+        })?;
+        self.print(&saved)?;
+        if !others.is_empty() {
+            let others = others.join(", ");
+            eprintln!(
+                "The backup contains only the keyspace {DEFAULT_KEYSPACE}. Others have data, too: {others}. Save all of them with \
+                 --all, or a single one with --keyspace NAME."
+            );
+        }
+        Ok(())
+    }
+
+    fn print(&self, saved: &[Saved]) -> Result<(), Failure> {
+        if self.json {
+            let saved = saved.iter().map(|Saved { keyspace, file, len_bytes }| {
+                json!({ "keyspace": keyspace, "file": file, "len_bytes": len_bytes })
+            });
+            return Ok(print_json(&saved.collect())?);
+        }
+        if let ([Saved { file, len_bytes, .. }], false) = (saved, self.all) {
+            println!("saved {len_bytes} bytes to {}", file.display());
+            return Ok(());
+        }
+        let row = |saved: &Saved| {
+            [saved.keyspace.clone(), bytes(saved.len_bytes), saved.file.display().to_string()]
+        };
+        let header = ["KEYSPACE", "SIZE", "FILE"].map(str::to_owned);
+        print_columns(&std::iter::once(header).chain(saved.iter().map(row)).collect::<Vec<_>>());
+        Ok(())
+    }
+
+    async fn save_one(&self) -> Result<Saved, Failure> {
+        let name = self.name()?;
+        let failed = |source| Failure::File { path: self.file.clone(), source };
+        let part = begin(dir_of(&self.file), name).map_err(failed)?;
+        let len_bytes = self.receive(self.connection.client()?, &part).await?;
+        put_in_place(part, &self.file).map_err(failed)?;
+        let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
+        Ok(Saved { keyspace, file: self.file.clone(), len_bytes })
+    }
+
+    /// Saves each keyspace to a file in a new directory, which gets its name at the end.
+    async fn save_all(&self) -> Result<Vec<Saved>, Failure> {
+        let name = self.name()?;
+        let failed = |source| Failure::File { path: self.file.clone(), source };
+        if fs::read_dir(&self.file).is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(Failure::new(format!(
+                "{} already contains files: choose a new directory",
+                self.file.display()
+            )));
+        }
+        let mut prefix = name.to_owned();
+        prefix.push(".");
+        let part = Builder::new().prefix(&prefix).suffix(".part").tempdir_in(dir_of(&self.file));
+        let part = part.map_err(failed)?;
+        let mut saved = Vec::new();
+        let keyspaces = keyspaces(&self.connection).await?;
+        let declarations: Vec<Keyspace> = keyspaces
+            .iter()
+            .map(|keyspace| serde_json::from_value(keyspace["declaration"].clone()))
+            .collect::<Result<_, _>>()
+            .map_err(|error| Failure::new(format!("a node runs another version of Quorate: {error}")))?;
+        for Keyspace { name: keyspace, data, .. } in &declarations {
+            let client = self.connection.connect_with(&self.connection.endpoints(), |config| {
+                config.keyspace = Some(keyspace.clone());
+            })?;
+            let file = begin(part.path(), keyspace.as_ref()).map_err(failed)?;
+            let received = self.receive(client, &file).await;
+            let len_bytes =
+                received.map_err(|error| Failure::new(format!("keyspace {keyspace}: {error}")))?;
+            let name = file_name(keyspace, *data);
+            put_in_place(file, &part.path().join(&name)).map_err(failed)?;
+            saved.push(Saved { keyspace: keyspace.clone(), file: self.file.join(name), len_bytes });
+        }
+        let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
+        let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
+        let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
+        put_in_place(file, &part.path().join(KEYSPACES_FILE)).map_err(failed)?;
+        fs::rename(part.path(), &self.file).map_err(failed)?;
+        File::open(dir_of(&self.file)).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        Ok(saved)
+    }
+
+    fn name(&self) -> Result<&OsStr, Failure> {
+        self.file.file_name().ok_or_else(|| Failure::Usage("FILE must include a file name".to_owned()))
+    }
+
+    /// The other keyspaces with data, if no keyspace was named.
+    async fn others(&self) -> Vec<String> {
+        if self.connection.keyspace.is_some() {
+            return Vec::new();
+        }
+        // A backup from etcd has no others.
+        let all = keyspaces(&self.connection).await.unwrap_or_default();
+        let with_keys = all.iter().filter(|keyspace| keyspace["keys"].as_u64() > Some(0));
+        let names = with_keys.filter_map(|keyspace| keyspace["name"].as_str());
+        names.filter(|name| *name != DEFAULT_KEYSPACE).map(str::to_owned).collect()
+    }
+
+    /// Writes the stream to a file and syncs it. Returns its length.
+    async fn receive(&self, client: Client, part: &NamedTempFile) -> Result<u64, Failure> {
+        let failed = |source| Failure::File { path: part.path().to_owned(), source };
+        let mut stream = client.snapshot().await?;
+        let mut out = BufWriter::new(part.as_file());
+        let mut progress = Progress::new();
+        let mut len_bytes = 0;
+        while let Some(bytes) = stream.next().await? {
+            out.write_all(&bytes).map_err(failed)?;
+            len_bytes += bytes.len() as u64;
+            let (received, left) = stream.progress();
+            progress.show(|| format!("{} of {} MiB", received / MIB, (received + left) / MIB));
+        }
+        progress.end();
+        let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
+        if redis_file::is_one(part.path()) {
+            // An RDB file has its own checksum; the one after it only protected the transfer.
+            len_bytes -= SUM_LEN_BYTES;
+            file.set_len(len_bytes).map_err(failed)?;
+        }
+        file.sync_all().map_err(failed)?;
+        Ok(len_bytes)
+    }
+}
+
+/// Creates a file beside the backup, which only its owner may read. It is removed when the result is dropped. Each run
+/// has its own one, because two runs may save to the same file.
+fn begin(dir: &Path, name: &OsStr) -> io::Result<NamedTempFile> {
+    let mut prefix = name.to_owned();
+    prefix.push(".");
+    Builder::new().prefix(&prefix).suffix(".part").tempfile_in(dir)
+}
+
+/// Renames the complete file durably.
+fn put_in_place(part: NamedTempFile, file: &Path) -> io::Result<()> {
+    part.persist(file)?;
+    File::open(dir_of(file))?.sync_all()
+}
+
+fn dir_of(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{begin, put_in_place};
+    use std::fs;
+    use std::io::Write;
+
+    #[test]
+    fn runs_at_the_same_time_do_not_mix_their_backups() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("backup.db");
+        let mut parts = ["first", "second", "third"].map(|content| {
+            let part = begin(dir.path(), "backup.db".as_ref()).expect("room");
+            (part, content)
+        });
+        for (part, content) in &mut parts {
+            part.write_all(content.as_bytes()).expect("room");
+        }
+        let [first, second, failed] = parts;
+        for (part, content) in [second, first] {
+            put_in_place(part, &file).expect("room");
+            assert_eq!(fs::read_to_string(&file).expect("it is there"), content);
+        }
+        drop(failed);
+        assert_eq!(fs::read_dir(dir.path()).expect("it is there").count(), 1, "nothing is left over");
+    }
+}
