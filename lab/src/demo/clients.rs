@@ -3,12 +3,16 @@
 
 use super::meter::Meter;
 use super::players::{BOARD, Share, name};
-use super::wire::Wire;
+use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use quorate_types::Rng;
+use std::io;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
 
 /// Players that are added to the leaderboard in one batch at the start.
 const LOADED_TOGETHER: usize = 1_000;
@@ -18,6 +22,8 @@ const BATCH: usize = 32;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Pause between two batches of reads.
 const READ_PAUSE: Duration = Duration::from_millis(2);
+/// Longer than a node takes to respond, even without a leader.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Give up after this time without success.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Maximum initial points of a player: the demo starts in the middle of a season.
@@ -44,15 +50,25 @@ struct Line<'a> {
     only_reads: bool,
     /// The node to connect to next.
     next: usize,
-    wire: Option<Wire>,
+    link: Option<RedisLink>,
+    /// Each client has its own thread, because the timers of a runtime would add up to a millisecond to each latency.
+    runtime: Rc<Runtime>,
 }
 
-impl Line<'_> {
+impl<'a> Line<'a> {
+    fn new(game: &'a Game, only_reads: bool, first: usize) -> Result<Self, String> {
+        let runtime =
+            Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+        Ok(Line { game, only_reads, next: first, link: None, runtime: Rc::new(runtime) })
+    }
+
     /// Sends `requests` until they succeed. Each one may be executed twice without harm.
     fn exchange(&mut self, requests: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>, String> {
-        let since = Instant::now();
+        let (since, runtime) = (Instant::now(), self.runtime.clone());
         loop {
-            let (why, leader) = match self.attempt(requests) {
+            let outcome =
+                runtime.block_on(async { timeout(RESPONSE_TIMEOUT, self.attempt(requests)).await? });
+            let (why, leader) = match outcome {
                 Ok(replies) => match replies.iter().find(|reply| reply.is_error()) {
                     None => return Ok(replies),
                     Some(refused) => (format!("{refused:?}"), self.elsewhere(refused)),
@@ -62,7 +78,7 @@ impl Line<'_> {
             if since.elapsed() > PATIENCE || self.game.is_stopped.load(Ordering::Relaxed) {
                 return Err(format!("no node serves clients: {why}"));
             }
-            self.wire = None;
+            self.link = None;
             if let Some(leader) = leader {
                 self.next = leader;
                 continue;
@@ -80,32 +96,41 @@ impl Line<'_> {
         self.game.nodes.iter().position(|node| *node == address)
     }
 
-    fn open(&mut self) -> std::io::Result<Wire> {
+    async fn open(&mut self) -> io::Result<RedisLink> {
         let node = |at: usize| self.game.nodes[at % self.game.nodes.len()];
-        let mut wire = Wire::open(node(self.next))?;
-        if self.only_reads {
-            if wire.is_at_leader()? {
-                self.next += 1;
-                wire = Wire::open(node(self.next))?;
-            }
-            wire.ask(&[b"READONLY"])?;
+        if self.only_reads && is_leader(node(self.next)).await? {
+            self.next += 1;
         }
-        Ok(wire)
+        let mut link = connect(node(self.next)).await?;
+        if self.only_reads {
+            link.ask(&[b"READONLY"]).await?;
+        }
+        Ok(link)
     }
 
-    fn attempt(&mut self, requests: &[Vec<Vec<u8>>]) -> std::io::Result<Vec<Reply>> {
-        let mut wire = match self.wire.take() {
-            Some(wire) => wire,
-            None => self.open()?,
+    async fn attempt(&mut self, requests: &[Vec<Vec<u8>>]) -> io::Result<Vec<Reply>> {
+        let mut link = match self.link.take() {
+            Some(link) => link,
+            None => self.open().await?,
         };
         for request in requests {
             let arguments: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-            wire.put(&arguments);
+            link.put(&arguments);
         }
-        let replies = wire.exchange()?;
-        self.wire = Some(wire);
+        let replies = link.exchange().await?;
+        self.link = Some(link);
         Ok(replies)
     }
+}
+
+pub(super) async fn connect(node: SocketAddr) -> io::Result<RedisLink> {
+    RedisLink::open(&node.to_string(), None).await
+}
+
+/// Whether the node reports that it is the leader.
+pub(super) async fn is_leader(node: SocketAddr) -> io::Result<bool> {
+    let role = connect(node).await?.ask(&[b"ROLE"]).await?;
+    Ok(matches!(role, Reply::Array(fields) if fields.first() == Some(&Reply::Bulk("master".into()))))
 }
 
 fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
@@ -118,7 +143,7 @@ fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
 /// If no node serves clients.
 pub(super) fn load(game: &Game, number: usize, share: &mut Share) -> Result<(), String> {
     let mut rng = Rng::new(number as u64);
-    let mut line = Line { game, only_reads: false, next: number, wire: None };
+    let mut line = Line::new(game, false, number)?;
     let mut at = 0;
     while at < share.len() {
         let end = (at + LOADED_TOGETHER).min(share.len());
@@ -142,7 +167,7 @@ pub(super) fn load(game: &Game, number: usize, share: &mut Share) -> Result<(), 
 /// As [`load`].
 pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: f64) -> Result<(), String> {
     let mut rng = Rng::new(!(number as u64));
-    let mut line = Line { game, only_reads: false, next: number, wire: None };
+    let mut line = Line::new(game, false, number)?;
     let interval = Duration::from_secs_f64(BATCH as f64 / per_second);
     let mut due = Instant::now() + interval.mul_f64(number as f64 / 16.0 % 1.0);
     while !game.is_over.load(Ordering::Relaxed) {
@@ -168,7 +193,7 @@ pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: 
 /// As [`load`].
 pub(super) fn read(game: &Game) -> Result<(), String> {
     let mut rng = Rng::new(7);
-    let mut line = Line { game, only_reads: true, next: 0, wire: None };
+    let mut line = Line::new(game, true, 0)?;
     while !game.is_over.load(Ordering::Relaxed) {
         let player = name(rng.below(game.players as u64) as usize);
         let own_rank = words(&[b"ZREVRANK", BOARD, player.as_bytes()]);

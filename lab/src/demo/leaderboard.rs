@@ -4,7 +4,6 @@ use super::clients::{self, Game};
 use super::lateness::Lateness;
 use super::meter::{Meter, Window};
 use super::players::{Share, gather};
-use super::wire::Wire;
 use super::{Second, chart, verdict};
 use crate::children::{Children, ChildrenConfig, Signal};
 use quorate_command::args::duration;
@@ -155,7 +154,7 @@ impl Args {
         until_serving(node).await?;
         eprintln!("reading the whole leaderboard from {} …", members[killed.unwrap_or(0)].name);
         let known = gather(game.players, &shares);
-        ended(tokio::task::spawn_blocking(move || verdict::check(node, &known)).await)?;
+        verdict::check(node, &known).await.map_err(Failure::new)?;
         Ok(played)
     }
 
@@ -179,8 +178,7 @@ impl Args {
             played.all.add(&window);
             played.seconds.push(second);
             if !self.no_kill && killed.is_none() && started.elapsed() >= self.duration / 2 {
-                let nodes = game.nodes.clone();
-                let leader = ended(tokio::task::spawn_blocking(move || leader(&nodes)).await)?;
+                let leader = leader(&game.nodes).await?;
                 let what = format!("killing {}, the leader", members[leader].name);
                 eprintln!("        {what}");
                 played.events.push((started.elapsed().as_secs_f64(), what));
@@ -237,21 +235,21 @@ impl Args {
 }
 
 /// The position of the leader.
-fn leader(nodes: &[SocketAddr]) -> Result<usize, String> {
-    let leads =
-        |node: &SocketAddr| Wire::open(*node).is_ok_and(|mut wire| wire.is_at_leader().unwrap_or(false));
-    nodes.iter().position(leads).ok_or_else(|| "no node reports that it is the leader".to_owned())
+async fn leader(nodes: &[SocketAddr]) -> Result<usize, Failure> {
+    for (position, node) in nodes.iter().enumerate() {
+        if clients::is_leader(*node).await.unwrap_or(false) {
+            return Ok(position);
+        }
+    }
+    Err(Failure::new("no node reports that it is the leader"))
 }
 
 /// Waits until a node knows a leader.
 async fn until_serving(node: SocketAddr) -> Result<(), Failure> {
     let since = Instant::now();
     while since.elapsed() < RETURN_TIMEOUT {
-        let serves = move || {
-            let size = Wire::open(node).and_then(|mut wire| wire.ask(&[b"DBSIZE"]));
-            if matches!(size, Ok(Reply::Integer(_))) { Ok(()) } else { Err(String::new()) }
-        };
-        if ended(tokio::task::spawn_blocking(serves).await).is_ok() {
+        let size = async { clients::connect(node).await?.ask(&[b"DBSIZE"]).await };
+        if let Ok(Reply::Integer(_)) = size.await {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

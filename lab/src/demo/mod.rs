@@ -11,7 +11,6 @@ mod orders;
 mod partition;
 mod players;
 mod verdict;
-mod wire;
 
 use meter::Window;
 use quorate_command::failure::Failure;

@@ -1,7 +1,7 @@
 //! Checks the leaderboard at the end: no acknowledged score may be lost, and every rank must be exact.
 
+use super::clients::connect;
 use super::players::{BOARD, Score, name};
-use super::wire::Wire;
 use quorate_resp::Reply;
 use std::net::SocketAddr;
 
@@ -12,13 +12,13 @@ const PAGE: usize = 10_000;
 ///
 /// # Errors
 /// What is wrong with the leaderboard, or why it cannot be read.
-pub(super) fn check(node: SocketAddr, known: &[Score]) -> Result<(), String> {
-    let mut wire = Wire::open(node).map_err(|error| format!("{node}: {error}"))?;
-    wire.ask(&[b"READONLY"]).map_err(|error| format!("{node}: {error}"))?;
+pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), String> {
+    let mut link = connect(node).await.map_err(|error| format!("{node}: {error}"))?;
+    link.ask(&[b"READONLY"]).await.map_err(|error| format!("{node}: {error}"))?;
     let mut board = Vec::with_capacity(known.len());
     while board.len() < known.len() {
         let (from, to) = (board.len().to_string(), (board.len() + PAGE - 1).to_string());
-        let reply = wire.ask(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]);
+        let reply = link.ask(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]).await;
         let page = entries(&reply.map_err(|error| format!("{node}: {error}"))?)?;
         if page.is_empty() {
             return Err(format!("{node} has {} of {} players", board.len(), known.len()));
@@ -28,9 +28,9 @@ pub(super) fn check(node: SocketAddr, known: &[Score]) -> Result<(), String> {
     check_scores(&board, known)?;
     for (from, page) in board.chunks(PAGE).enumerate() {
         for (player, _) in page {
-            wire.put(&[b"ZREVRANK", BOARD, name(*player).as_bytes()]);
+            link.put(&[b"ZREVRANK", BOARD, name(*player).as_bytes()]);
         }
-        let ranks = wire.exchange().map_err(|error| format!("{node}: {error}"))?;
+        let ranks = link.exchange().await.map_err(|error| format!("{node}: {error}"))?;
         for ((place, (player, _)), rank) in page.iter().enumerate().zip(ranks) {
             let place = i64::try_from(from * PAGE + place).unwrap_or(i64::MAX);
             if rank != Reply::Integer(place) {
