@@ -169,7 +169,7 @@ impl Children {
             let (sender, mut signals) = mpsc::unbounded_channel();
             children.signals.0.push(sender);
             children.tasks.spawn(async move {
-                watch_over(&name, &program, &arguments, (process, pid_file), stop_requested, &mut signals)
+                watch_over(&name, &program, &arguments, process, pid_file, stop_requested, &mut signals)
                     .await;
             });
         }
@@ -265,7 +265,8 @@ async fn watch_over(
     name: &str,
     program: &Path,
     arguments: &[String],
-    (mut process, pid_file): (Child, PidFile),
+    mut process: Child,
+    pid_file: PidFile,
     mut stopped: watch::Receiver<bool>,
     signals: &mut mpsc::UnboundedReceiver<Signal>,
 ) {

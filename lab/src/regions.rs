@@ -41,12 +41,19 @@ pub(crate) struct RegionNetwork {
 }
 
 struct Shared {
-    /// The position of each node's region, and the address on which the node listens.
-    nodes: BTreeMap<NodeId, (usize, String)>,
+    nodes: BTreeMap<NodeId, Location>,
     regions: usize,
     round_trip_us: AtomicU64,
     /// Pairs of regions that cannot reach each other.
     cut: watch::Sender<BTreeSet<Link>>,
+}
+
+#[derive(Clone)]
+struct Location {
+    /// The position of the node's region.
+    region: usize,
+    /// The address on which the node listens.
+    address: String,
 }
 
 /// The positions of two regions, the smaller one first.
@@ -86,8 +93,9 @@ impl RegionNetwork {
             member.peer_urls = vec![format!("http://{}", relay.local_addr()?)];
             let region = position % regions.len();
             regions[region].clone_into(&mut member.region);
-            listeners.push((relay, (region, address.clone())));
-            nodes.insert(member.id, (region, address));
+            let location = Location { region, address };
+            listeners.push((relay, location.clone()));
+            nodes.insert(member.id, location);
         }
         let (round_trip_us, cut) = (AtomicU64::new(0), watch::Sender::default());
         let shared = Arc::new(Shared { nodes, regions: regions.len(), round_trip_us, cut });
@@ -101,7 +109,7 @@ impl RegionNetwork {
 
     /// The address on which a member's node has to listen.
     pub(crate) fn node_address(&self, member: &Member) -> Option<String> {
-        self.shared.nodes.get(&member.id).map(|(_, address)| address.clone())
+        self.shared.nodes.get(&member.id).map(|node| node.address.clone())
     }
 
     /// Cuts a region off from all others. Another region that was cut off is connected again.
@@ -184,7 +192,7 @@ fn command(line: &str, names: &[String]) -> Option<Option<usize>> {
     }
 }
 
-async fn accept(shared: Arc<Shared>, relay: TcpListener, node: (usize, String)) {
+async fn accept(shared: Arc<Shared>, relay: TcpListener, node: Location) {
     let (mut relay, mut connections) = (Listener::new(relay), JoinSet::new());
     loop {
         tokio::select! {
@@ -198,18 +206,14 @@ async fn accept(shared: Arc<Shared>, relay: TcpListener, node: (usize, String)) 
 }
 
 /// Relays one connection until it ends.
-async fn connect(
-    shared: Arc<Shared>,
-    mut near: TcpStream,
-    (to_region, address): (usize, String),
-) -> io::Result<()> {
+async fn connect(shared: Arc<Shared>, mut near: TcpStream, to: Location) -> io::Result<()> {
     near.set_nodelay(true)?;
     let mut head = [0; DIALER_LEN_BYTES];
     timeout(CONNECT_TIMEOUT, near.read_exact(&mut head)).await??;
-    let from_region = shared.nodes.get(&dialer(&head)).map_or(to_region, |(region, _)| *region);
-    let route = Route { shared, regions: [from_region, to_region] };
+    let from_region = shared.nodes.get(&dialer(&head)).map_or(to.region, |from| from.region);
+    let route = Route { shared, regions: [from_region, to.region] };
     timeout(CONNECT_TIMEOUT, route.connected()).await?;
-    let far = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    let far = timeout(CONNECT_TIMEOUT, TcpStream::connect(to.address)).await??;
     far.set_nodelay(true)?;
     let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
     // Nodes close both directions of a connection together.

@@ -152,9 +152,16 @@ impl Args {
             _ => Some(RegionNetwork::start(self.latency, &regions, &mut members).await?),
         };
         let memory = Memory::default();
-        let ports = (&members[..], &redis_ports[..]);
-        let nodes =
-            self.start_nodes(&cluster, ports, &declarations, (&traces, &memory, files), network.as_ref())?;
+        let nodes = self.start_nodes(
+            &cluster,
+            &members,
+            &redis_ports,
+            &declarations,
+            &traces,
+            &memory,
+            files,
+            network.as_ref(),
+        )?;
         let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
         let fronts = handles.iter().cloned().zip(clients);
         let connections = files.connections();
@@ -235,9 +242,12 @@ impl Args {
     fn start_nodes(
         &self,
         cluster: &ClusterFile,
-        (members, redis_ports): (&[Member], &[u16]),
+        members: &[Member],
+        redis_ports: &[u16],
         declarations: &Declarations,
-        (traces, memory, files): (&Traces, &Memory, OpenFiles),
+        traces: &Traces,
+        memory: &Memory,
+        files: OpenFiles,
         network: Option<&RegionNetwork>,
     ) -> Result<Vec<Running>, Failure> {
         let upkeep = self.upkeep.options()?;

@@ -101,8 +101,8 @@ impl Args {
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
             let shop = Shop::open(urls.collect(), self.postgres.as_ref(), true).await?;
-            let load = (usize::from(in_flight), self.duration);
-            let outcome = throughput::measure(&shop, &children.pids, load, self.json).await;
+            let outcome =
+                throughput::measure(&shop, &children.pids, in_flight.into(), self.duration, self.json).await;
             children.stop().await;
             return outcome;
         }

@@ -45,7 +45,7 @@ impl OpenFiles {
             }
         };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let divided = OpenFiles::divide(limit, (nodes, cores), redis_ports);
+        let divided = OpenFiles::divide(limit, nodes, cores, redis_ports);
         if limit < LOW {
             let OpenFiles { clients_max, redis_clients_max, .. } = divided;
             tracing::warn!(
@@ -58,7 +58,7 @@ impl OpenFiles {
         divided
     }
 
-    fn divide(limit: usize, (nodes, cores): (usize, usize), redis_ports: usize) -> Self {
+    fn divide(limit: usize, nodes: usize, cores: usize, redis_ports: usize) -> Self {
         let for_all = |files: usize| (files + NEEDED_PER_CORE * cores).saturating_mul(nodes);
         let needed = for_all(NEEDED_PER_NODE).min(limit - limit / 8);
         let reserved = for_all(RESERVED_PER_NODE).min(limit / 2).max(needed);
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn the_limit_is_divided() {
         let check = |limit, nodes, redis_ports, expect: [usize; 5]| {
-            let files = OpenFiles::divide(limit, (nodes, 2), redis_ports);
+            let files = OpenFiles::divide(limit, nodes, 2, redis_ports);
             let OpenFiles { node_files_max, clients_max, metrics_clients_max, .. } = files;
             let redis = (files.redis_clients_max, files.redis_files_max);
             assert_eq!([node_files_max, clients_max, metrics_clients_max, redis.0, redis.1], expect);
@@ -117,7 +117,7 @@ mod tests {
     fn clients_never_take_what_the_nodes_need() {
         for limit in (0..5000).chain([1 << 20, usize::MAX]) {
             for (nodes, cores, redis_ports) in [(1, 1, 0), (1, 64, 1), (3, 2, 3), (7, 8, 7)] {
-                let files = OpenFiles::divide(limit, (nodes, cores), redis_ports);
+                let files = OpenFiles::divide(limit, nodes, cores, redis_ports);
                 let clients =
                     files.clients_max + files.metrics_clients_max + files.redis_files_max * redis_ports;
                 assert!(clients + files.node_files_max * nodes <= limit, "{limit}: {files:?}");

@@ -328,7 +328,7 @@ impl Args {
         }
         match target.single(has_step)? {
             Some(id) => self.show(&api.post(&format!("{}/{operation}", path_of(id)), &body).await?),
-            None => many::change(api, target, (operation, &body), self.json).await,
+            None => many::change(api, target, operation, &body, self.json).await,
         }
     }
 

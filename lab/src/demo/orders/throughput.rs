@@ -30,7 +30,8 @@ struct Counts {
 pub(super) async fn measure(
     shop: &Shop,
     pids: &[u32],
-    (in_flight, duration): (usize, Duration),
+    in_flight: usize,
+    duration: Duration,
     json: bool,
 ) -> Result<(), Failure> {
     let counts = Arc::new(Counts::default());

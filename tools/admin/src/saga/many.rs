@@ -124,7 +124,8 @@ pub(super) async fn count(api: &Api, filter: &str) -> Result<Value, Failure> {
 pub(super) async fn change(
     api: &Api,
     target: &Target,
-    (operation, body): (&str, &Value),
+    operation: &str,
+    body: &Value,
     json: bool,
 ) -> Result<(), Failure> {
     let mut filter = target.filter.query();
