@@ -1,11 +1,16 @@
 //! `quorate demo leaderboard`: a game's scores on three nodes, one of which is killed halfway through.
 
-use super::clients::{self, Game};
+mod chart;
+mod clients;
+mod meter;
+mod players;
+mod verdict;
+
 use super::lateness::Lateness;
-use super::meter::{Meter, Window};
-use super::players::{Share, gather};
-use super::{Second, chart, verdict};
 use crate::children::{Children, ChildrenConfig, Signal};
+use clients::Game;
+use meter::{Meter, Second, Window};
+use players::{Share, gather};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};

@@ -1,7 +1,9 @@
 //! Measurements of the clients, second by second.
 
 use hdrhistogram::Histogram;
+use quorate_command::output::grouped;
 use quorate_types::Lock;
+use std::fmt;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -81,4 +83,42 @@ impl Meter {
 
 fn us(took: Duration) -> u64 {
     u64::try_from(took.as_micros()).unwrap_or(LONGEST_US).max(1)
+}
+
+/// The latency in one second, in microseconds: median and 99th percentile.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Second {
+    pub(super) updates: u64,
+    pub(super) updates_us: [u64; 2],
+    pub(super) reads: u64,
+    pub(super) reads_us: [u64; 2],
+}
+
+impl Second {
+    pub(super) fn of(window: &Window) -> Second {
+        let times =
+            |all: &hdrhistogram::Histogram<u64>| [50.0, 99.0].map(|percent| all.value_at_percentile(percent));
+        Second {
+            updates: window.updates.len(),
+            updates_us: times(&window.updates),
+            reads: window.reads.len(),
+            reads_us: times(&window.reads),
+        }
+    }
+}
+
+impl fmt::Display for Second {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ms = |us: u64| us as f64 / 1000.0;
+        write!(
+            f,
+            "{:>9} updates, p50 {:.1} ms, p99 {:.1} ms; {:>7} reads, p50 {:.1} ms, p99 {:.1} ms",
+            grouped(self.updates),
+            ms(self.updates_us[0]),
+            ms(self.updates_us[1]),
+            grouped(self.reads),
+            ms(self.reads_us[0]),
+            ms(self.reads_us[1]),
+        )
+    }
 }

@@ -1,6 +1,6 @@
 //! A chart of latency over time, as SVG.
 
-use super::Second;
+use super::meter::Second;
 use crate::svg::Svg;
 
 const WIDTH: f64 = 960.0;
@@ -63,7 +63,7 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
 
 #[cfg(test)]
 mod tests {
-    use super::super::Second;
+    use super::Second;
 
     #[test]
     fn slower_is_higher_and_nothing_is_left_out() {
