@@ -6,20 +6,51 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 use toml::{Table, Value};
 
-/// A duration such as `500ms`, `10s`, `2m` or `1h`.
+const NS_PER_S: u64 = 1_000_000_000;
+const UNITS: [(&str, u64); 7] = [
+    ("ns", 1),
+    ("us", 1_000),
+    ("µs", 1_000),
+    ("ms", 1_000_000),
+    ("s", NS_PER_S),
+    ("m", 60 * NS_PER_S),
+    ("h", 3600 * NS_PER_S),
+];
+
+/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    const INVALID: &str = "use a whole number with a unit: 500ms, 10s, 2m or 1h";
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| INVALID)?;
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err(INVALID),
-    };
-    number.checked_mul(unit_ms).map(Duration::from_millis).ok_or("the time is too long")
+    go_duration(text).ok_or("use a number with a unit: 500ms, 10s, 2m or 1h")
+}
+
+fn go_duration(text: &str) -> Option<Duration> {
+    let mut rest = text;
+    let mut ns: u64 = 0;
+    while !rest.is_empty() {
+        let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, after) = rest.split_at(number_len);
+        let unit_len = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
+        let (unit, after) = after.split_at(unit_len);
+        let unit_ns = UNITS.iter().find(|(name, _)| *name == unit)?.1;
+        ns = ns.checked_add(scaled(number, unit_ns)?)?;
+        rest = after;
+    }
+    (!text.is_empty()).then(|| Duration::from_nanos(ns))
+}
+
+/// A decimal number times `unit_ns`, rounded down.
+fn scaled(number: &str, unit_ns: u64) -> Option<u64> {
+    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
+    if whole.is_empty() && part.is_empty() {
+        return None;
+    }
+    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
+    let mut ns = whole.checked_mul(unit_ns)?;
+    let mut digit_ns = unit_ns;
+    for digit in part.chars() {
+        digit_ns /= 10;
+        ns = ns.checked_add(u64::from(digit.to_digit(10)?) * digit_ns)?;
+    }
+    Some(ns)
 }
 
 /// A duration such as `500ms` or `2m`. A number without a unit is in seconds.
@@ -124,9 +155,23 @@ mod tests {
         check("1h", Some(3_600_000));
         check("10", None);
         check("s", None);
-        check("1.5s", None);
+        check("1.5s", Some(1_500));
         check("99999999999999999999s", None);
         check("18446744073709551615h", None);
+    }
+
+    #[test]
+    fn times_are_read_as_go_writes_them() {
+        let check = |text: &str, expect: Option<u64>| {
+            assert_eq!(super::duration(text).ok(), expect.map(Duration::from_millis), "{text}");
+        };
+        check("1h", Some(3_600_000));
+        check("1h30m0.5s", Some(5_400_500));
+        check("250ms", Some(250));
+        check(".5s", Some(500));
+        for bad in ["", "1", "h", "1x", "1.2.3s", ".s", "-1h", "99999999999h"] {
+            check(bad, None);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Limits for clients, as flags and in a file. Names and meanings are etcd's, where etcd has them.
 
-use crate::upkeep::duration;
 use quorate_api::ServerOptions;
+use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_driver::StorageOptions;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ impl LimitArgs {
     /// A [`Failure`] that names the flag.
     pub(crate) fn watch_progress_interval(&self) -> Result<Option<Duration>, Failure> {
         let Some(text) = &self.watch_progress_notify_interval else { return Ok(None) };
-        let interval = duration(text).filter(|interval| *interval >= PROGRESS_INTERVAL_MIN);
+        let interval = duration(text).ok().filter(|interval| *interval >= PROGRESS_INTERVAL_MIN);
         interval.map(Some).ok_or_else(|| {
             let flag = "--watch-progress-notify-interval";
             Failure::Usage(format!("{flag}: {text:?} must be a time of at least 100ms, such as 10m"))

@@ -1,6 +1,7 @@
 //! Automatic maintenance by the leader, as flags and in a file. Names and meanings are etcd's, but
 //! history is compacted by default.
 
+use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_driver::{AutoCompaction, Quota, UpkeepOptions};
 use serde::{Deserialize, Serialize};
@@ -49,7 +50,7 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Failur
         }
         "periodic" => {
             let hours = |hours: u64| hours.checked_mul(3600).map(Duration::from_secs);
-            let retention = number.map_or_else(|| duration(retention), hours);
+            let retention = number.map_or_else(|| duration(retention).ok(), hours);
             let retention = retention.ok_or_else(|| bad("a time, such as 30m, or a number of hours"))?;
             Ok(AutoCompaction::Periodic { retention })
         }
@@ -57,52 +58,9 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Failur
     }
 }
 
-const NS_PER_S: u64 = 1_000_000_000;
-const UNITS: [(&str, u64); 7] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ms", 1_000_000),
-    ("s", NS_PER_S),
-    ("m", 60 * NS_PER_S),
-    ("h", 3600 * NS_PER_S),
-];
-
-/// A duration in Go's format: numbers with units, such as `1h30m` or `1.5s`.
-pub fn duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut ns: u64 = 0;
-    while !rest.is_empty() {
-        let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(number_len);
-        let unit_len = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_len);
-        let unit_ns = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-        ns = ns.checked_add(scaled(number, unit_ns)?)?;
-        rest = after;
-    }
-    (!text.is_empty()).then(|| Duration::from_nanos(ns))
-}
-
-/// A decimal number times `unit_ns`, rounded down.
-fn scaled(number: &str, unit_ns: u64) -> Option<u64> {
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && part.is_empty() {
-        return None;
-    }
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let mut ns = whole.checked_mul(unit_ns)?;
-    let mut digit_ns = unit_ns;
-    for digit in part.chars() {
-        digit_ns /= 10;
-        ns = ns.checked_add(u64::from(digit.to_digit(10)?) * digit_ns)?;
-    }
-    Some(ns)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{UpkeepArgs, auto_compaction, duration};
+    use super::{UpkeepArgs, auto_compaction};
     use quorate_command::args::{flags, or};
     use quorate_driver::AutoCompaction;
     use std::time::Duration;
@@ -125,20 +83,6 @@ mod tests {
         check("", AutoCompaction::Periodic { retention: Duration::from_secs(3600) });
         check("auto-compaction-mode = 'revision'", AutoCompaction::Revision { retention: 10_000 });
         check("auto-compaction-retention = '0'", AutoCompaction::Off);
-    }
-
-    #[test]
-    fn times_are_read_as_go_writes_them() {
-        let check = |text: &str, expect: Option<u64>| {
-            assert_eq!(duration(text), expect.map(Duration::from_millis), "{text}");
-        };
-        check("1h", Some(3_600_000));
-        check("1h30m0.5s", Some(5_400_500));
-        check("250ms", Some(250));
-        check(".5s", Some(500));
-        for bad in ["", "1", "h", "1x", "1.2.3s", ".s", "-1h", "99999999999h"] {
-            check(bad, None);
-        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::file;
 use super::flags::{Effect, FLAGS, Flag, find, variable};
-use crate::upkeep::duration;
+use quorate_command::args::duration;
 use std::collections::BTreeMap;
 
 const CONFIG_FILE: &str = "config-file";
@@ -196,7 +196,7 @@ fn observing<'a>(
 
 /// Converts a duration such as `1m30s`, `1.5s` or `300ms` to whole milliseconds.
 fn milliseconds(flag: &str, text: &str) -> Result<String, String> {
-    let time = duration(text).map(|time| time.as_millis().to_string());
+    let time = duration(text).ok().map(|time| time.as_millis().to_string());
     time.ok_or_else(|| format!("--{flag}: {text:?} is not a duration such as 300ms or 1.5s"))
 }
 
