@@ -9,4 +9,3 @@ pub mod connection;
 pub mod failure;
 pub mod logging;
 pub mod output;
-pub mod progress;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
+use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 
 /// Bytes as readable text. Bytes that are not text are escaped.
@@ -40,6 +41,13 @@ pub fn print_columns<const N: usize>(rows: &[[String; N]]) {
         let cells: Vec<String> = cells.map(|(cell, width)| format!("{cell:<width$}")).collect();
         println!("{}", cells.join("  ").trim_end());
     }
+}
+
+/// A progress line on standard error, with a template of `indicatif`. It is shown only on a terminal, and cleared when
+/// it is dropped.
+pub fn progress_line(template: &'static str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).expect("templates are constants");
+    ProgressBar::no_length().with_style(style.progress_chars("#."))
 }
 
 /// Ends the process when its output cannot be written, where `println!` would panic. It is no error if the reader has

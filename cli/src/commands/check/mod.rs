@@ -1,11 +1,10 @@
 //! `quorate check`: which consistency models a history satisfies.
 
 mod judged;
-mod progress;
 mod streamed;
 
+use indicatif::{ProgressBar, ProgressState};
 use judged::Judged;
-use progress::Progress;
 use quorate_admin::check_limits::{Meter, Metered, Threads};
 use quorate_check::explain;
 use quorate_check::format::{self, BadInput, Format, Loaded, Reason};
@@ -16,6 +15,7 @@ use quorate_check::subject::Subject;
 use quorate_check::verdict::Answer;
 use quorate_command::args;
 use quorate_command::failure::Failure;
+use quorate_command::output::progress_line;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -28,6 +28,9 @@ use streamed::Streamed;
 pub(crate) const BAD_INPUT: u8 = 3;
 /// Files are read in chunks of this size.
 const READ_LEN_BYTES: usize = 1 << 18;
+/// A shorter check shows no progress.
+const PROGRESS_DELAY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Find out which consistency models a history satisfies, and explain why it violates the others.
 ///
@@ -108,7 +111,7 @@ impl Args {
     fn check(&self, path: &Path) -> Result<Ending, Failure> {
         let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
         let meter = Arc::new(Meter::start(self.time, self.memory));
-        let progress = Progress::show(&name, &meter);
+        let progress = show_progress(&name, &meter);
         if self.stream {
             let streamed = self.judge_stream(path, &name, &meter);
             drop(progress);
@@ -294,4 +297,21 @@ fn is_stdin(path: &Path) -> bool {
 
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Shows the phase of a long check until the result is dropped.
+fn show_progress(name: &str, meter: &Arc<Meter>) -> ProgressBar {
+    let (name, meter) = (name.to_owned(), meter.clone());
+    let write_phase = move |_: &ProgressState, out: &mut dyn std::fmt::Write| {
+        let (phase, elapsed) = meter.progress();
+        if elapsed >= PROGRESS_DELAY {
+            let _ = write!(out, "{name}: {phase}, {} s", elapsed.as_secs());
+        }
+    };
+    let line = progress_line("{phase}");
+    line.set_style(line.style().with_key("phase", write_phase));
+    if !line.is_hidden() {
+        line.enable_steady_tick(PROGRESS_INTERVAL);
+    }
+    line
 }

@@ -1,12 +1,11 @@
 //! Runs many seeds.
 
 use super::failing::{Failing, Origin};
-use super::progress::Line;
-use super::summary::{Work, table};
+use super::summary::{Work, span, table};
 use super::{Args, Ending, Marks};
+use indicatif::ProgressBar;
 use quorate_command::failure::Failure;
-use quorate_command::output::grouped;
-use quorate_command::output::print_json;
+use quorate_command::output::{grouped, print_json, progress_line};
 use quorate_sim::campaign::{self, How, Plan, Summary};
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -26,14 +25,29 @@ pub(super) fn run(args: &Args) -> Result<Ending, Failure> {
     let plan = Plan { seeds: args.range(), threads: args.thread_count(), max_failures: MAX_FAILURES };
     let job = args.drawn.job()?;
     let started = Instant::now();
-    let line = Line::new();
+    let line = progress_line("[{bar:24}] {msg}");
     let stop = || args.minutes.is_some_and(|minutes| started.elapsed() >= minutes);
-    let all = plan.seeds.end - plan.seeds.start;
-    let summary = campaign::run(&plan, &job, &stop, &|progress| line.campaign(progress, all, args.minutes));
+    line.set_length(args.minutes.map_or(plan.seeds.end - plan.seeds.start, |time| time.as_millis() as u64));
+    let summary =
+        campaign::run(&plan, &job, &stop, &|progress| show_progress(&line, progress, args.minutes.is_some()));
     drop(line);
     let campaign = Campaign { args, plan, summary, took: started.elapsed() };
     let failing = campaign.failing()?;
     campaign.print(failing.as_ref())
+}
+
+/// The bar counts milliseconds if the campaign has a time limit, and otherwise seeds.
+fn show_progress(line: &ProgressBar, progress: &campaign::Progress<'_>, has_time_limit: bool) {
+    let (elapsed, seeds, counts) = (line.elapsed(), progress.seeds_run, progress.counts);
+    line.set_position(if has_time_limit { elapsed.as_millis() as u64 } else { seeds });
+    line.set_message(format!(
+        "{} seeds, {:.1}/s, {} simulated, {} faults, {} calls",
+        grouped(seeds),
+        seeds as f64 / elapsed.as_secs_f64(),
+        span(Duration::from_nanos(counts.simulated_ns)),
+        grouped(counts.fault_count()),
+        grouped(counts.done + counts.failed + counts.unknown),
+    ));
 }
 
 struct Campaign<'a> {

@@ -1,10 +1,9 @@
 //! A run with a violation: minimizes, saves, explains and draws it.
 
 use super::drawn::command;
-use super::progress::Line;
 use super::{Args, Ending};
 use quorate_command::failure::Failure;
-use quorate_command::output::counted;
+use quorate_command::output::{counted, grouped, progress_line};
 use quorate_sim::shrink::{self, Options, Shrunk, Size, shrink};
 use quorate_sim::trace::Explanation;
 use quorate_sim::{Scenario, Violation, explain};
@@ -126,9 +125,15 @@ fn smaller(
     scenario: Scenario,
     violation: &Violation,
 ) -> Result<(Option<Shrunk>, Scenario, Violation), Failure> {
-    let line = Line::new();
+    let line = progress_line("{msg}");
     let mut run = |scenario: &Scenario| quorate_sim::run(scenario, false).violation;
-    let mut on_run = |progress: &shrink::Progress| line.shrinking(progress);
+    let mut on_run = |progress: &shrink::Progress| {
+        let (stage, runs, max) = (&progress.stage, grouped(progress.runs), grouped(progress.max_runs));
+        let Size { nodes, faults, operations, faulty_ms, .. } = progress.size;
+        line.set_message(format!(
+            "{stage}: run {runs} of at most {max}; {nodes} nodes, {faults} faults, {operations} calls, {faulty_ms} ms"
+        ));
+    };
     let options = Options { max_runs: args.shrink_runs };
     // It already failed twice with the same result, so it fails a third time.
     let shrunk = shrink(scenario, violation.invariant, &mut run, &options, &mut on_run)

@@ -5,7 +5,6 @@ mod comparison;
 mod drawn;
 mod failing;
 mod list;
-mod progress;
 mod single;
 mod summary;
 

@@ -7,8 +7,7 @@ use super::Args;
 use bytes::Bytes;
 use quorate_client::{Client, Config, Keys, Op, Txn, WatchOptions, Watcher, pb};
 use quorate_command::failure::Failure;
-use quorate_command::output::grouped;
-use quorate_command::progress::Progress;
+use quorate_command::output::{grouped, progress_line};
 use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
 use quorate_serve::serving::StopSignals;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +92,7 @@ struct Import {
 impl Import {
     /// Copies all keys. Returns their revision.
     async fn copy(&mut self) -> Result<i64, Failure> {
-        let (mut first, mut revision, mut progress) = (Bytes::new(), 0, Progress::new());
+        let (mut first, mut revision, progress) = (Bytes::new(), 0, progress_line("{human_pos} keys"));
         loop {
             let page = pb::RangeRequest { limit: PAGE_KEYS, ..all_from(first, revision) };
             let page = self.source.range(page).await?;
@@ -105,14 +104,14 @@ impl Import {
                 self.add(Event { r#type: EventType::Put.into(), kv: Some(kv), ..Default::default() }).await?;
             }
             self.renew_leases().await?;
-            progress.show(|| format!("{} keys", grouped(self.changes)));
+            progress.set_position(self.changes);
             match last.filter(|_| page.more) {
                 Some(last) => first = [&last[..], &[0]].concat().into(),
                 None => break,
             }
         }
         self.write().await?;
-        progress.end();
+        drop(progress);
         println!("copied {} keys as of revision {revision}", grouped(self.changes));
         self.changes = 0;
         Ok(revision)

@@ -7,8 +7,7 @@ use super::destination::Destination;
 use super::spool::Spool;
 use crate::snapshot::load;
 use quorate_command::failure::Failure;
-use quorate_command::output::grouped;
-use quorate_command::progress::Progress;
+use quorate_command::output::{grouped, progress_line};
 use quorate_redis_client::{JoinError, Joined, RedisLink, RedisReplica, ReplicationOffset};
 use quorate_resp::Reply;
 use quorate_serve::serving::StopSignals;
@@ -109,14 +108,14 @@ impl Link<'_> {
 
     /// Stores the dump file of the source.
     async fn fetch(&self, replica: &mut RedisReplica) -> Result<NamedTempFile, Failure> {
-        let (mut file, mut progress, mut fetched) = (NamedTempFile::new()?, Progress::new(), 0);
+        let mut file = NamedTempFile::new()?;
+        let progress = progress_line("received {human_pos} of {human_len} bytes");
         let received = replica.dump(|bytes, len_bytes| {
-            fetched += bytes.len() as u64;
-            progress.show(|| format!("received {} of {} bytes", grouped(fetched), grouped(len_bytes)));
+            progress.set_length(len_bytes);
+            progress.inc(bytes.len() as u64);
             file.write_all(bytes)
         });
         received.await.map_err(|error| self.unreachable(&error))?;
-        progress.end();
         Ok(file)
     }
 

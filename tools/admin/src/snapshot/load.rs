@@ -6,8 +6,7 @@ use bytes::Bytes;
 use quorate_command::client_tls::ClientTlsArgs;
 use quorate_command::connection::{ConnectionArgs, block_on, login};
 use quorate_command::failure::Failure;
-use quorate_command::output::text;
-use quorate_command::progress::Progress;
+use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
 use quorate_redis_data::rdb::{Key, Part, Piece};
 use quorate_redis_server::VALUE_LEN_MAX_BYTES;
@@ -123,13 +122,14 @@ impl Args {
             self.remove_present(&mut loading).await?;
         }
         let (mut loaded, mut left_out) = (Census::default(), Census::default());
-        let mut progress = Progress::new();
+        let progress = progress_line("{pos} of {len} keys");
+        progress.set_length(keys);
         let mut reader = redis_file::open(&self.file)?;
         while let Some(piece) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
             match piece {
                 Piece::Key(key) if !is_taken(key.kind) => left_out.add(key.kind),
                 Piece::Key(key) => {
-                    progress.show(|| format!("{} of {keys} keys", loaded.keys()));
+                    progress.inc(1);
                     loaded.add(key.kind);
                     loading.begin(key).await?;
                 }
@@ -142,7 +142,7 @@ impl Args {
         }
         loading.end_key();
         loading.exchange().await?;
-        progress.end();
+        drop(progress);
         println!("loaded {} into {}", loaded.text(), self.to);
         if left_out.keys() > 0 {
             println!("skipped, because Quorate does not support them: {}", left_out.text());

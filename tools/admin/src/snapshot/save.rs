@@ -6,8 +6,7 @@ use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::Client;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
-use quorate_command::output::{print_columns, print_json};
-use quorate_command::progress::Progress;
+use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Keyspace};
 use quorate_serve::serving::StopSignals;
 use serde_json::json;
@@ -17,8 +16,6 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
-
-const MIB: u64 = 1 << 20;
 
 /// Save a backup of a running cluster, from one of its nodes
 #[derive(clap::Args, Debug)]
@@ -168,15 +165,15 @@ impl Args {
         let failed = |source| Failure::File { path: part.path().to_owned(), source };
         let mut stream = client.snapshot().await?;
         let mut out = BufWriter::new(part.as_file());
-        let mut progress = Progress::new();
+        let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
         let mut len_bytes = 0;
         while let Some(bytes) = stream.next().await? {
             out.write_all(&bytes).map_err(failed)?;
             len_bytes += bytes.len() as u64;
             let (received, left) = stream.progress();
-            progress.show(|| format!("{} of {} MiB", received / MIB, (received + left) / MIB));
+            progress.set_length(received + left);
+            progress.set_position(received);
         }
-        progress.end();
         let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
         if redis_file::is_one(part.path()) {
             // An RDB file has its own checksum; the one after it only protected the transfer.
