@@ -1,7 +1,9 @@
-//! What the operating system knows about this machine: free ports.
+//! What the operating system knows about this machine: free ports, memory, and the resources of processes.
 
 #![forbid(unsafe_code)]
 
 mod ports;
+mod proc;
 
 pub use ports::{free_port, listen_from};
+pub use proc::{CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay};

@@ -28,7 +28,6 @@ mod monitors;
 
 mod failure;
 mod port;
-mod process;
 mod server_command;
 mod state;
 mod statistics;

@@ -9,7 +9,7 @@
 //!
 //! Caches evict keys instead of rejecting writes, also to make room for other keyspaces (see [`CacheBudget`]).
 
-use crate::process;
+use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, PartUsage, ProcessMemory, Reservations};
 use quorate_types::Lock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -81,7 +81,7 @@ struct Inner {
 impl Default for Memory {
     /// 75 % of the memory of the machine or of this process's control group.
     fn default() -> Memory {
-        let all = process::machine_memory().into_iter().chain(process::group_memory()).min();
+        let all = machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min();
         Memory::new(all.unwrap_or(0) / 4 * 3)
     }
 }
@@ -189,7 +189,7 @@ impl Memory {
 impl MemoryMeter for Memory {
     fn measure(&self) -> Option<ProcessMemory> {
         let max = Some(self.max()).filter(|max| *max > 0)?;
-        let used = process::memory()?.resident;
+        let used = Process::current().memory().ok()?.resident_bytes;
         self.0.used.store(used, Ordering::Relaxed);
         Some(ProcessMemory { max, used })
     }

@@ -160,8 +160,8 @@ impl StopSignals {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::new(format!("cannot listen for signals: {error}")));
         let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let hangup = ends_with_terminal(&status).then(|| listen(SignalKind::hangup())).transpose()?;
+        let ignored = quorate_os::Process::current().ignored_signals().ok();
+        let hangup = ends_with_terminal(ignored).then(|| listen(SignalKind::hangup())).transpose()?;
         Ok(StopSignals { interrupt, terminate, hangup })
     }
 
@@ -219,12 +219,11 @@ impl StopSignals {
     }
 }
 
-/// Whether the process would end if its terminal is closed, according to `/proc/self/status`. Without this file, nobody
-/// knows, and the signal keeps its meaning.
-fn ends_with_terminal(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // Signals are counted from 1, and this is the first one.
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 0)
+/// Whether the process would end if its terminal is closed, according to the mask of its ignored signals. If that is
+/// unknown, the signal keeps its meaning.
+fn ends_with_terminal(ignored: Option<u64>) -> bool {
+    // The lowest bit stands for SIGHUP.
+    ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
 /// Returns the name of the first node whose log has stopped on a full disk, as soon as there is room again. Nothing but
@@ -250,12 +249,8 @@ mod tests {
 
     #[test]
     fn nohup_is_respected() {
-        let check = |mask: &str, expect| {
-            let status = format!("SigBlk:\t0000000000000000\nSigIgn:\t{mask}\nSigCgt:\t0000000000000001\n");
-            assert_eq!(ends_with_terminal(&status), expect, "{mask}");
-        };
-        check("0000000000001000", true);
-        check("0000000000001001", false);
-        assert!(!ends_with_terminal(""));
+        assert!(ends_with_terminal(Some(0x1000)));
+        assert!(!ends_with_terminal(Some(0x1001)));
+        assert!(!ends_with_terminal(None));
     }
 }

@@ -18,8 +18,6 @@ const CONNECTIONS: &str = "32";
 const WARM_UP: &str = "2s";
 const DURATION: &str = "10s";
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The unit of CPU times in `/proc`.
-const TICKS_PER_S: f64 = 100.0;
 
 /// Policies of the gateway in each run. Those that are not named are switched off.
 const POLICIES: [(&str, &str); 6] = [
@@ -144,11 +142,7 @@ fn print(name: &str, result: &Measured) {
 
 /// The CPU time that a process has used.
 pub(crate) fn cpu_s(pid: u32) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The name of the process is in parentheses, and may contain spaces.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |field: usize| fields.get(field).and_then(|ticks| ticks.parse::<f64>().ok()).unwrap_or(0.0);
-    (ticks(11) + ticks(12)) / TICKS_PER_S
+    quorate_os::Process::with_id(pid).cpu_time().map_or(0.0, |time| time.total().as_secs_f64())
 }
 
 fn nginx_command(path: &Path) -> Command {

@@ -157,11 +157,9 @@ impl Running {
     }
 
     fn resident_mib(&self) -> Result<f64, String> {
-        let path = format!("/proc/{}/status", self.pid());
-        let status = std::fs::read_to_string(&path).map_err(|source| format!("{path}: {source}"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<f64>().ok());
-        kib.map(|kib| kib / 1024.0).ok_or_else(|| format!("{path} does not contain the memory usage"))
+        let memory = quorate_os::Process::with_id(self.pid()).memory();
+        let memory = memory.map_err(|error| format!("cannot measure process {}: {error}", self.pid()))?;
+        Ok(memory.resident_bytes as f64 / f64::from(1 << 20))
     }
 }
 

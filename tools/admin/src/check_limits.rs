@@ -144,10 +144,7 @@ fn millis(time: Duration) -> u64 {
 
 /// The memory of this process, if the system reports it.
 fn resident_bytes() -> Option<u64> {
-    const PAGE_BYTES: u64 = 4096;
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * PAGE_BYTES)
+    Some(quorate_os::Process::current().memory().ok()?.resident_bytes)
 }
 
 /// Runs jobs on several threads.

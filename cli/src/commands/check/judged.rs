@@ -278,9 +278,7 @@ impl Judged {
 
 /// The peak memory of this process, if the system reports it.
 fn peak_memory_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    Some(line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()? << 10)
+    quorate_os::Process::current().memory().ok()?.resident_peak_bytes
 }
 
 /// The remark beside a verdict in the table.

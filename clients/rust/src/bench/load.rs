@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_os::Process;
 use quorate_types::Rng;
 use tokio::task::{JoinSet, LocalSet};
 
 use super::lane::Lane;
-use super::process::{self, Use};
 use super::report::{Latency, Report, ServerUse};
 use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
@@ -45,8 +45,19 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
 
 /// The resource usage of the generator and the servers.
 fn look(options: &Options) -> std::io::Result<Vec<Use>> {
-    let servers = options.server_pids.iter().map(|pid| process::look(&pid.to_string()));
-    std::iter::once(process::look("self")).chain(servers).collect()
+    let measure = |process: Process| {
+        let rss_bytes = process.memory().map_or(0, |memory| memory.resident_bytes);
+        Ok(Use { cpu: process.cpu_time()?.total(), rss_bytes })
+    };
+    let servers = options.server_pids.iter().copied().map(Process::with_id);
+    std::iter::once(Process::current()).chain(servers).map(measure).collect()
+}
+
+/// The resource usage of a process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Use {
+    cpu: Duration,
+    rss_bytes: u64,
 }
 
 fn report(run: &Run, total: &Tally, elapsed: Duration, before: &[Use], after: &[Use]) -> Report {

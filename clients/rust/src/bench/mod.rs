@@ -12,7 +12,6 @@
 mod fanout;
 mod lane;
 mod load;
-mod process;
 mod renew;
 mod report;
 mod request;

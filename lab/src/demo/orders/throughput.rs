@@ -16,8 +16,6 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// The nodes respond earlier, even if an order has not ended.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ORDER_LEN_MAX_BYTES: usize = 64 << 10;
-/// The unit of CPU times in `/proc`.
-const TICKS_PER_S: f64 = 100.0;
 
 #[derive(Default)]
 struct Counts {
@@ -97,12 +95,6 @@ async fn order_repeatedly(
 
 /// The CPU time that these processes have used.
 fn cpu_s(pids: &[u32]) -> f64 {
-    let of = |pid: &u32| {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name of the process is in parentheses, and may contain spaces.
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let ticks = |field: usize| fields.get(field)?.parse::<f64>().ok();
-        Some((ticks(11)? + ticks(12)?) / TICKS_PER_S)
-    };
-    pids.iter().filter_map(of).sum()
+    let times = pids.iter().filter_map(|pid| quorate_os::Process::with_id(*pid).cpu_time().ok());
+    times.map(|time| time.total().as_secs_f64()).sum()
 }

@@ -3,13 +3,11 @@
 use crate::server::Server;
 use serde_json::{Map, Value, json};
 
-const LIMITS: &str = "/proc/self/limits";
-
 /// The variables as JSON. Ids are hexadecimal strings, as in etcd.
 pub(super) fn vars(server: &Server) -> String {
     let mut vars = Map::new();
     vars.insert("cmdline".to_owned(), std::env::args().collect::<Vec<_>>().into());
-    if let Some(limit) = open_files_max() {
+    if let Some(limit) = quorate_os::Process::current().open_file_limit() {
         vars.insert("file_descriptor_limit".to_owned(), limit.into());
     }
     let status = server.default_keyspace().status();
@@ -24,28 +22,4 @@ pub(super) fn vars(server: &Server) -> String {
     });
     vars.insert("raft.status".to_owned(), raft);
     Value::Object(vars).to_string()
-}
-
-/// The limit on open files.
-pub(super) fn open_files_max() -> Option<u64> {
-    std::fs::read_to_string(LIMITS).ok().and_then(|text| open_files(&text))
-}
-
-/// Parses it from Linux' table of limits.
-fn open_files(limits: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    line.split_whitespace().next()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::open_files;
-
-    #[test]
-    fn the_limit_of_open_files_is_found() {
-        let text = "Limit                     Soft Limit           Hard Limit           Units\n\
-                    Max open files            1024                 524288               files\n";
-        assert_eq!(open_files(text), Some(1024));
-        assert_eq!(open_files("Max open files  unlimited  unlimited files"), None);
-    }
 }

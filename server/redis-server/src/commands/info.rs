@@ -4,9 +4,9 @@
 
 use super::server::{COMPATIBILITY_VERSION, last_save};
 use crate::facts::{Address, Facts, Node, Synced};
-use crate::process;
 use crate::state::ConnectionState;
 use bytes::Bytes;
+use quorate_os::{Process, machine_memory_bytes};
 use quorate_resp::Reply;
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -102,13 +102,13 @@ fn clients(state: &ConnectionState, _: &Facts, lines: &mut Lines) {
 
 /// The memory of the process, and of the data alone. The limit of the process is Redis' `maxmemory`.
 fn memory(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
-    if let Some(memory) = process::memory() {
-        lines.put_size("used_memory", memory.resident);
-        lines.put_size("used_memory_rss", memory.resident);
-        lines.put_size("used_memory_peak", memory.resident_peak);
+    if let Ok(memory) = Process::current().memory() {
+        lines.put_size("used_memory", memory.resident_bytes);
+        lines.put_size("used_memory_rss", memory.resident_bytes);
+        lines.put_size("used_memory_peak", memory.resident_peak_bytes.unwrap_or(memory.resident_bytes));
     }
     lines.put("used_memory_dataset", facts.data_memory_bytes);
-    if let Some(size) = process::machine_memory() {
+    if let Some(size) = machine_memory_bytes() {
         lines.put_size("total_system_memory", size);
     }
     lines.put_size("maxmemory", state.port.config.memory.max());
@@ -174,9 +174,9 @@ fn replication(_: &ConnectionState, facts: &Facts, lines: &mut Lines) {
 }
 
 fn processor(_: &ConnectionState, _: &Facts, lines: &mut Lines) {
-    if let Some((user, system)) = process::processor_seconds() {
-        lines.put("used_cpu_sys", format!("{system:.6}"));
-        lines.put("used_cpu_user", format!("{user:.6}"));
+    if let Ok(time) = Process::current().cpu_time() {
+        lines.put("used_cpu_sys", format!("{:.6}", time.system.as_secs_f64()));
+        lines.put("used_cpu_user", format!("{:.6}", time.user.as_secs_f64()));
     }
 }
 

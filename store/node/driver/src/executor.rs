@@ -12,7 +12,6 @@ use crate::log_thread::{LogJob, LogSender};
 use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::member_health::HealthMonitor;
 use crate::peers::Peers;
-use crate::pressure::run_queue_delay;
 use crate::publishing::propose;
 use crate::round_trips::RoundTrips;
 use crate::shard_status::publish_status;
@@ -24,6 +23,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{
     Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
 };
+use quorate_os::run_queue_delay;
 use quorate_redis_data::UnixMs;
 use quorate_types::{GroupId, NodeId, Term, Time};
 use std::collections::{BTreeMap, BTreeSet};

@@ -172,13 +172,6 @@ impl Pressure {
     }
 }
 
-/// The total time in which the calling thread was ready to run but did not run. `None` if the system does not report
-/// it.
-pub(crate) fn run_queue_delay() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split_whitespace().nth(1)?.parse().ok().map(Duration::from_nanos)
-}
-
 #[cfg(test)]
 mod tests {
     use super::{Cause, Evidence, Longest, Pressure, window};

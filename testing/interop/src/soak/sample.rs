@@ -2,13 +2,8 @@
 
 use super::growth::Tolerance;
 use super::nodes::{MIB, disk_len_bytes};
-use std::fs;
+use quorate_os::Process;
 use std::path::Path;
-
-/// Linux reports CPU time in hundredths of a second.
-const TICK_US: f64 = 10_000.0;
-/// The position of the user time (field 14) after the name in `/proc/PID/stat`. The system time is next.
-const USER_TIME_AFTER_NAME: usize = 14 - 3;
 
 /// A quantity that must not keep growing.
 pub struct Metric {
@@ -60,15 +55,13 @@ impl Meter {
     /// there was no request since the last measurement.
     pub fn measure(&mut self, data_dir: &Path, requests: u64) -> Option<[f64; METRICS.len()]> {
         let new_requests = Some(requests - self.requests).filter(|count| *count > 0)?;
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
-        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
-        let number = |name| field(name)?.parse::<f64>().ok();
+        let process = Process::with_id(self.pid);
         let cpu_us = cpu_us(self.pid)?;
         let values = [
             disk_len_bytes(data_dir) as f64 / MIB as f64,
-            number("VmRSS:")? / 1024.0,
-            number("Threads:")?,
-            fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.count() as f64,
+            process.memory().ok()?.resident_bytes as f64 / MIB as f64,
+            process.thread_count().ok()? as f64,
+            process.open_file_count().ok()? as f64,
             (cpu_us - self.cpu_us) / new_requests as f64,
         ];
         (self.cpu_us, self.requests) = (cpu_us, requests);
@@ -77,7 +70,5 @@ impl Meter {
 }
 
 fn cpu_us(pid: u32) -> Option<f64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let times = stat.rsplit_once(')')?.1.split_whitespace().skip(USER_TIME_AFTER_NAME).take(2);
-    times.map(|ticks| Some(ticks.parse::<f64>().ok()? * TICK_US)).sum()
+    Some(Process::with_id(pid).cpu_time().ok()?.total().as_micros() as f64)
 }

@@ -1,0 +1,164 @@
+//! The resources of processes and of this machine, from Linux's `/proc`. On other systems, every function returns an
+//! error or `None`.
+
+use procfs_core::process::{LimitValue, Limits, Schedstat, Stat, Status};
+use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI, KernelStats, ProcessCGroups};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+/// Linux reports CPU time to programs in hundredths of a second.
+const TICKS_PER_SECOND: u64 = 100;
+
+/// A process on this machine. Each method reads its current state, and fails if the process has exited.
+#[derive(Clone, Debug)]
+pub struct Process(PathBuf);
+
+/// The memory of a process.
+#[derive(Clone, Copy, Debug)]
+pub struct Memory {
+    pub resident_bytes: u64,
+    /// The maximum since the process started, if the system reports it.
+    pub resident_peak_bytes: Option<u64>,
+    pub virtual_bytes: u64,
+}
+
+/// The CPU time of all threads of a process.
+#[derive(Clone, Copy, Debug)]
+pub struct CpuTime {
+    pub user: Duration,
+    pub system: Duration,
+}
+
+impl CpuTime {
+    pub fn total(self) -> Duration {
+        self.user + self.system
+    }
+}
+
+impl Process {
+    pub fn current() -> Self {
+        Process("/proc/self".into())
+    }
+
+    pub fn with_id(pid: u32) -> Self {
+        Process(format!("/proc/{pid}").into())
+    }
+
+    /// Requests wait for this, so it looks up three lines and does not parse the whole file.
+    pub fn memory(&self) -> io::Result<Memory> {
+        let status = fs::read_to_string(self.0.join("status"))?;
+        let size = |field| size_bytes(&status, field).ok_or(io::ErrorKind::InvalidData);
+        Ok(Memory {
+            resident_bytes: size("VmRSS:")?,
+            resident_peak_bytes: size("VmHWM:").ok(),
+            virtual_bytes: size("VmSize:")?,
+        })
+    }
+
+    pub fn cpu_time(&self) -> io::Result<CpuTime> {
+        let stat: Stat = self.read("stat")?;
+        Ok(CpuTime { user: ticks(stat.utime), system: ticks(stat.stime) })
+    }
+
+    /// When the process started, since the Unix epoch.
+    pub fn start_time(&self) -> io::Result<Duration> {
+        // The parser stores these values, and the boot time does not depend on them.
+        let system = ExplicitSystemInfo {
+            boot_time_secs: 0,
+            ticks_per_second: TICKS_PER_SECOND,
+            page_size: 0,
+            is_little_endian: true,
+        };
+        let kernel = KernelStats::from_file("/proc/stat", &system).map_err(io::Error::other)?;
+        Ok(Duration::from_secs(kernel.btime) + ticks(self.read::<Stat>("stat")?.starttime))
+    }
+
+    pub fn thread_count(&self) -> io::Result<u64> {
+        Ok(self.read::<Status>("status")?.threads)
+    }
+
+    /// The signals that the process ignores. The lowest bit stands for signal 1.
+    pub fn ignored_signals(&self) -> io::Result<u64> {
+        Ok(self.read::<Status>("status")?.sigign)
+    }
+
+    pub fn open_file_count(&self) -> io::Result<usize> {
+        Ok(fs::read_dir(self.0.join("fd"))?.count())
+    }
+
+    /// The soft limit on open files; `None` if there is none, or if it is unknown.
+    pub fn open_file_limit(&self) -> Option<u64> {
+        match self.read::<Limits>("limits").ok()?.max_open_files.soft_limit {
+            LimitValue::Value(limit) => Some(limit),
+            LimitValue::Unlimited => None,
+        }
+    }
+
+    fn read<T: FromRead>(&self, file: &str) -> io::Result<T> {
+        T::from_file(self.0.join(file)).map_err(io::Error::other)
+    }
+}
+
+/// The memory of this machine. The default memory limit depends on it, so it must also be found in sandboxes, whose
+/// file lacks lines that a full parser requires.
+pub fn machine_memory_bytes() -> Option<u64> {
+    size_bytes(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
+}
+
+/// The memory limit of this process's control groups, if there is one. Only supports version 2.
+pub fn cgroup_memory_limit_bytes() -> Option<u64> {
+    let groups: ProcessCGroups = Process::current().read("cgroup").ok()?;
+    let own = groups.into_iter().find(|group| group.hierarchy == 0)?.pathname;
+    let limit = |group: &Path| {
+        let text = fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
+        text.trim().parse().ok()
+    };
+    Path::new(own.strip_prefix('/')?).ancestors().filter_map(limit).min()
+}
+
+/// The total time in which the calling thread was ready to run but did not run.
+pub fn run_queue_delay() -> Option<Duration> {
+    let times = Schedstat::from_file("/proc/thread-self/schedstat").ok()?;
+    Some(Duration::from_nanos(times.run_delay))
+}
+
+fn ticks(count: u64) -> Duration {
+    Duration::from_millis(count * 1000 / TICKS_PER_SECOND)
+}
+
+/// The value in a line such as `VmRSS: 12 kB`.
+fn size_bytes(text: &str, field: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(value.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn sizes_are_in_kibibytes() {
+        let size = |field| super::size_bytes("VmPeak:\t  9 kB\nVmRSS:\t     12 kB\n", field);
+        assert_eq!((size("VmRSS:"), size("VmSize:")), (Some(12_288), None));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn this_process_is_measured() {
+        let process = super::Process::with_id(std::process::id());
+        let memory = process.memory().expect("memory");
+        assert!((1 << 20..memory.virtual_bytes).contains(&memory.resident_bytes), "{memory:?}");
+        assert!(super::machine_memory_bytes() > Some(memory.resident_bytes));
+        let now = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970");
+        assert!(now.abs_diff(process.start_time().expect("a start time")).as_secs() < 600);
+        assert!(process.cpu_time().expect("CPU time").total().as_secs() < 600);
+        assert!(process.thread_count().expect("threads") >= 1);
+        assert!(process.open_file_limit() > Some(process.open_file_count().expect("files") as u64));
+        // Rust programs ignore SIGPIPE, which is signal 13.
+        assert_ne!(process.ignored_signals().expect("signals") & (1 << 12), 0);
+    }
+
+    #[test]
+    fn a_missing_process_is_an_error() {
+        assert!(super::Process::with_id(u32::MAX).cpu_time().is_err());
+    }
+}
