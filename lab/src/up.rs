@@ -163,21 +163,7 @@ impl Args {
             network.as_ref(),
         )?;
         let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
-        let fronts = handles.iter().cloned().zip(clients);
-        let connections = files.connections();
-        let front = |(handle, listener)| {
-            let sagas = start_sagas(&handle, vec!["*".to_owned()]).map_err(serving::no_threads)?;
-            let connections = connections.clone();
-            let (sagas, memory) = (Some(sagas), memory.clone());
-            Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
-        };
-        let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
-        for (handle, listener) in handles.iter().zip(redis) {
-            let address = redis_address(port_of(&listener));
-            let mut port = RedisPort::new(listener, address, self.redis_followers, memory.clone());
-            files.limit_redis(&mut port.config);
-            served.serve_redis(handle, port, None)?;
-        }
+        let mut served = self.start_front_ends(&handles, clients, redis, &memory, files)?;
         let started = Instant::now();
         let leader = wait_for_leader(&handles).await?;
         let _published = self.publish(&members, config.as_deref())?;
@@ -198,6 +184,33 @@ impl Args {
         drop(handles);
         traces.finish().await;
         outcome
+    }
+
+    /// Serves etcd clients and Redis clients of each node on its two listeners.
+    fn start_front_ends(
+        &self,
+        handles: &[Handle],
+        clients: Vec<TcpListener>,
+        redis: Vec<TcpListener>,
+        memory: &Memory,
+        files: OpenFiles,
+    ) -> Result<Served, Failure> {
+        let fronts = handles.iter().cloned().zip(clients);
+        let connections = files.connections();
+        let front = |(handle, listener)| {
+            let sagas = start_sagas(&handle, vec!["*".to_owned()]).map_err(serving::no_threads)?;
+            let connections = connections.clone();
+            let (sagas, memory) = (Some(sagas), memory.clone());
+            Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
+        };
+        let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
+        for (handle, listener) in handles.iter().zip(redis) {
+            let address = redis_address(port_of(&listener));
+            let mut port = RedisPort::new(listener, address, self.redis_followers, memory.clone());
+            files.limit_redis(&mut port.config);
+            served.serve_redis(handle, port, None)?;
+        }
+        Ok(served)
     }
 
     /// Runs one process for each node, until it receives a signal to stop.

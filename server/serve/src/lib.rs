@@ -1,4 +1,4 @@
-//! Assembles a running node from its settings: ports, TLS, authentication, limits, traces, and the signals that stop it.
+//! Assembles a running node from its settings: ports, TLS, authentication, limits, traces and signals.
 //!
 //! Each struct of settings is both a group of flags and a part of the configuration file. [`node`] starts one node.
 //! Local clusters start several ones in a process, with the same modules.
