@@ -88,14 +88,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         ("kafka", &|| interop::run(root, "kafka", &[])),
         ("bugs", &|| sim::run(root, &["--all-bugs".to_owned()])),
     ];
-    run_all(always.iter().chain(long.iter().filter(|_| is_full)))
+    steps::counting_skipped(root, || run_all(always.iter().chain(long.iter().filter(|_| is_full))))
 }
 
-/// Installs other programs while the build runs. Without them, some checks are skipped.
+/// Installs other programs while the build runs. Without them, some tests are skipped, or fail with `CI=true`.
 fn install_programs() {
     // Tests use the first four; the others create networks for fault injection.
     packages::offer(&["etcd-client", "redis-server", "postgresql", "curl", "iproute2", "nftables"]);
-    for package in ["python3-pip", "python3-venv", "npm", "prometheus", "chromium"] {
+    for package in ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium"] {
         packages::offer(&[package]);
     }
 }

@@ -15,28 +15,29 @@ enum Sign {
     /// This command line succeeds.
     Runs(&'static [&'static str]),
     /// This file exists.
-    Lies(&'static str),
+    Exists(&'static str),
 }
 
-const PACKAGES: [Package; 21] = [
+const PACKAGES: [Package; 22] = [
+    Package { name: "faketime", sign: Sign::Runs(&["faketime", "--version"]) },
     Package { name: "haproxy", sign: Sign::Runs(&["haproxy", "-v"]) },
     Package { name: "nginx-light", sign: Sign::Runs(&["nginx", "-v"]) },
-    Package { name: "wrk", sign: Sign::Lies("/usr/bin/wrk") },
+    Package { name: "wrk", sign: Sign::Exists("/usr/bin/wrk") },
     Package { name: "etcd-client", sign: Sign::Runs(&["etcdctl", "version"]) },
     Package { name: "protobuf-compiler", sign: Sign::Runs(&["protoc", "--version"]) },
-    Package { name: "libprotobuf-dev", sign: Sign::Lies("/usr/include/google/protobuf/struct.proto") },
+    Package { name: "libprotobuf-dev", sign: Sign::Exists("/usr/include/google/protobuf/struct.proto") },
     Package { name: "python3-pip", sign: Sign::Runs(&["python3", "-m", "pip", "--version"]) },
     Package { name: "python3-venv", sign: Sign::Runs(&["python3", "-c", "import ensurepip, venv"]) },
     Package { name: "redis-server", sign: Sign::Runs(&["redis-server", "--version"]) },
     Package { name: "redis-tools", sign: Sign::Runs(&["redis-benchmark", "--version"]) },
-    Package { name: "tcl", sign: Sign::Lies("/usr/bin/tclsh") },
+    Package { name: "tcl", sign: Sign::Exists("/usr/bin/tclsh") },
     Package { name: "npm", sign: Sign::Runs(&["npm", "--version"]) },
     Package { name: "postgresql", sign: Sign::Runs(&["sh", "-c", "ls /usr/lib/postgresql/*/bin/pg_ctl"]) },
     Package { name: "curl", sign: Sign::Runs(&["curl", "--version"]) },
     Package { name: "iproute2", sign: Sign::Runs(&["ip", "-V"]) },
-    Package { name: "chromium", sign: Sign::Lies("/usr/bin/chromium") },
-    Package { name: "ca-certificates", sign: Sign::Lies("/etc/ssl/certs/ca-certificates.crt") },
-    Package { name: "dpkg-dev", sign: Sign::Lies("/usr/bin/dpkg-shlibdeps") },
+    Package { name: "chromium", sign: Sign::Exists("/usr/bin/chromium") },
+    Package { name: "ca-certificates", sign: Sign::Exists("/etc/ssl/certs/ca-certificates.crt") },
+    Package { name: "dpkg-dev", sign: Sign::Exists("/usr/bin/dpkg-shlibdeps") },
     Package { name: "umoci", sign: Sign::Runs(&["umoci", "--version"]) },
     Package { name: "prometheus", sign: Sign::Runs(&["promtool", "--version"]) },
     Package { name: "nftables", sign: Sign::Runs(&["nft", "--version"]) },
@@ -58,7 +59,7 @@ impl Package {
                 let ran = Command::new(line[0]).args(&line[1..]).output();
                 ran.is_ok_and(|output| output.status.success())
             }
-            Sign::Lies(file) => Path::new(file).exists(),
+            Sign::Exists(file) => Path::new(file).exists(),
         }
     }
 }
@@ -114,7 +115,7 @@ mod tests {
             assert!(PACKAGES[..at].iter().all(|other| other.name != package.name), "{}", package.name);
             assert!(match package.sign {
                 Sign::Runs(line) => !line.is_empty(),
-                Sign::Lies(file) => file.starts_with('/'),
+                Sign::Exists(file) => file.starts_with('/'),
             });
         }
     }

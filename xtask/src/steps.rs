@@ -13,7 +13,22 @@ pub const CHECKERS: &str = "tools/check";
 /// If a test failed.
 pub fn test(root: &Path, arguments: &[String]) -> Result<(), String> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    cargo(root, &[&["test"][..], scope(&arguments), &arguments].concat(), &[])
+    counting_skipped(root, || cargo(root, &[&["test"][..], scope(&arguments), &arguments].concat(), &[]))
+}
+
+/// Runs tests, and then lists those that were skipped because a program or a permission is missing.
+///
+/// # Errors
+/// Those of `tests`.
+pub fn counting_skipped(root: &Path, tests: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    // `quorate_processes::skip` writes it.
+    let file = root.join("target/skipped-tests.txt");
+    let _ = std::fs::remove_file(&file);
+    let outcome = tests();
+    let skipped = std::fs::read_to_string(&file).unwrap_or_default();
+    println!("── skipped tests: {}", skipped.lines().count());
+    skipped.lines().for_each(|line| println!("   {line}"));
+    outcome
 }
 
 /// `--workspace` would make cargo ignore the selected packages.

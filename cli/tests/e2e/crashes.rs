@@ -77,6 +77,8 @@ async fn gap_around_kill(cluster: &mut Cluster, leader: usize) -> Duration {
                 done_at.push(Instant::now());
             }
         }
+        // A pause counts even if no write ends it.
+        done_at.push(Instant::now());
         done_at
     });
     sleep(BEFORE).await;

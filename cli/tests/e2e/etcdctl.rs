@@ -60,7 +60,7 @@ impl Etcdctl {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcdctl_works_as_with_etcd() {
     if !Etcdctl::is_installed() {
-        println!("skipped: etcdctl is not installed");
+        quorate_processes::skip("etcdctl is not installed");
         return;
     }
     let cluster = Cluster::start().await;

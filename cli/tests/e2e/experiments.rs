@@ -92,7 +92,7 @@ fn every_ready_made_experiment_runs() {
     assert_eq!(names.len(), 9);
     for name in names {
         if name == "clock-skew" && Command::new("faketime").arg("--version").output().is_err() {
-            println!("{name} skipped: there is no faketime");
+            quorate_processes::skip("faketime is not installed");
             continue;
         }
         let text = quorate().args(["experiment", "init", name]).output().unwrap().stdout;

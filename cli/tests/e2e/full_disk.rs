@@ -33,7 +33,7 @@ impl SmallDisk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&at).stderr(Stdio::null());
         if !mount.status().is_ok_and(|status| status.success()) {
-            println!("skipped: this process may not mount a small disk");
+            quorate_processes::skip("this process may not mount a small disk");
             return None;
         }
         let disk = SmallDisk(at);

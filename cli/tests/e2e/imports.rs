@@ -20,7 +20,6 @@ fn redis_is_imported_while_it_changes() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some((server, mut source)) = redis(dir.path(), "source.rdb") else {
-        println!("skipped: no `redis-server` of version 7.0 is installed");
         return;
     };
     fill(&mut source);

@@ -50,7 +50,7 @@ impl Drop for OpenCall {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shell_speaks_json() {
     if Command::new("curl").arg("--version").output().is_err() {
-        println!("skipped: curl is not installed");
+        quorate_processes::skip("curl is not installed");
         return;
     }
     let cluster = Cluster::start().await;

@@ -179,9 +179,11 @@ impl Writer {
                     break;
                 }
                 let client = own.lock().await.clone();
-                if client.put(format!("once/{number:08}"), "x").await.is_ok() {
+                let written = client.put(format!("once/{number:08}"), "x").await;
+                // A pause counts even if no write ends it.
+                gap.fetch_max(last.elapsed().as_millis() as u64, Ordering::SeqCst);
+                if written.is_ok() {
                     done.push(number);
-                    gap.fetch_max(last.elapsed().as_millis() as u64, Ordering::SeqCst);
                     last = Instant::now();
                 }
             }

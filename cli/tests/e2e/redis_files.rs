@@ -68,7 +68,6 @@ fn redis_data_comes_and_goes_by_files() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some((_redis, mut theirs)) = redis(dir.path(), "theirs.rdb") else {
-        println!("skipped: no `redis-server` of version 7.0 is installed");
         return;
     };
     fill(&mut theirs);

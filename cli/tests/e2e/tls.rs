@@ -109,7 +109,7 @@ fn etcdctl(secured: &Secured) {
         command.args(arguments).output()
     };
     let Ok(get) = command(&["get", "greeting"]) else {
-        println!("skipped: etcdctl is not installed");
+        quorate_processes::skip("etcdctl is not installed");
         return;
     };
     assert_eq!(said(&get), "greeting\nhello\n");

@@ -18,7 +18,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_says_so_and_mends_itself() {
     if !Etcdctl::is_installed() {
-        println!("skipped: etcdctl is not installed");
+        quorate_processes::skip("etcdctl is not installed");
         return;
     }
     let arguments =

@@ -47,6 +47,6 @@ async fn check<L: Ledger>(ledger: L) {
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_share_limits() {
     check(MemoryLedger::default()).await;
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     check(PostgresLedger::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap()).await;
 }

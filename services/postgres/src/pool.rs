@@ -126,7 +126,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_opened_although_its_caller_gives_up() {
-        let Some(url) = quorate_processes::postgres_database() else { return println!("skipped") };
+        let Some(url) = quorate_processes::postgres_database() else { return };
         let pool = Pool::new(url.parse().expect("a URL"), TlsOptions::default(), 1);
         assert!(timeout(Duration::ZERO, pool.client()).await.is_err());
         let _permit = pool.permits.acquire().await.expect("it is never closed");

@@ -53,7 +53,7 @@ async fn check(ledger: &impl Ledger) {
 #[tokio::test]
 async fn records_are_compared_and_leases_expire() {
     check(&MemoryLedger::default()).await;
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let ledger = PostgresLedger::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap();
     check(&ledger).await;
 
@@ -82,7 +82,7 @@ const STRANDED: &str = "SELECT count(*) FROM quorate_ledger
 
 #[tokio::test]
 async fn keys_are_deleted_with_their_lease() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let config = database.parse().unwrap();
     let client = connect(&config, &TlsOptions::default()).await.unwrap();
     // The installed function is older than this release.
@@ -116,7 +116,7 @@ async fn keys_are_deleted_with_their_lease() {
 
 #[tokio::test]
 async fn a_connection_is_used_again_when_it_has_responded() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let pool = Pool::new(database.parse().unwrap(), TlsOptions::default(), 2);
     // Returns the server's process, and the connection.
     let open = async || {

@@ -47,7 +47,7 @@ async fn charge(attempt: &Attempt<'_>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payment_is_made_once() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let service = service::Service::open(database.parse().unwrap()).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/payments", listener.local_addr().unwrap());
@@ -89,7 +89,7 @@ async fn a_payment_is_made_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_comes_after_its_compensation_has_no_effect() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let mut client = open(&database).await;
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     let mut check = async |saga: &str, operation, expect: Option<u16>| {
@@ -114,7 +114,7 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_has_lost_its_lock_cannot_write() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (mut old, mut new) = (open(&database).await, open(&database).await);
     old.batch_execute(FENCE_SQL).await.unwrap();
     let check = async |client: &mut Client, resource: &str, token, expect| {

@@ -50,7 +50,7 @@ fn consumer_with(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
-    let Some(redis) = Server::start() else { return println!("skipped") };
+    let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for score in 0..5000 {
         ask(&mut connection, &format!("XADD scores * player p{} score {score}", score % PLAYERS));
@@ -75,7 +75,7 @@ async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_letter() {
-    let Some(redis) = Server::start() else { return println!("skipped") };
+    let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for entry in ["player ann score 1", "player bob", "player bob score many", "player ann score 2"] {
         ask(&mut connection, &format!("XADD scores * {entry}"));
@@ -98,7 +98,7 @@ async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_le
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_command_makes_no_dead_letters() {
-    let Some(redis) = Server::start() else { return println!("skipped") };
+    let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     ask(&mut connection, "XADD scores * score 1");
     for words in [&["ZINCRBBY", "board"][..], &["ZINCRBY", "board", "{value.score}"]] {
@@ -136,7 +136,7 @@ async fn service(requests: Arc<AtomicUsize>) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_with_the_same_name_send_each_message_once() {
     const MESSAGES: usize = 300;
-    let Some(redis) = Server::start() else { return println!("skipped") };
+    let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for score in 0..MESSAGES {
         ask(&mut connection, &format!("XADD scores * score {score}"));

@@ -117,7 +117,7 @@ fn pair(aggregate: &str, payload: &str) -> (String, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_of_slow_transactions_are_not_lost() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let (slow, fast) = (connect(&database).await, connect(&database).await);
     fast.batch_execute(OUTBOX_SQL).await.unwrap();
@@ -146,7 +146,7 @@ async fn events_of_slow_transactions_are_not_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_event_becomes_a_dead_letter() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
     // A table as Debezium describes it.
@@ -173,7 +173,7 @@ async fn a_rejected_event_becomes_a_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_can_be_sent_again_with_all_their_columns() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
     client
@@ -198,7 +198,7 @@ async fn dead_letters_can_be_sent_again_with_all_their_columns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_event_can_become_a_dead_letter() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
     // The payload is not JSON, the id is no UUID, and the table of dead letters only takes such ones.
@@ -231,7 +231,7 @@ async fn any_event_can_become_a_dead_letter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redis_server_gets_lists_and_streams() {
     let (Some(database), Some(redis)) = (quorate_processes::postgres_database(), Server::start()) else {
-        return println!("skipped");
+        return;
     };
     let client = connect(&database).await;
     client.batch_execute(OUTBOX_SQL).await.unwrap();
@@ -261,7 +261,7 @@ async fn a_redis_server_gets_lists_and_streams() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_read_from_the_log() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
     client.batch_execute(OUTBOX_SQL).await.unwrap();

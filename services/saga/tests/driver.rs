@@ -87,7 +87,7 @@ async fn a_saga_that_is_started_twice_runs_once() {
 
 #[tokio::test]
 async fn sagas_can_be_stored_in_postgresql() {
-    let Some(database) = quorate_processes::postgres_database() else { return println!("skipped") };
+    let Some(database) = quorate_processes::postgres_database() else { return };
     let ledger = PostgresLedger::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap();
     runs_once(ledger).await;
 }

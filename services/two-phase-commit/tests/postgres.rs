@@ -40,7 +40,7 @@ async fn balance(client: &Client) -> i32 {
 
 #[tokio::test]
 async fn both_databases_commit_or_none() {
-    let Some([from, to]) = databases().await else { return println!("skipped") };
+    let Some([from, to]) = databases().await else { return };
     let (mut from, mut to) = (connect(&from).await, connect(&to).await);
     let store = Arc::new(MemoryLedger::default());
 
@@ -70,7 +70,7 @@ async fn both_databases_commit_or_none() {
 /// Whatever the statements do, no database commits alone.
 #[tokio::test]
 async fn statements_cannot_end_the_transaction() {
-    let Some([from, to]) = databases().await else { return println!("skipped") };
+    let Some([from, to]) = databases().await else { return };
     let (mut from, mut to) = (connect(&from).await, connect(&to).await);
     let change = "UPDATE account SET balance = balance + 1";
     for statements in [
@@ -126,7 +126,7 @@ async fn put(store: &MemoryLedger, id: &str, databases: &[Database], decision: O
 
 #[tokio::test]
 async fn a_sweeper_does_what_the_record_says() {
-    let Some([url, _]) = databases().await else { return println!("skipped") };
+    let Some([url, _]) = databases().await else { return };
     let client = connect(&url).await;
     client.batch_execute("INSERT INTO account VALUES ('bob', 0), ('eve', 0)").await.unwrap();
     let store = MemoryLedger::default();

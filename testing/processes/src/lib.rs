@@ -6,10 +6,12 @@
 
 mod postgres;
 mod process;
+mod skip;
 
 pub use postgres::postgres_database;
 pub use process::Process;
 pub use quorate_os::free_port;
+pub use skip::skip;
 
 /// Returns a free address on loopback.
 ///

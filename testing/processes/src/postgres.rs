@@ -36,12 +36,15 @@ fn start() -> Option<Server> {
     None
 }
 
-/// Creates an empty database and returns its URL, or `None` if PostgreSQL is not installed.
+/// Creates an empty database and returns its URL, or [skips](crate::skip) the test if PostgreSQL is not installed.
 #[must_use]
 pub fn postgres_database() -> Option<String> {
     static SERVER: OnceLock<Option<Server>> = OnceLock::new();
     static LAST: AtomicU32 = AtomicU32::new(0);
-    let port = SERVER.get_or_init(start).as_ref()?.port;
+    let Some(Server { port, .. }) = SERVER.get_or_init(start) else {
+        crate::skip("PostgreSQL is not installed");
+        return None;
+    };
     let name = format!("test{}", LAST.fetch_add(1, Ordering::Relaxed));
     let create = format!("CREATE DATABASE {name}");
     let server = format!("postgres://postgres@127.0.0.1:{port}");

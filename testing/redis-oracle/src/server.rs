@@ -26,7 +26,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// `None` if there is no `redis-server` of version 7.0.
+    /// Starts a server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of version 7.0.
     #[must_use]
     pub fn start() -> Option<Server> {
         Server::start_with(&[])
@@ -35,8 +35,9 @@ impl Server {
     /// Starts a server with settings, as its command line takes them.
     #[must_use]
     pub fn start_with(settings: &[&str]) -> Option<Server> {
-        let version = Command::new("redis-server").arg("--version").output().ok()?;
-        if !String::from_utf8_lossy(&version.stdout).contains("v=7.0.") {
+        let version = Command::new("redis-server").arg("--version").output();
+        if !version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("v=7.0.")) {
+            quorate_processes::skip("no `redis-server` of version 7.0 is installed");
             return None;
         }
         let port = quorate_processes::free_port().unwrap();

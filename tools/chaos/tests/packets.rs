@@ -25,7 +25,7 @@ fn succeeds(script: &str) -> bool {
 fn the_fault_ends_with_its_process() {
     if std::env::var_os(INSIDE).is_none() {
         if !succeeds("ip link set lo up && echo 'table inet probe { flags owner; }' | nft -f -") {
-            return println!("skipped");
+            return quorate_processes::skip("this process may not create a network namespace with nftables");
         }
         assert!(succeeds(&format!("ip link set lo up && exec \"$0\" --exact {NAME} --nocapture")));
         return;

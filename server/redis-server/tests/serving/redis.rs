@@ -8,11 +8,7 @@ use quorate_resp::Protocol;
 use std::process::Command;
 
 fn redis(settings: &[&str]) -> Option<Redis> {
-    let redis = Redis::start_with(settings);
-    if redis.is_none() {
-        println!("skipped: no `redis-server` of version 7.0 is installed");
-    }
-    redis
+    Redis::start_with(settings)
 }
 
 fn check(redis: &Redis, server: &Server, script: Script, protocol: Protocol) {
@@ -58,7 +54,7 @@ fn tool(server: &Server, name: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(name);
     command.args(["-p", &server.address.port().to_string()]).args(arguments);
     let Ok(output) = command.output() else {
-        println!("skipped: no `{name}` is installed");
+        quorate_processes::skip(format!("no `{name}` is installed"));
         return None;
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -44,7 +44,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     };
     match packages::need(&["chromium"]) {
         Err(reason) if is_smoke => {
-            println!("skipped: {reason}");
+            quorate_processes::skip(reason);
             return Ok(());
         }
         installed => installed?,

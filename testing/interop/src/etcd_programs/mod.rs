@@ -74,7 +74,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         println!("{name}");
         let place = match install(root) {
             Err(reason) if options.is_smoke => {
-                println!("  skipped, because it cannot be installed: {reason}");
+                quorate_processes::skip(format!("{name} cannot be installed: {reason}"));
                 continue;
             }
             installed => installed?,

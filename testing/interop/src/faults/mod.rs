@@ -58,7 +58,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     let options = options::parse(arguments)?;
     if let Some(reason) = enclosure::obstacle() {
-        eprintln!("skipped: {reason}");
+        quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
     outside(root, &options, arguments)

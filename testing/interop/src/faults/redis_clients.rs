@@ -75,7 +75,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         _ => return Err("options: --binary FILE   test this binary (a new build)".to_owned()),
     };
     if let Some(reason) = enclosure::obstacle() {
-        eprintln!("skipped: {reason}");
+        quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
     install(&libraries)?;

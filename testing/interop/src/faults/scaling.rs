@@ -49,7 +49,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
     };
     if let Some(reason) = enclosure::obstacle() {
-        eprintln!("skipped: {reason}");
+        quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
     match enclosure::enter("scaling", &[OsString::from(quorate)])? {

@@ -96,7 +96,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         let libraries = match Libraries::install(&dir, &packages, &[]) {
             Ok(libraries) => libraries,
             Err(error) => {
-                println!("skipped, because the libraries cannot be installed: {error}");
+                quorate_processes::skip(format!("the libraries cannot be installed: {error}"));
                 return Ok(());
             }
         };

@@ -32,11 +32,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 fn server() -> Option<Server> {
-    let server = Server::start();
-    if server.is_none() {
-        println!("skipped: no `redis-server` of version 7.0 is installed");
-    }
-    server
+    Server::start()
 }
 
 #[test]

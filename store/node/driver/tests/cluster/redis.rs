@@ -105,7 +105,7 @@ async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
     let mut nodes: Vec<Option<Running>> =
         configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
     until_done(nodes[0].as_ref().expect("it runs"), "MSET a 0 b 0 c 0 d 0").await;
-    let mut done = 0;
+    let (mut done, mut reads) = (0, 0);
     for n in 0..90 {
         if n % 30 == 10 {
             drop(nodes[n / 30].take());
@@ -131,12 +131,14 @@ async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
                 other => panic!("{other:?}"),
             };
             assert_eq!(balances.iter().map(balance).sum::<i64>(), 0, "{balances:?}");
+            reads += 1;
         }
         if n % 30 == 29 {
             nodes[n / 30] = Some(start(&configs[n / 30]).expect("starts again"));
         }
     }
     assert!(done > 90, "most transfers succeed: {done} of 180");
+    assert!(reads > 45, "most reads succeed: {reads} of 90");
 }
 
 /// The keys `a`, `b`, `c` and `d` are in four parts.
@@ -269,15 +271,18 @@ async fn scripts_use_keys_of_other_parts_without_declaring_them() {
 async fn a_flush_deletes_the_keys_of_all_parts_at_one_moment() {
     let dir = tempfile::tempdir().expect("a directory");
     let nodes = start_divided(dir.path()).await;
+    let mut complete = 0;
     for flush in ["FLUSHALL", "FLUSHDB ASYNC"].into_iter().cycle().take(60) {
         let (flush, set, count) = ([flush], ["MSET a 1 b 2 c 3 d 4"], ["EXISTS a b c d"]);
-        let (flushed, _, during) =
+        let (flushed, written, during) =
             tokio::join!(ask(&nodes[0], &flush), ask(&nodes[1], &set), ask(&nodes[2], &count));
         assert!(flushed.is_err() || flushed == Ok(vec![Reply::OK]), "{flushed:?}");
+        complete += usize::from(flushed.is_ok() && written == Ok(vec![Reply::OK]) && during.is_ok());
         for replies in [during, ask(&nodes[2], &count).await].into_iter().flatten() {
             assert!(matches!(replies[..], [Reply::Integer(0 | 4)]), "{replies:?}");
         }
     }
+    assert!(complete > 30, "all three requests succeed in most rounds: {complete} of 60");
     let replies = ask(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
     let (number, refusal) = (Reply::Integer, Reply::error("ERR syntax error"));
     assert_eq!(replies, Ok(vec![Reply::OK, refusal, number(1), Reply::OK, number(0)]));
@@ -320,6 +325,7 @@ async fn count_while_leaders_go(declarations: &Declarations) {
     let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts again")).collect();
     let counted = number(&nodes[0], "GET counter").await.expect("a quorum runs");
     assert!((done..=done + unknown).contains(&counted), "after a restart: {counted}, {done}, {unknown}");
+    assert!(done > 150, "only requests during a failover may time out: {done} of 180 were done");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

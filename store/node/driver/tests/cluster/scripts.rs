@@ -65,6 +65,7 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
     let count = |answer| answers.iter().filter(|other| **other == answer).count();
     let (admitted, unknown) = (count(Some(true)), count(None));
     assert!((admitted..=admitted + unknown).contains(&LIMIT), "{admitted} admitted, {unknown} unknown");
+    assert!(admitted > REQUESTS[0], "the new leader admits requests: {admitted} admitted, {unknown} unknown");
 }
 
 /// An endless script of a follower's client runs until somebody stops it, although the request has timed out long

@@ -31,7 +31,7 @@ pub async fn run(binary: &Path, dir: &Path, obstacle: Option<String>) -> Result<
     let check = |name| Check { name, binary, dir };
     let full_disk = async {
         let Some(reason) = obstacle else { return check("full-disk").run(disk::full_disk_recovers).await };
-        println!("skipped  full-disk: {reason}");
+        quorate_processes::skip(format!("full-disk: {reason}"));
         None
     };
     let failed = tokio::join!(

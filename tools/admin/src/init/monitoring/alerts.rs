@@ -236,7 +236,7 @@ mod tests {
         std::fs::write(dir.path().join("test.yml"), include_str!("alerts_test.yml")).expect("written");
         let tested = Command::new("promtool").args(["test", "rules", "test.yml"]).current_dir(&dir).output();
         match tested {
-            Err(_) => println!("skipped: promtool is not installed"),
+            Err(_) => quorate_processes::skip("promtool is not installed"),
             Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr)),
         }
     }
