@@ -1,15 +1,16 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
-mod pieces;
-
 use super::Inner;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
 use super::spread::{self, ScatterGather};
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
+use crate::redis::spread::{Databases, RankHistograms};
 use crate::session::Seen;
-use quorate_driver::{Keyspace, RedisOptions, ReplyRoom, RequestFailure};
+use futures_util::future::join_all;
+use quorate_driver::{Keyspace, RedisOptions, ReplyRoom, RequestFailure, SeenUpdates};
 use quorate_kv::{Auth, By};
+use quorate_node::RedisResponse;
 use quorate_node::declaration::Level;
 use quorate_redis_data::pubsub::Topic;
 use quorate_redis_data::{Command, Request, Response, Shortage, Spread, Watched};
@@ -20,7 +21,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
-
 /// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 /// The user name while access control is disabled.
@@ -441,4 +441,61 @@ fn login(auth: &Auth, name: &str) -> Option<Login> {
 /// Whether a login is still valid.
 pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
     !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
+}
+
+/// Sends the commands for a leaderboard to all its pieces at once.
+impl Databases for RedisSession {
+    async fn ask_at_once(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, CommandFailure> {
+        let writes = commands.iter().any(|command| !command.spec().is_read());
+        let homes: Vec<usize> = commands.iter().map(|command| self.store.home(command.database())).collect();
+        let level = |home: usize| self.store.keyspaces[home].level();
+        let max_staleness = self.max_staleness.filter(|_| !writes);
+        if max_staleness.is_some() && homes.iter().any(|home| !level(*home).has_leader()) {
+            return Err(CommandFailure::StalenessUnknown);
+        }
+        let updates = homes.iter().map(|home| self.seen.updates(*home, level(*home)).cloned());
+        let updates: Vec<Option<SeenUpdates>> = updates.collect();
+        let room = &self.store.rules.reply_room();
+        let pending = commands.into_iter().zip(&homes).zip(updates).map(|((command, home), mut updates)| {
+            let (keyspace, seen) = (&self.store.keyspaces[*home], self.seen.position(*home));
+            let request = Request::Commands(vec![command]);
+            async move {
+                let updates_seen = updates.as_mut();
+                let options =
+                    RedisOptions { seen, max_staleness, updates: updates_seen, ..RedisOptions::default() };
+                let mut answer = keyspace.execute_redis(request, options).await;
+                if let Ok(RedisResponse { body: Response::Replies(replies), .. }) = &mut answer {
+                    replies.iter_mut().for_each(|reply| room.keep(reply));
+                }
+                (answer, updates)
+            }
+        });
+        let answers = join_all(pending).await;
+        let mut replies = Vec::with_capacity(answers.len());
+        let mut failure = None;
+        for ((answer, updates), home) in answers.into_iter().zip(homes) {
+            if let Some(updates) = updates {
+                self.seen.note_updates(home, &updates);
+            }
+            match answer {
+                Ok(answer) => {
+                    self.seen.note_position(home, answer.seen);
+                    if let Response::Replies(one) = answer.body {
+                        replies.extend(one);
+                    }
+                }
+                Err(other) if !failure.is_some_and(RequestFailure::may_be_done) => failure = Some(other),
+                Err(_) => {}
+            }
+        }
+        match failure {
+            None => Ok(replies),
+            Some(_) if writes && !replies.is_empty() => Err(RequestFailure::TimedOut.into()),
+            Some(failure) => Err(failure.into()),
+        }
+    }
+
+    fn histograms(&self) -> &RankHistograms {
+        &self.store.histograms
+    }
 }

@@ -17,10 +17,8 @@
 //!
 //! **Invariant:** who waits for a lock has locked only keys in lower parts. So there are no deadlocks.
 
-mod finishing;
 mod reading;
 mod steps;
-mod waiting;
 
 use super::SpeculativeReplica;
 use super::execution::{Batch, Execution};
@@ -33,14 +31,17 @@ use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::room::Room;
 use crate::marks;
 use crate::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
-use quorate_redis_data::{PartRequest, Request, Response, TransactionId};
+use quorate_redis_data::{
+    Command, OptimisticRequest, PartRequest, Request, Response, TransactionId, UnixMs, Watched,
+};
 use quorate_resp::Reply;
-use quorate_types::{RequestFailure, Term, Time, bug};
+use quorate_types::{Bytes, RequestFailure, Term, Time, bug};
 use reading::Reading;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-pub(super) use steps::PartPosition;
 use steps::{Step, failed_command, refused};
+
+pub(super) use steps::PartPosition;
 
 /// How long a message about the end of a transaction may take.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -437,5 +438,216 @@ impl SpeculativeReplica {
             Err(_) => attempt.refusal = Some(Refusal::Final(Err(RequestFailure::TimedOutUnsent))),
         }
         self.continue_attempt(now, origin, out);
+    }
+}
+
+/// When a part first asks what became of its promise, and the time between two such questions or reminders.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Ends transactions: sends decisions to the other parts until they have carried them out, and asks about old promises.
+impl SpeculativeReplica {
+    /// Tells other parts what was decided, once that is committed.
+    pub(super) fn announce_decisions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
+        let mut committed = self.in_flight.committed();
+        bug!(DecisionAnnouncedEarly, committed = u64::MAX);
+        while let Some((number, id)) = self.across.decided.front().copied()
+            && number <= committed
+        {
+            self.across.decided.pop_front();
+            marks::TRANSACTION_DECIDED.reach();
+            self.counted.transactions += 1;
+            self.remind(now, id, out);
+        }
+    }
+
+    /// Tells the other parts of a committed decision to carry it out.
+    fn remind(&mut self, now: Time, id: TransactionId, out: &mut Vec<MachineEffect>) {
+        let parts = self.dataset.decisions().find(|(other, _)| *other == id).map(|(_, parts)| parts);
+        let all = || parts.into_iter().flatten().map(|part| usize::from(*part)).collect();
+        let left = self.across.unfinished.entry(id).or_insert_with(all).clone();
+        if left.is_empty() {
+            self.across.unfinished.remove(&id);
+            self.across.finished.insert(id);
+            return;
+        }
+        self.across.ask_at.insert(id, now + PATIENCE);
+        for part in left {
+            let body = Request::Part(PartRequest::Finish { id, commits: true });
+            self.send_to_part(part, now + MESSAGE_TIMEOUT, id, Subject::Commit(part), body, out);
+        }
+        bug!(DecisionForgottenEarly, _ = self.across.finished.insert(id));
+    }
+
+    /// Effects that forget the decisions which all parts have carried out.
+    pub(super) fn forget_decisions(&mut self, batch: &mut Batch) {
+        if !batch.effects.is_empty() || self.across.must_forget {
+            for id in std::mem::take(&mut self.across.finished) {
+                batch.effects.push(self.dataset.forget_decision(id));
+            }
+            self.across.must_forget = false;
+        }
+    }
+
+    /// Ends the attempts and reads whose clients have stopped waiting.
+    fn end_late(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
+        let Across { attempts, readings, sent, .. } = &mut self.across;
+        sent.retain(|_, (.., until)| *until > now);
+        let mut ended = Vec::new();
+        readings.retain(|origin, reading| {
+            let is_late = reading.request.deadline <= now;
+            ended.extend(is_late.then_some(*origin));
+            !is_late
+        });
+        let late = attempts.iter().filter(|(_, attempt)| attempt.deadline <= now);
+        for origin in late.map(|(origin, _)| *origin).collect::<Vec<_>>() {
+            let Some(attempt) = self.across.attempts.remove(&origin) else { continue };
+            self.abort(now, &attempt, out);
+            ended.extend(attempt.request.map(|_| origin));
+        }
+        for origin in ended {
+            self.respond(origin, Err(RequestFailure::TimedOutUnsent), out);
+        }
+    }
+
+    /// Asks about old promises, and reminds others of decisions. What an earlier leader has begun is in the data.
+    pub(super) fn check_transactions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
+        self.end_late(now, out);
+        bug!(AbortAfterDecision, {
+            for (_, id) in self.across.decided.clone() {
+                let body = Request::Part(PartRequest::Finish { id, commits: false });
+                self.send_to_part(0, now + MESSAGE_TIMEOUT, id, Subject::Abort, body, out);
+            }
+        });
+        if self.leadership.evaluating().is_none() {
+            return;
+        }
+        let Across { decided, unfinished, finished, ask_at, .. } = &mut self.across;
+        let is_known =
+            |id: &TransactionId| finished.contains(id) || decided.iter().any(|(_, other)| other == id);
+        let decisions = self.dataset.decisions().map(|(id, _)| id).filter(|id| !is_known(id));
+        let open: BTreeMap<TransactionId, Time> = decisions
+            .map(|id| (id, now))
+            .chain(self.dataset.promises().map(|id| (id, now + PATIENCE)))
+            .map(|(id, at)| (id, ask_at.get(&id).copied().unwrap_or(at)))
+            .collect();
+        unfinished.retain(|id, _| open.contains_key(id));
+        let due: Vec<TransactionId> = open.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        *ask_at = open;
+        self.across.must_forget = !self.across.finished.is_empty();
+        for id in due {
+            if self.dataset.has_decided(id) {
+                self.remind(now, id, out);
+            } else {
+                bug!(PromiseNeverAsked, continue);
+                self.across.ask_at.insert(id, now + PATIENCE);
+                let (part, deadline) = (usize::from(id.decider), now + MESSAGE_TIMEOUT);
+                self.send_to_part(
+                    part,
+                    deadline,
+                    id,
+                    Subject::Ask,
+                    Request::Part(PartRequest::Ask { id }),
+                    out,
+                );
+            }
+        }
+    }
+}
+
+/// What a request does with keys.
+struct Uses<'a> {
+    /// Databases and keys whose versions it needs.
+    watched: Vec<(u16, &'a Bytes)>,
+    commands: &'a [Command],
+}
+
+fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
+    let of = |watched: &'a [Watched], commands: &'a [Command]| {
+        let watched = watched.iter().map(|watched| (watched.database, &watched.key)).collect();
+        Uses { watched, commands }
+    };
+    match body {
+        Request::Commands(commands) | Request::Optimistic(OptimisticRequest::DryRun { commands, .. }) => {
+            of(&[], commands)
+        }
+        Request::Optimistic(OptimisticRequest::Read { watched, .. }) => of(watched, &[]),
+        Request::Transaction { watched, commands }
+        | Request::Part(PartRequest::Prepare { watched, commands, .. }) => of(watched, commands),
+        Request::PutBack { command, .. } => of(&[], std::slice::from_ref(command)),
+        Request::Watch(keys) => {
+            Uses { watched: keys.iter().map(|(database, key)| (*database, key)).collect(), commands: &[] }
+        }
+        // It first needs the promises of others.
+        Request::Across(_) => own_step.map_or(of(&[], &[]), |step| of(&step.watched, &step.commands)),
+        Request::Part(_)
+        | Request::Cut(_)
+        | Request::Shrink(_)
+        | Request::Optimistic(_)
+        | Request::Session { .. }
+        | Request::ReadRows { .. } => of(&[], &[]),
+    }
+}
+
+/// Lets requests wait until a transaction across parts is finished, because it has locked their keys.
+impl SpeculativeReplica {
+    /// Returns the request if it can be executed now. Otherwise it waits, or is refused because it does not wait.
+    pub(super) fn pass_locks(
+        &mut self,
+        request: RedisRequest,
+        batch: &mut Batch,
+        out: &mut Vec<MachineEffect>,
+    ) -> Option<RedisRequest> {
+        let Some(keys) = self.blocked_keys(&request, batch.at) else { return Some(request) };
+        if let Request::Part(PartRequest::Prepare { waits: false, .. }) = request.body {
+            batch.responses.push((request, Response::Replies(vec![Reply::Null])));
+        } else {
+            self.wait_for_locks(request, keys, out);
+        }
+        None
+    }
+
+    /// The keys of a request, if one of them is locked, or if an earlier request waits for one.
+    fn blocked_keys(&self, request: &RedisRequest, at: UnixMs) -> Option<Vec<Bytes>> {
+        if !self.dataset.has_promises() && self.across.lock_queue.is_empty() {
+            return None;
+        }
+        bug!(LocksIgnored, return None);
+        bug!(SecondReadIgnoresLocks, {
+            if matches!(&request.body, Request::Transaction { watched, .. } if !watched.is_empty())
+                && request.body.is_read()
+            {
+                return None;
+            }
+        });
+        let Uses { watched, commands } = uses(&request.body, self.across.own_step(request));
+        let named = commands.iter().flat_map(Command::keys);
+        let keys: Vec<Bytes> = watched.iter().map(|(_, key)| *key).chain(named).cloned().collect();
+        let is_blocked =
+            watched.iter().any(|(database, key)| self.dataset.is_locked(*database, key, false, at))
+                || commands.iter().any(|command| self.dataset.is_blocked(command, at))
+                || keys.iter().any(|key| self.across.lock_queue.needs(key))
+                || matches!(request.body, Request::Part(PartRequest::Prepare { .. }))
+                    && self.across.lock_queue.holds_back_promises();
+        is_blocked.then_some(keys)
+    }
+
+    /// Lets a request wait until a transaction is finished. Without keys, it needs all.
+    pub(super) fn wait_for_locks(
+        &mut self,
+        request: RedisRequest,
+        keys: Vec<Bytes>,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        if let Err(origin) = self.across.lock_queue.push(request, keys) {
+            marks::REFUSED_OVERLOADED.reach();
+            self.respond(origin, Err(RequestFailure::Overloaded), out);
+        }
+    }
+
+    /// Whether a read must wait until a transaction is finished.
+    pub(super) fn reads_locked_key(&self, request: &RedisRequest, at: UnixMs) -> bool {
+        bug!(FollowerIgnoresLocks, return false);
+        self.dataset.has_promises()
+            && request.commands().iter().any(|command| self.dataset.is_blocked(command, at))
     }
 }
