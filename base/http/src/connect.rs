@@ -1,18 +1,33 @@
 //! Opens connections to services.
 
+use http::Uri;
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::TokioIo;
 use quorate_tls::{Connector, DialledStream, TlsError, TlsOptions};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_util::either::Either;
+use tower_service::Service;
 
-/// With or without TLS.
-pub type Stream = Either<TcpStream, DialledStream<TcpStream>>;
+/// A connection with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-/// Connects to `host:port`, with TLS if there is a connector for it.
+impl Stream for TcpStream {}
+impl Stream for DialledStream<TcpStream> {}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+/// Connects to the host of a URL, with TLS if there is a connector for it.
 #[derive(Clone)]
-pub struct Dial {
+pub(crate) struct Dial {
     tls: Option<Connector>,
     /// For the handshakes of TCP and TLS together.
     timeout: Duration,
@@ -23,25 +38,37 @@ impl Dial {
     ///
     /// # Errors
     /// If the certificates are invalid, or if this host trusts none.
-    pub fn new(tls: Option<&TlsOptions>, http2: bool, timeout: Duration) -> Result<Dial, TlsError> {
+    pub(crate) fn new(tls: Option<&TlsOptions>, http2: bool, timeout: Duration) -> Result<Dial, TlsError> {
         let protocols: &[&str] = if http2 { quorate_tls::HTTP_2 } else { &["http/1.1"] };
         let tls = tls.map(|options| Connector::new(options, protocols)).transpose()?;
         Ok(Dial { tls, timeout })
     }
 
-    /// # Errors
-    /// If there is no connection in time.
-    pub async fn connect(&self, host: &str) -> io::Result<Stream> {
-        let connect = async {
-            let socket = reach(host, self.timeout).await?;
-            socket.set_nodelay(true)?;
-            let Some(tls) = &self.tls else { return Ok(Either::Left(socket)) };
-            let name = host.rsplit_once(':').map_or(host, |(name, _port)| name);
-            Ok(Either::Right(tls.connect(name, socket).await.map_err(io::Error::other)?))
-        };
-        tokio::time::timeout(self.timeout, connect)
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    async fn connect(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
+        let host = uri.host().unwrap_or_default();
+        let port = uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let socket = reach(&format!("{host}:{port}"), self.timeout).await?;
+        socket.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
+        Ok(Box::new(tls.connect(host, socket).await.map_err(io::Error::other)?))
+    }
+}
+
+impl Service<Uri> for Dial {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let dial = self.clone();
+        Box::pin(async move {
+            let stream = tokio::time::timeout(dial.timeout, dial.connect(&uri)).await;
+            stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(TokioIo::new)
+        })
     }
 }
 

@@ -9,8 +9,6 @@
 mod accept;
 mod client;
 mod connect;
-mod connection;
-mod joined;
 mod metrics;
 mod parsed;
 mod pool;
@@ -20,13 +18,10 @@ mod server;
 mod web_page;
 
 pub use accept::{accept, stopped};
-pub use client::{HttpClient, HttpError, retry_after};
-pub use connect::{Dial, Stream};
-pub use connection::RequestBody;
-pub use joined::JoinedStream;
+pub use client::{HttpClient, retry_after};
 pub use metrics::MetricsText;
 pub use parsed::{parsed_document_len_bytes, parsed_len_bytes};
-pub use pool::{Lease, Pool, RequestError, Unused};
+pub use pool::{HttpError, Pool};
 pub use query::Query;
 pub use response::{JSON, Request, Response, TEXT, json_error, json_response, response, text_response};
 pub use server::{IDLE_TIMEOUT, serve};

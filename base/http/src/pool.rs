@@ -1,158 +1,97 @@
-//! Connections to services over HTTP/1.1, which requests use again and again.
+//! Reusable connections to services: hyper-util's pool, with our limits and errors.
+//!
+//! **Invariant.** The pool sends a request again only if none of it was written, because the host had closed an idle
+//! connection. A connection is used again only after its response was read completely.
 
 use crate::connect::Dial;
-use crate::connection::{Connection, RequestBody};
 use bytes::Bytes;
-use http::{Request, Response, StatusCode};
-use hyper::body::{Frame, Incoming};
-use quorate_types::Lock;
-use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use http::{Request, Response};
+use http_body::Body;
+use hyper::body::Incoming;
+use hyper_util::client::legacy::{self, Client};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use quorate_tls::{TlsError, TlsOptions};
+use std::error::Error;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Unused connections are closed after this time, before most servers close them.
+/// Idle HTTP/1.1 connections are closed after this time, before most servers close them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// More unused connections to a host are closed immediately.
+/// An HTTP/2 connection is closed if no request starts for this time. Open requests finish first.
+const HTTP2_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of idle connections to a host.
 const IDLE_MAX: usize = 256;
+/// A silent HTTP/2 connection with open requests gets a ping after this time.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why there is no response.
-#[derive(Debug, thiserror::Error)]
-pub enum RequestError {
-    /// Nothing was sent.
-    #[error("cannot connect: {0}")]
-    Connect(io::Error),
-    #[error(transparent)]
-    Http(#[from] hyper::Error),
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The service did not get the request.
+    #[error("{0}")]
+    Unreached(String),
+    /// The service may have carried out the request.
+    #[error("{0}")]
+    Lost(String),
+    /// The port is for something else, perhaps for TLS.
+    #[error("the response is not HTTP")]
+    NotHttp,
 }
 
-/// Connections over HTTP/1.1, which carry one request at a time.
-pub struct Pool<B> {
-    dial: Dial,
-    unused: Arc<Unused<Box<Connection<B>>>>,
-}
+/// Connections to any number of hosts. With HTTP/2, one connection carries all requests to a host.
+pub struct Pool<B>(Client<Dial, B>);
 
-/// The unused connections to each host, with the one that was used last at the end.
-pub struct Unused<C>(Mutex<BTreeMap<Arc<str>, Kept<C>>>);
-
-/// Connections, and when each one was last used.
-type Kept<C> = Vec<(Instant, C)>;
-
-impl<C> Default for Unused<C> {
-    fn default() -> Unused<C> {
-        Unused(Mutex::default())
-    }
-}
-
-impl<C> Unused<C> {
-    /// Takes the connection that was used last.
-    pub fn take(&self, host: &str) -> Option<C> {
-        let mut hosts = self.0.hold();
-        let all = hosts.get_mut(host)?;
-        let (since, connection) = all.pop()?;
-        if since.elapsed() < IDLE_TIMEOUT {
-            return Some(connection);
-        }
-        // The others are older.
-        all.clear();
-        None
-    }
-
-    /// Keeps a connection for a while.
-    pub fn put(&self, host: &Arc<str>, connection: C) {
-        let mut hosts = self.0.hold();
-        let all = match hosts.get_mut(host) {
-            Some(all) => all,
-            None => hosts.entry(host.clone()).or_default(),
-        };
-        if all.len() < IDLE_MAX {
-            all.push((Instant::now(), connection));
-        }
-    }
-
-    /// Closes connections that nobody has used for a while, or that are not open.
-    pub fn close(&self, is_open: impl Fn(&mut C) -> bool) {
-        self.0.hold().retain(|_, connections| {
-            connections
-                .retain_mut(|(since, connection)| since.elapsed() < IDLE_TIMEOUT && is_open(connection));
-            !connections.is_empty()
-        });
-    }
-}
-
-impl<B: RequestBody> Pool<B> {
-    #[must_use]
-    pub fn new(dial: Dial) -> Pool<B> {
-        Pool { dial, unused: Arc::default() }
-    }
-
-    /// Sends a request to `host:port`. Returns the response, and the connection on which its body arrives.
+impl<B> Pool<B>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
+{
+    /// Connects with TLS if there are options for it. A connection must be open within `connect_timeout`.
     ///
     /// # Errors
-    /// If there is no response.
-    pub async fn request(
+    /// If the certificates are invalid, or if this host trusts none.
+    pub fn new(
+        tls: Option<&TlsOptions>,
+        http2: bool,
+        connect_timeout: Duration,
+    ) -> Result<Pool<B>, TlsError> {
+        let client = Client::builder(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(if http2 { HTTP2_IDLE_TIMEOUT } else { IDLE_TIMEOUT })
+            .pool_max_idle_per_host(IDLE_MAX)
+            // Most messages are short, and copying them into one buffer costs less than `writev`.
+            .http1_writev(false)
+            .http2_only(http2)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .http2_keep_alive_timeout(PING_TIMEOUT)
+            .build(Dial::new(tls, http2, connect_timeout)?);
+        Ok(Pool(client))
+    }
+
+    /// Sends a request to the host in its URL, and returns the head of the response.
+    ///
+    /// # Errors
+    /// [`HttpError`], which says whether the service may have carried out the request.
+    pub fn request(
         &self,
-        host: Arc<str>,
-        mut request: Box<Request<B>>,
-    ) -> Result<(Response<Incoming>, Lease<B>), RequestError> {
-        loop {
-            let unused = self.unused.take(&host);
-            let is_new = unused.is_none();
-            let mut connection = match unused {
-                Some(connection) => connection,
-                // Boxed, because each request moves this future, and most need no new connection.
-                None => Box::pin(self.open(&host)).await?,
-            };
-            match connection.send(request).await {
-                Ok(response) => {
-                    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-                        connection.upgrade().await;
-                    }
-                    return Ok((response, Lease { connection, host, unused: self.unused.clone() }));
-                }
-                // The host closed the connection while nobody used it.
-                Err(mut error) => match error.take_message().filter(|_| !is_new) {
-                    Some(unsent) => request = Box::new(unsent),
-                    None => return Err(error.into_error().into()),
-                },
-            }
-        }
-    }
-
-    async fn open(&self, host: &str) -> Result<Box<Connection<B>>, RequestError> {
-        let stream = self.dial.connect(host).await.map_err(RequestError::Connect)?;
-        Ok(Box::new(Connection::new(stream).await?))
-    }
-
-    /// Closes connections that nobody has used for a while.
-    pub fn close_unused(&self) {
-        self.unused.close(|connection| connection.is_open());
+        request: Request<B>,
+    ) -> impl Future<Output = Result<Response<Incoming>, HttpError>> + use<B> {
+        let response = self.0.request(request);
+        async { response.await.map_err(|error| classify(&error)) }
     }
 }
 
-/// A connection that returns to the unused ones after the response.
-pub struct Lease<B> {
-    connection: Box<Connection<B>>,
-    host: Arc<str>,
-    unused: Arc<Unused<Box<Connection<B>>>>,
+fn classify(error: &legacy::Error) -> HttpError {
+    let cause = error.source().unwrap_or(error);
+    match cause.downcast_ref::<hyper::Error>() {
+        _ if error.is_connect() => HttpError::Unreached(format!("cannot connect: {}", describe(cause))),
+        Some(cause) if cause.is_parse() => HttpError::NotHttp,
+        _ => HttpError::Lost(describe(cause)),
+    }
 }
 
-impl<B: RequestBody> Lease<B> {
-    /// Receives the next part of the body of the response.
-    pub fn poll_frame(
-        &mut self,
-        body: &mut Incoming,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        self.connection.poll_frame(body, context)
-    }
-
-    /// The response is complete.
-    pub fn end(mut self) {
-        if self.connection.is_reusable() {
-            self.unused.put(&self.host, self.connection);
-        }
-    }
+/// The error with its causes.
+pub(crate) fn describe(error: &dyn Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

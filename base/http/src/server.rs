@@ -182,7 +182,7 @@ where
         for (others, limit) in [(&self.short, SHORT_LEN_BYTES), (&self.long, self.body_len_max_bytes)] {
             if turn.is_none() {
                 let limit = limit.min(self.body_len_max_bytes);
-                let received = others.run(self.part(&mut incoming, &mut body, (limit, deadline))).await;
+                let received = others.run(self.part(&mut incoming, &mut body, limit, deadline)).await;
                 let given_up = || text_response(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n");
                 turn = received.ok_or_else(given_up)?.ok_or_else(|| self.unreceived())?;
             }
@@ -197,7 +197,8 @@ where
         &self,
         incoming: &mut Incoming,
         body: &mut BytesMut,
-        (limit, deadline): (usize, Instant),
+        limit: usize,
+        deadline: Instant,
     ) -> Option<Option<OwnedSemaphorePermit>> {
         while body.len() <= limit {
             let Some(frame) = timeout_at(deadline, incoming.frame()).await.ok()? else {

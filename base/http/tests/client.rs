@@ -42,7 +42,8 @@ async fn a_connection_is_used_again_until_the_server_closes_it() {
         receive(&mut second).await;
         respond(&mut second, "", "").await;
         receive(&mut second).await;
-        respond(&mut second, "", "much too long").await;
+        // The rest of this body is never read, so the connection cannot be used again.
+        second.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nmuch too long").await.unwrap();
         let (mut third, _) = listener.accept().await.unwrap();
         receive(&mut third).await;
         drop((second, third));
@@ -53,7 +54,8 @@ async fn a_connection_is_used_again_until_the_server_closes_it() {
     assert_eq!(send(&client, &url).await, Ok(Bytes::from_static(b"two")));
     assert_eq!(send(&client, &url).await, Ok(Bytes::new()));
     // Each of these requests may have been carried out.
-    assert!(matches!(send(&client, &url).await, Err(HttpError::Lost(_))), "the response is too long");
+    let too_long = HttpError::Lost("the response is longer than 8 bytes".to_owned());
+    assert_eq!(send(&client, &url).await, Err(too_long));
     assert!(matches!(send(&client, &url).await, Err(HttpError::Lost(_))), "there is no response");
     let request = server.await.unwrap();
     assert!(request.starts_with("POST /?page=2 HTTP/1.1\r\n"), "{request}");

@@ -1,6 +1,6 @@
 //! Logs each request when its response has ended.
 
-use crate::headers::{Origin, last_address};
+use crate::headers::Origin;
 use http::header::{REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, Request, StatusCode};
 use std::borrow::Cow;
@@ -103,7 +103,6 @@ impl LogFile {
 }
 
 impl Entry {
-    /// A request that a library has read.
     pub(crate) fn new<B>(log: Arc<AccessLog>, request: &Request<B>, origin: &Origin) -> Entry {
         let headers = request.headers();
         let value = |name: HeaderName| text(headers, &name);
@@ -124,42 +123,6 @@ impl Entry {
             status: left(),
             sent_len_bytes: 0,
         }
-    }
-
-    /// A simple request, whose head for the upstream is this.
-    pub(crate) fn of_head(log: Arc<AccessLog>, head: &[u8]) -> Entry {
-        let head = String::from_utf8_lossy(head);
-        let mut lines = head.split("\r\n");
-        let mut first = lines.next().unwrap_or_default().split(' ');
-        let (method, target) = (first.next().unwrap_or_default(), first.next().unwrap_or_default());
-        let mut entry = Entry {
-            log,
-            client: String::new(),
-            method: method.to_owned(),
-            target: target.to_owned(),
-            version: "HTTP/1.1",
-            referer: String::new(),
-            agent: String::new(),
-            started: Instant::now(),
-            upstream: String::new(),
-            status: left(),
-            sent_len_bytes: 0,
-        };
-        for (name, value) in lines.filter_map(|line| line.split_once(": ")) {
-            let (place, value) = match () {
-                () if name.eq_ignore_ascii_case("user-agent") => (&mut entry.agent, value),
-                () if name.eq_ignore_ascii_case("referer") => (&mut entry.referer, value),
-                // The gateway has added the address of its client, behind those that a proxy has named.
-                () if name.eq_ignore_ascii_case("x-forwarded-for") => {
-                    let (named, own) = value.rsplit_once(", ").unwrap_or(("", value));
-                    let named = last_address(named.as_bytes()).and_then(|named| str::from_utf8(named).ok());
-                    (&mut entry.client, named.unwrap_or(own))
-                }
-                () => continue,
-            };
-            value.clone_into(place);
-        }
-        entry
     }
 
     /// The line in the format `combined`.
@@ -215,7 +178,8 @@ fn local_time(now: SystemTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::{AccessLog, Entry};
-    use http::StatusCode;
+    use crate::headers::Origin;
+    use http::{HeaderValue, Request, StatusCode};
     use std::sync::Arc;
     use std::time::{Duration, SystemTime};
 
@@ -224,8 +188,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("access.log");
         let log = Arc::new(AccessLog::combined(&path).expect("it can be written"));
-        let head = b"GET /a?b=%20 HTTP/1.1\r\nHost: a\r\nUser-Agent: \"me\"\r\nx-forwarded-for: 10.9.9.9, 10.0.0.1, 10.0.0.2\r\n";
-        let mut entry = Entry::of_head(log, head);
+        let request = Request::get("/a?b=%20").header("user-agent", "\"me\"");
+        let request = request.header("x-forwarded-for", "10.9.9.9, 10.0.0.1").body(()).expect("valid");
+        let origin = Origin { address: HeaderValue::from_static("10.0.0.2"), has_tls: false, is_proxy: true };
+        let mut entry = Entry::new(log, &request, &origin);
         (entry.status, entry.sent_len_bytes) = (StatusCode::NOT_FOUND, 12);
         let line = entry.combined(SystemTime::UNIX_EPOCH + Duration::from_secs(5));
         let expect = "10.0.0.1 - - [01/Jan/1970:00:00:05 +0000] \"GET /a?b=%20 HTTP/1.1\" 404 12 \"-\" \"\\x22me\\x22\"\n";

@@ -10,26 +10,10 @@ use std::sync::atomic::Ordering;
 /// Answers a request on the port for operators.
 pub(crate) fn answer(table: &Table, request: &Request) -> Response {
     match (request.method(), request.uri().path()) {
-        (&Method::GET, "/v1/gateway") => response(
-            StatusCode::OK,
-            JSON,
-            format!(
-                "{:#}
-",
-                state(table)
-            ),
-        ),
+        (&Method::GET, "/v1/gateway") => response(StatusCode::OK, JSON, format!("{:#}\n", state(table))),
         (&Method::GET, "/metrics") => metrics(table),
-        (&Method::GET, "/health") => text_response(
-            StatusCode::OK,
-            "ok
-",
-        ),
-        _ => text_response(
-            StatusCode::NOT_FOUND,
-            "there are GET /v1/gateway, /metrics and /health
-",
-        ),
+        (&Method::GET, "/health") => text_response(StatusCode::OK, "ok\n"),
+        _ => text_response(StatusCode::NOT_FOUND, "there are GET /v1/gateway, /metrics and /health\n"),
     }
 }
 

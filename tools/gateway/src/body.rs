@@ -3,7 +3,6 @@
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use quorate_http::Lease;
 use quorate_resilience::driver::Upload;
 use quorate_types::Bytes;
 use std::pin::Pin;
@@ -26,11 +25,9 @@ pub(crate) enum Body {
 
 pub(crate) struct Streamed {
     incoming: Incoming,
-    /// The connection that the body arrives on, if it has no task of its own.
-    lease: Option<Lease<Body>>,
-    /// Runs while the next part is awaited,
+    /// The timeout for the next frame.
     idle: Option<Pin<Box<Sleep>>>,
-    /// which is now.
+    /// Whether that timeout is running.
     is_waiting: bool,
     /// See [`Body::upload`].
     upload: Option<Arc<Upload>>,
@@ -57,21 +54,13 @@ impl Body {
         if incoming.is_end_stream() {
             return Body::Whole(None);
         }
-        Body::passed(incoming, None)
-    }
-
-    /// The body of a response, which gives its connection back when it is complete.
-    pub(crate) fn leased(incoming: Incoming, lease: Lease<Body>) -> Body {
-        if incoming.is_end_stream() {
-            lease.end();
-            return Body::Whole(None);
-        }
-        Body::passed(incoming, Some(lease))
-    }
-
-    fn passed(incoming: Incoming, lease: Option<Lease<Body>>) -> Body {
-        let (idle, is_waiting, upload, left_len_bytes) = (None, false, None, None);
-        Body::Streamed(Streamed { incoming, lease, idle, is_waiting, upload, left_len_bytes })
+        Body::Streamed(Streamed {
+            incoming,
+            idle: None,
+            is_waiting: false,
+            upload: None,
+            left_len_bytes: None,
+        })
     }
 
     /// Whether the body is known to be small, so that it should be read before it is sent.
@@ -115,24 +104,12 @@ impl Body {
 }
 
 impl Streamed {
-    fn poll_incoming(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let frame = match &mut self.lease {
-            Some(lease) => lease.poll_frame(&mut self.incoming, context),
-            None => Pin::new(&mut self.incoming).poll_frame(context),
-        };
-        let is_complete = matches!(frame, Poll::Ready(None)) || self.incoming.is_end_stream();
-        if let Some(lease) = self.lease.take_if(|_| is_complete) {
-            lease.end();
-        }
-        frame.map(|frame| frame.map(|frame| frame.map_err(BodyError::Connection)))
-    }
-
     /// The next part, or an error if it does not come in time.
     fn poll_in_time(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.left_len_bytes == Some(0) {
             return Poll::Ready(None);
         }
-        let mut frame = self.poll_incoming(context);
+        let mut frame = Pin::new(&mut self.incoming).poll_frame(context).map_err(BodyError::Connection);
         if let (Some(left), Poll::Ready(Some(Ok(frame)))) = (&mut self.left_len_bytes, &mut frame)
             && let Some(data) = frame.data_mut()
         {

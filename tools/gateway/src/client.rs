@@ -4,7 +4,6 @@ use crate::headers::Origin;
 use crate::place::ConnectionSlot;
 use crate::proxy::Proxy;
 use crate::tunnel::Tunnel;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// A connection with a client.
@@ -14,6 +13,4 @@ pub(crate) struct Client {
     pub(crate) place: Arc<ConnectionSlot>,
     /// What the connection becomes if its protocol changes.
     pub(crate) tunnel: OnceLock<Tunnel>,
-    /// The response to the present request is the last one.
-    pub(crate) is_stopping: AtomicBool,
 }

@@ -1,7 +1,7 @@
 //! Headers that a route sets or removes.
 
 use crate::config::HeaderConfig;
-use crate::headers::{Known, known, put};
+use crate::headers::{Known, known};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The names, and the values of those that are set.
@@ -34,24 +34,6 @@ impl HeaderRules {
             value.iter().for_each(|value| drop(headers.insert(name, value.clone())));
         }
     }
-
-    /// Applies the rules to the head of a message, which has no empty line at its end yet.
-    pub(crate) fn rewrite(&self, head: &mut Vec<u8>) {
-        if self.0.is_empty() {
-            return;
-        }
-        let mut changed = Vec::with_capacity(head.len());
-        for (place, line) in head.split_inclusive(|byte| *byte == b'\n').enumerate() {
-            let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
-            if place == 0 || !self.0.iter().any(|(rule, _)| is_same(name, rule)) {
-                changed.extend_from_slice(line);
-            }
-        }
-        for (name, value) in &self.0 {
-            value.iter().for_each(|value| put(&mut changed, name.as_str(), value.as_bytes()));
-        }
-        *head = changed;
-    }
 }
 
 /// Whether a service can take one name for the other: many read `_` like `-`.
@@ -75,12 +57,8 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_set_and_removed_in_both_forms() {
+    fn headers_are_set_and_removed() {
         let rules = rules(&[("X-Tenant", "shop")], &["server"]).expect("valid");
-        let mut head =
-            b"HTTP/1.1 200 OK\r\nServer: a\r\nx-tenant: b\r\nX_Tenant: b\r\nx-other: c\r\n".to_vec();
-        rules.rewrite(&mut head);
-        assert_eq!(String::from_utf8_lossy(&head), "HTTP/1.1 200 OK\r\nx-other: c\r\nx-tenant: shop\r\n");
         let mut headers = HeaderMap::new();
         for name in ["server", "x-tenant", "x_tenant"] {
             headers.insert(name, "a".parse().expect("valid"));

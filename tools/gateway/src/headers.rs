@@ -1,7 +1,6 @@
 //! Headers that a proxy removes, adds and reads (RFC 9110, section 7.6).
 //!
-//! **Invariant.** This module alone decides what happens to a header. The requests that a library reads and the simple
-//! ones that are copied from buffer to buffer have the same rules: otherwise, clients could choose the weaker ones.
+//! **Invariant.** This module alone decides what happens to a header, for all versions of HTTP.
 
 use crate::body::Body;
 use http::header::{
@@ -54,7 +53,6 @@ pub(crate) enum Known {
     ContentLength,
     ContentType,
     Cookie,
-    Expect,
     /// Anything else that says who the client is: see [`is_claim`].
     Claim,
     ForwardedFor,
@@ -67,9 +65,6 @@ pub(crate) enum Known {
     RetryAfter,
     Timeout,
 }
-
-/// The length of the longest name of a known header.
-const LONGEST: usize = "proxy-authorization".len();
 
 /// Which of the known headers a message has. Most have few of them, and looking through all names once costs less than
 /// looking for each one.
@@ -88,13 +83,6 @@ impl Present {
     pub(crate) fn has(self, header: Known) -> bool {
         self.0 & header.bit() != 0
     }
-
-    /// Returns whether the header is new.
-    pub(crate) fn insert(&mut self, header: Known) -> bool {
-        let is_new = !self.has(header);
-        self.0 |= header.bit();
-        is_new
-    }
 }
 
 impl Known {
@@ -108,20 +96,14 @@ impl Known {
     }
 
     /// Whether it says who the client is, or how it is connected. Only proxies know that.
-    pub(crate) fn is_claim(self) -> bool {
+    fn is_claim(self) -> bool {
         matches!(self, Known::Claim | Known::ForwardedFor | Known::ForwardedHost | Known::ForwardedProto)
     }
 }
 
 /// The name may have capital letters.
 pub(crate) fn known(name: &str) -> Option<Known> {
-    let mut lowercase = [0; LONGEST];
-    let Some(lowercase) = lowercase.get_mut(..name.len()) else {
-        return is_claim(name.as_bytes()).then_some(Known::Claim);
-    };
-    lowercase.copy_from_slice(name.as_bytes());
-    lowercase.make_ascii_lowercase();
-    known_lowercase(lowercase)
+    known_lowercase(name.to_ascii_lowercase().as_bytes())
 }
 
 fn known_lowercase(name: &[u8]) -> Option<Known> {
@@ -138,7 +120,6 @@ fn known_lowercase(name: &[u8]) -> Option<Known> {
         b"content-length" => Known::ContentLength,
         b"content-type" => Known::ContentType,
         b"cookie" => Known::Cookie,
-        b"expect" => Known::Expect,
         b"host" => Known::Host,
         b"retry-after" => Known::RetryAfter,
         b"x-forwarded-host" => Known::ForwardedHost,
@@ -181,7 +162,7 @@ pub(crate) struct Origin {
 impl Origin {
     /// Tells the upstream what the gateway knows. `present` are the claims of a proxy before it, which stay, and
     /// `earlier` the addresses that this one has named.
-    pub(crate) fn introduce(
+    fn introduce(
         &self,
         host: &[u8],
         present: Present,
@@ -220,7 +201,7 @@ impl Origin {
 }
 
 /// The address in `X-Forwarded-For` that the last proxy added. Clients can choose the ones before it.
-pub(crate) fn last_address(addresses: &[u8]) -> Option<&[u8]> {
+fn last_address(addresses: &[u8]) -> Option<&[u8]> {
     let last = addresses.rsplit(|byte| *byte == b',').next()?.trim_ascii();
     str::from_utf8(last).ok()?.parse::<IpAddr>().ok().map(|_| last)
 }
@@ -243,7 +224,7 @@ pub(crate) fn has_host<B>(request: &Request<B>) -> bool {
 
 /// How the end of a body is found, as `Transfer-Encoding` says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Coding {
+enum Coding {
     Chunked,
     /// As without this header.
     Identity,
@@ -251,7 +232,7 @@ pub(crate) enum Coding {
 
 impl Coding {
     /// `None` if the gateway does not know it.
-    pub(crate) fn parse(value: &[u8]) -> Option<Coding> {
+    fn parse(value: &[u8]) -> Option<Coding> {
         match () {
             () if value.eq_ignore_ascii_case(b"chunked") => Some(Coding::Chunked),
             () if value.eq_ignore_ascii_case(b"identity") => Some(Coding::Identity),
@@ -280,7 +261,7 @@ pub(crate) fn end(response: &mut Response<Body>) -> bool {
 }
 
 /// The value of `Content-Length`. `None` if it is invalid.
-pub(crate) fn content_length(value: &[u8]) -> Option<u64> {
+fn content_length(value: &[u8]) -> Option<u64> {
     let text = str::from_utf8(value).ok().filter(|text| text.bytes().all(|it| it.is_ascii_digit()));
     text?.parse().ok()
 }
@@ -340,14 +321,6 @@ pub(crate) fn forward<B>(request: &mut Request<B>, present: Present, client: &Or
             headers.insert(COOKIE, joined);
         }
     }
-}
-
-/// Writes a header.
-pub(crate) fn put(out: &mut Vec<u8>, name: &str, value: &[u8]) {
-    out.extend_from_slice(name.as_bytes());
-    out.extend_from_slice(b": ");
-    out.extend_from_slice(value);
-    out.extend_from_slice(b"\r\n");
 }
 
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {

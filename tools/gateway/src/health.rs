@@ -5,7 +5,7 @@ use crate::proxy::Proxy;
 use crate::upstream::Upstream;
 use http::{Request, header};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,7 +21,6 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
     while let Some(table) = proxy.upgrade().map(|proxy| proxy.table()) {
         let mut checks = JoinSet::new();
         for (name, upstream) in &table.upstreams {
-            upstream.close_unused();
             let path = table.health.get(name);
             let hosts = upstream.caller.upstream().hosts();
             for host in hosts {
@@ -58,10 +57,10 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
     }
 }
 
-async fn is_well(upstream: &Upstream, host: &Arc<str>, path: &str) -> bool {
-    let request = Request::get(path).header(header::HOST, &**host).body(Body::Whole(None));
+async fn is_well(upstream: &Upstream, host: &str, path: &str) -> bool {
+    let request = Request::get(path).header(header::HOST, host).body(Body::Whole(None));
     let Ok(request) = request else { return false };
-    let response = timeout(TIMEOUT, upstream.request(host.clone(), Box::new(request))).await;
+    let response = timeout(TIMEOUT, upstream.request(host, request)).await;
     response.is_ok_and(|response| {
         response.is_ok_and(|response| response.status().is_success() || response.status().is_redirection())
     })

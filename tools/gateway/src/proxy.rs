@@ -9,7 +9,7 @@ use crate::tunnel::Tunnel;
 use arc_swap::ArcSwap;
 use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, UPGRADE};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
-use quorate_http::RequestError;
+use quorate_http::HttpError;
 use quorate_resilience::driver::{Options, Repeat, Unanswered};
 use quorate_resilience::{Outcome, Refusal};
 use std::sync::Arc;
@@ -44,11 +44,6 @@ impl Proxy {
     /// The route for a request.
     pub(crate) fn route<B>(&self, request: &Request<B>) -> Option<Arc<Route>> {
         self.table.load().route(request).cloned()
-    }
-
-    /// The route for a path and a host.
-    pub(crate) fn find<'a>(&self, path: &str, host: impl FnOnce() -> &'a str) -> Option<Arc<Route>> {
-        self.table.load().find(path, host).cloned()
     }
 
     /// Where to log requests, if they are logged.
@@ -111,7 +106,7 @@ impl Proxy {
             if !is_upload {
                 headers::set_time_left(request.headers_mut(), attempt.time_left, is_grpc);
             }
-            let response = route.upstream.request(attempt.host, request);
+            let response = route.upstream.request(&attempt.host, *request);
             async move {
                 let mut response = response.await;
                 let outcome = receive(&mut response);
@@ -153,9 +148,11 @@ fn options(request: &Request<Body>, present: Present, route: &Route) -> Options 
 }
 
 /// Removes what belongs to the connection to the upstream. Returns what the response says about the upstream.
-fn receive(response: &mut Result<Response<Body>, RequestError>) -> Outcome {
+fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
     match response {
         Ok(response) => {
+            // With the version of an HTTP/1.0 upstream, the client would get no chunks, and miss a truncated body.
+            *response.version_mut() = Version::HTTP_11;
             let present = Present::of(response.headers());
             if present.has(Known::TransferEncoding) && !headers::end(response) {
                 let text = "the service sent an invalid response";
@@ -172,8 +169,8 @@ fn receive(response: &mut Result<Response<Body>, RequestError>) -> Outcome {
             }
             outcome
         }
-        Err(RequestError::Connect(_)) => Outcome::Unreached,
-        Err(RequestError::Http(_)) => Outcome::Failed,
+        Err(HttpError::Unreached(_)) => Outcome::Unreached,
+        Err(HttpError::Lost(_) | HttpError::NotHttp) => Outcome::Failed,
     }
 }
 
@@ -181,10 +178,10 @@ fn receive(response: &mut Result<Response<Body>, RequestError>) -> Outcome {
 ///
 /// # Errors
 /// If there is none.
-pub(crate) fn explain<T, E: std::fmt::Debug>(
+fn explain(
     route: &Route,
-    answer: Result<Result<T, E>, Unanswered>,
-) -> Result<T, Explanation> {
+    answer: Result<Result<Response<Body>, HttpError>, Unanswered>,
+) -> Result<Response<Body>, Explanation> {
     let unanswered = match answer {
         Ok(Ok(answer)) => return Ok(answer),
         Ok(Err(error)) => {

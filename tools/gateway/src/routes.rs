@@ -160,17 +160,13 @@ impl Table {
         Ok(Table { upstreams, health, store, routes, access_log, tunnel_timeout })
     }
 
+    /// Finds the most specific route for a request.
     pub(crate) fn route<B>(&self, request: &Request<B>) -> Option<&Arc<Route>> {
-        self.find(request.uri().path(), || host(request))
-    }
-
-    /// Finds the route for a path. `host` is only needed if a route has one.
-    pub(crate) fn find<'a>(&self, path: &str, host: impl FnOnce() -> &'a str) -> Option<&Arc<Route>> {
         // Routes with a host are the first ones.
         let needs_host = self.routes.first().is_some_and(|route| route.config.host.is_some());
-        let host = if needs_host { without_port(host()) } else { "" };
+        let host = if needs_host { without_port(host(request)) } else { "" };
         let host = host.strip_suffix('.').unwrap_or(host);
-        let path = plain(path)?;
+        let path = plain(request.uri().path())?;
         self.routes.iter().find(|route| {
             let name = route.config.host.as_ref();
             name.is_none_or(|name| name.eq_ignore_ascii_case(host)) && is_below(&path, &route.prefix)

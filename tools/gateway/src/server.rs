@@ -7,9 +7,8 @@ use crate::config::{Config, ConfigError, TlsConfig};
 use crate::guards;
 use crate::headers::Origin;
 use crate::health;
-use crate::place::{ConnectionSlot, Places, Taken};
+use crate::place::{Places, Taken};
 use crate::proxy::Proxy;
-use crate::simple;
 use http::{HeaderValue, Request};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -17,15 +16,14 @@ use hyper::rt::{Sleep, Timer};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use quorate_http::{IDLE_TIMEOUT, JoinedStream, accept, serve as serve_pages, stopped};
+use quorate_http::{IDLE_TIMEOUT, accept, serve as serve_pages, stopped};
 use quorate_resilience::driver::{Deadline, Timers};
 use quorate_tls::{Acceptor, HTTP, Identity, TlsError, TlsOptions};
 use std::convert::Infallible;
-use std::future::{poll_fn, ready};
+use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -144,9 +142,9 @@ impl Gateway {
             let address = HeaderValue::try_from(address.ip().to_canonical().to_string());
             let address = address.expect("addresses are ASCII");
             let origin = Origin { address, has_tls: tls.is_some(), is_proxy: is_behind_proxy };
-            let (tunnel, is_stopping) = (OnceLock::new(), AtomicBool::new(false));
             let place = places.place();
-            let client = Client { proxy: proxy.clone(), origin, place: place.clone(), tunnel, is_stopping };
+            let client =
+                Client { proxy: proxy.clone(), origin, place: place.clone(), tunnel: OnceLock::new() };
             places.serve(place, serve(socket, client, tls.clone(), stop.clone()))
         };
         let clients = accept(listener, stop.clone(), serve);
@@ -170,45 +168,6 @@ async fn converse<S>(stream: S, client: Client, mut stop: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let special = async {
-        let mut simple = pin!(simple::serve(stream, &client));
-        tokio::select! {
-            biased;
-            special = simple.as_mut() => return special,
-            is_stopping = ending(&client.place, &mut stop) => if !is_stopping {
-                return None;
-            },
-        }
-        client.is_stopping.store(true, Ordering::Relaxed);
-        simple.await
-    };
-    if let Some((stream, read)) = special.await {
-        // Boxed, because most connections do not need it.
-        Box::pin(converse_with_library(JoinedStream::with_read(stream, read), client, stop)).await;
-    }
-}
-
-/// Waits until the connection should be closed. Returns whether the gateway stops. Otherwise, the connection is idle.
-async fn ending(place: &ConnectionSlot, stop: &mut watch::Receiver<bool>) -> bool {
-    let is_changed = stop.clone();
-    let (mut idle, mut stopped) = (pin!(place.idle()), pin!(stopped(stop)));
-    let mut is_watched = false;
-    poll_fn(|context| {
-        // Once polled, it wakes this task, so it need not be polled each time.
-        let may_stop = !is_watched || is_changed.has_changed().unwrap_or(true);
-        is_watched = true;
-        if may_stop && stopped.as_mut().poll(context).is_ready() {
-            return Poll::Ready(true);
-        }
-        idle.as_mut().poll(context).map(|()| false)
-    })
-    .await
-}
-
-async fn converse_with_library<S>(stream: JoinedStream<S>, client: Client, mut stop: watch::Receiver<bool>)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
     let client = Arc::new(client);
     let sender = client.clone();
     let service = service_fn(move |request: Request<Incoming>| {
@@ -225,7 +184,8 @@ where
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(HeadTimer::default()).header_read_timeout(IDLE_TIMEOUT);
+    // Most messages are short, and copying them into one buffer costs less than `writev`.
+    builder.http1().writev(false).timer(HeadTimer::default()).header_read_timeout(IDLE_TIMEOUT);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -233,10 +193,16 @@ where
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let ending = async {
+        tokio::select! {
+            () = stopped(&mut stop) => {}
+            () = client.place.idle() => {}
+        }
+    };
     let ended = tokio::select! {
         biased;
         ended = connection.as_mut() => ended,
-        _ = ending(&client.place, &mut stop) => {
+        () = ending => {
             // Clients with HTTP/2 get a GOAWAY, and the responses to all requests before it.
             connection.as_mut().graceful_shutdown();
             tokio::select! {
@@ -295,7 +261,6 @@ mod tests {
     use hyper::client::conn::{http1, http2};
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use quorate_types::Bytes;
-    use std::sync::atomic::AtomicBool;
     use std::sync::{Arc, OnceLock};
     use std::time::Duration;
     use tokio::io::{DuplexStream, duplex};
@@ -310,8 +275,7 @@ mod tests {
         let place = Arc::new(ConnectionSlot::new(Arc::new(Semaphore::new(1))));
         let address = HeaderValue::from_static("10.0.0.1");
         let origin = Origin { address, has_tls: false, is_proxy: false };
-        let (tunnel, is_stopping) = (OnceLock::new(), AtomicBool::new(false));
-        let client = Client { proxy: Arc::new(proxy), origin, place, tunnel, is_stopping };
+        let client = Client { proxy: Arc::new(proxy), origin, place, tunnel: OnceLock::new() };
         let (near, far) = duplex(1 << 16);
         let served = async move {
             let (_running, stop) = watch::channel(false);

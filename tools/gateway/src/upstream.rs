@@ -2,16 +2,13 @@
 
 use crate::body::Body;
 use crate::config::{ClientTlsConfig, ConfigError, UpstreamConfig};
-use crate::direct::Direct;
-use crate::shared::Shared;
 use http::uri::{PathAndQuery, Scheme};
 use http::{Method, Request, Response, Uri, Version};
-use quorate_http::{Dial, Pool, RequestError};
+use quorate_http::{HttpError, Pool};
 use quorate_resilience::Operation;
 use quorate_resilience::driver::Caller;
 use quorate_types::Histogram;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,17 +19,11 @@ const LATENCY_BOUNDS: usize = 14;
 pub(crate) struct Upstream {
     pub(crate) caller: Caller,
     pub(crate) config: UpstreamConfig,
-    connections: Connections,
+    pool: Pool<Body>,
     /// From the request to the head of the response, with all attempts.
     pub(crate) latency: Histogram,
     /// For [`Upstream::operation`]. Nobody else knows which paths are counted together.
     hashes: RandomState,
-}
-
-enum Connections {
-    /// For all requests, and for simple ones.
-    Http1(Pool<Body>, Direct),
-    Http2(Shared<Body>, Scheme),
 }
 
 impl Upstream {
@@ -48,24 +39,15 @@ impl Upstream {
             |old: &&Arc<Upstream>| (old.config.http2, &old.config.tls) == (new.http2, &new.tls);
         if let Some(old) = old.filter(has_same_connections) {
             old.caller.upstream().set(new.policy.clone(), &hosts).map_err(harmful)?;
-            if let Connections::Http2(shared, _) = &old.connections {
-                shared.retain(&hosts);
-            }
             return Ok(old.clone());
         }
         let tls = new.tls.as_ref().map(ClientTlsConfig::options);
         let invalid = |source| ConfigError::Tls { upstream: name.to_owned(), source: Box::new(source) };
-        let dial = Dial::new(tls.as_ref(), new.http2, CONNECT_TIMEOUT).map_err(invalid)?;
-        let connections = if new.http2 {
-            let scheme = if new.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
-            Connections::Http2(Shared::new(dial), scheme)
-        } else {
-            Connections::Http1(Pool::new(dial.clone()), Direct::new(dial))
-        };
+        let pool = Pool::new(tls.as_ref(), new.http2, CONNECT_TIMEOUT).map_err(invalid)?;
         Ok(Arc::new(Upstream {
             caller: Caller::new(new.policy.clone(), &hosts, seed()).map_err(harmful)?,
             config: new.clone(),
-            connections,
+            pool,
             latency: Histogram::new(Duration::from_millis(1), LATENCY_BOUNDS),
             hashes: RandomState::new(),
         }))
@@ -82,53 +64,22 @@ impl Upstream {
         Operation(hasher.finish())
     }
 
-    /// Sends a request to one of the hosts. Boxed, because the future is large, and its callers move it.
+    /// Sends a request to one of the hosts.
     ///
     /// # Errors
     /// If there is no response.
     pub(crate) fn request(
         &self,
-        host: Arc<str>,
-        mut request: Box<Request<Body>>,
-    ) -> Pin<Box<dyn Future<Output = Result<Response<Body>, RequestError>> + Send + '_>> {
-        let path =
-            |uri: &Uri| uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-        match &self.connections {
-            Connections::Http1(pool, _) => {
-                // In HTTP/1.1, the host is only in its header.
-                if request.uri().authority().is_some() {
-                    *request.uri_mut() = Uri::from(path(request.uri()));
-                }
-                *request.version_mut() = Version::HTTP_11;
-                Box::pin(async move {
-                    let (response, lease) = pool.request(host, request).await?;
-                    Ok(response.map(|body| Body::leased(body, lease)))
-                })
-            }
-            Connections::Http2(shared, scheme) => {
-                let uri = Uri::builder().scheme(scheme.clone()).authority(&*host);
-                let uri = uri.path_and_query(path(request.uri())).build();
-                *request.uri_mut() = uri.expect("hosts and paths were checked");
-                *request.version_mut() = Version::HTTP_2;
-                Box::pin(async { Ok(shared.request(host, *request).await?.map(Body::streamed)) })
-            }
-        }
-    }
-
-    /// For simple requests, if the hosts speak HTTP/1.1.
-    pub(crate) fn direct(&self) -> Option<&Direct> {
-        match &self.connections {
-            Connections::Http1(_, direct) => Some(direct),
-            Connections::Http2(..) => None,
-        }
-    }
-
-    /// Closes connections that nobody has used for a while.
-    pub(crate) fn close_unused(&self) {
-        if let Connections::Http1(pool, direct) = &self.connections {
-            pool.close_unused();
-            direct.close_unused();
-        }
+        host: &str,
+        mut request: Request<Body>,
+    ) -> impl Future<Output = Result<Response<Body>, HttpError>> + use<> {
+        let scheme = if self.config.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
+        let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+        let uri = Uri::builder().scheme(scheme).authority(host).path_and_query(path).build();
+        *request.uri_mut() = uri.expect("hosts and paths were checked");
+        *request.version_mut() = if self.config.http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+        let response = self.pool.request(request);
+        async { Ok(response.await?.map(Body::streamed)) }
     }
 }
 

@@ -405,7 +405,7 @@ async fn a_response_without_a_length_shows_whether_it_is_complete() {
     }
 }
 
-/// Both ways through the gateway: that for simple requests, and the library, which `TE` needs.
+/// A hop-by-hop header such as `TE` changes none of the rules.
 #[tokio::test]
 async fn every_request_is_read_by_the_same_rules() {
     let (clients, ..) = start(&config(&format!("hosts = [\"{}\"]", echo().await))).await;
@@ -465,7 +465,6 @@ async fn a_route_can_be_closed_and_opened_again_and_changes_headers() {
     let refused = send(clients, "GET /a", "").await;
     assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("retry-after: 30"), "{refused}");
     control.reload(&config(100)).expect("valid");
-    // The second one is not simple.
     for head in ["GET /a?b", "GET /a?b HTTP/1.1\r\nte: trailers\r\nx-rest:"] {
         let response = send(clients, head, "").await;
         assert!(
@@ -487,4 +486,51 @@ async fn a_route_can_be_closed_and_opened_again_and_changes_headers() {
     let log = tokio::time::timeout(Duration::from_secs(30), written).await.expect("three lines");
     let count = |request: &str| log.matches(request).count();
     assert_eq!((count("\"GET /a HTTP/1.1\" 503 "), count("\"GET /a?b HTTP/1.1\" 200 ")), (1, 2), "{log}");
+}
+
+#[tokio::test]
+async fn a_post_that_a_reused_connection_loses_is_not_sent_again() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let policy = "policy.retry = { budget_percent = 100, pause_ms = 1 }";
+    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]\n{policy}"))).await;
+    let server = tokio::spawn(async move {
+        let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+        head(&mut socket).await;
+        socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.expect("open");
+        assert!(head(&mut socket).await.starts_with("POST /a "));
+        drop(socket);
+        // A repeated request would succeed.
+        answer(listener.accept().await.expect("open").0).await;
+    });
+    assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 200"));
+    let response = send(clients, "POST /a", "").await;
+    assert!(response.starts_with("HTTP/1.1 502") && !server.is_finished(), "{response}");
+}
+
+#[tokio::test]
+async fn a_message_with_an_unclear_end_is_not_passed_on() {
+    let (clients, ..) = start(&config(&format!("hosts = [\"{}\"]", echo().await))).await;
+    for header in
+        ["content-length: 5", "content-length: +0", "transfer-encoding: identity", "a : b", " folded: x"]
+    {
+        let response = send(clients, &format!("POST /a HTTP/1.1\r\n{header}\r\nx-rest:"), "").await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{header}: {response}");
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
+    for headers in ["content-length: 1\r\ncontent-length: 2", "content-length: +2", "transfer-encoding: gzip"]
+    {
+        let server = async {
+            let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+            head(&mut socket).await;
+            socket
+                .write_all(format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\nhi").as_bytes())
+                .await
+                .expect("open");
+        };
+        let ((), response) = tokio::join!(server, send(clients, "POST /a", ""));
+        assert!(response.starts_with("HTTP/1.1 502"), "{headers}: {response}");
+    }
 }

@@ -13,7 +13,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_command::failure::Failure;
-use quorate_http::JoinedStream;
 use quorate_tls::Listener;
 use quorate_types::{Bytes, Lock};
 use serde_json::{Value, json};
@@ -133,7 +132,7 @@ async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
                 connections.spawn(async move {
                     let service = service_fn(|request| answer(&state, request));
                     // The other side may close the connection at any time.
-                    let _ = http1::Builder::new().serve_connection(TokioIo::new(JoinedStream::new(socket)), service).await;
+                    let _ = http1::Builder::new().writev(false).serve_connection(TokioIo::new(socket), service).await;
                 });
             }
             Some(_) = connections.join_next() => {}
