@@ -50,13 +50,14 @@ const PURE: [&str; 13] = [
     "tools/sim/src/protocols",
 ];
 /// The libraries that pure crates may use.
-const PURE_LIBRARIES: [&str; 15] = [
+const PURE_LIBRARIES: [&str; 16] = [
     "bytes",
     "crc",
     "xxhash-rust",
     "crc32c",
     "imbl",
     "indexmap",
+    "slab",
     "rustc-hash",
     "rustc_apfloat",
     "serde",

@@ -5,6 +5,7 @@
 //! **Invariant:** a slot is reused only after its entry was removed. Before that, all references to the entry must be
 //! removed.
 
+use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
 
 /// A position in a [`Slab`]. Each kind of entry has its own type.
@@ -42,60 +43,46 @@ macro_rules! slot {
 }
 pub(super) use slot;
 
-/// Entries, found by their slots.
+/// A [`slab::Slab`] with typed slots of four bytes. It reuses the slot that was freed last, so it is deterministic.
 #[derive(Debug)]
-pub(super) struct Slab<S, T> {
-    entries: Vec<Option<T>>,
-    free: Vec<S>,
+pub(super) struct Slab<S, T>(slab::Slab<T>, PhantomData<S>);
+
+fn slot_at<S: Slot>(key: usize) -> S {
+    S::from_position(u32::try_from(key).expect("fewer than 2^32 entries: all kinds are limited"))
 }
 
 impl<S: Slot, T> Slab<S, T> {
     pub(super) fn new() -> Self {
-        Slab { entries: Vec::new(), free: Vec::new() }
+        Slab(slab::Slab::new(), PhantomData)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.entries.len() - self.free.len()
+        self.0.len()
     }
 
     pub(super) fn insert(&mut self, entry: T) -> S {
-        if let Some(slot) = self.free.pop() {
-            self.entries[slot.position() as usize] = Some(entry);
-            return slot;
-        }
-        let position =
-            u32::try_from(self.entries.len()).expect("fewer than 2^32 entries: all kinds are limited");
-        self.entries.push(Some(entry));
-        S::from_position(position)
+        slot_at(self.0.insert(entry))
     }
 
     pub(super) fn remove(&mut self, slot: S) -> T {
-        let entry =
-            self.entries[slot.position() as usize].take().expect("a slot refers to an existing entry");
-        self.free.push(slot);
-        entry
-    }
-
-    pub(super) fn get(&self, slot: S) -> Option<&T> {
-        self.entries.get(slot.position() as usize)?.as_ref()
+        self.0.remove(slot.position() as usize)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (S, &T)> {
-        let numbered = (0..).map(S::from_position).zip(&self.entries);
-        numbered.filter_map(|(slot, entry)| Some((slot, entry.as_ref()?)))
+        self.0.iter().map(|(key, entry)| (slot_at(key), entry))
     }
 }
 
 impl<S: Slot, T> Index<S> for Slab<S, T> {
     type Output = T;
     fn index(&self, slot: S) -> &T {
-        self.get(slot).expect("a slot refers to an existing entry")
+        &self.0[slot.position() as usize]
     }
 }
 
 impl<S: Slot, T> IndexMut<S> for Slab<S, T> {
     fn index_mut(&mut self, slot: S) -> &mut T {
-        self.entries[slot.position() as usize].as_mut().expect("a slot refers to an existing entry")
+        &mut self.0[slot.position() as usize]
     }
 }
 
