@@ -7,7 +7,6 @@
 
 mod declaration;
 mod effects;
-mod json_path;
 mod provider;
 mod run;
 mod syntax;

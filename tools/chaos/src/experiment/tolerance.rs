@@ -1,8 +1,8 @@
 //! Whether the output of a probe is as expected.
 
-use super::json_path;
 use regex_lite::Regex;
 use serde_json::Value;
+use serde_json_path::JsonPath;
 
 /// Compares the output of a probe with its tolerance.
 ///
@@ -32,7 +32,7 @@ pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
                     _ => Err("a range needs two numbers".to_owned()),
                 },
                 Some("jsonpath") => {
-                    let found = json_path::select(&target, text("path").ok_or("a jsonpath needs a `path`")?)?;
+                    let found = select(&target, text("path").ok_or("a jsonpath needs a `path`")?)?;
                     let has_count = match rule.get("count").and_then(Value::as_u64) {
                         Some(count) => found.len() as u64 == count,
                         None => !found.is_empty(),
@@ -50,6 +50,13 @@ pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
         Value::Number(_) => Ok(status.unwrap_or(output) == tolerance),
         scalar => Ok(output == scalar),
     }
+}
+
+/// The values at a JSONPath (RFC 9535).
+fn select<'a>(root: &'a Value, path: &str) -> Result<Vec<&'a Value>, String> {
+    let parsed =
+        JsonPath::parse(path.trim()).map_err(|error| format!("the path `{path}` is invalid: {error}"))?;
+    Ok(parsed.query(root).all())
 }
 
 /// The part of the output that a rule is about. Text that is JSON is read.
@@ -95,5 +102,23 @@ mod tests {
         check(json!({ "type": "jsonpath", "path": "$.items[*].id", "count": 3 }), &http, false);
         assert!(holds(&json!({ "type": "probe" }), &http).is_err());
         assert!(holds(&json!({ "type": "regex", "pattern": "(" }), &http).is_err());
+    }
+
+    #[test]
+    fn paths_select_values() {
+        let root = json!({ "a": [{ "id": 1 }, { "id": 2, "b": { "id": 3 } }], "x y": 4 });
+        let check =
+            |path, expect| assert_eq!(json!(super::select(&root, path).expect("valid")), expect, "{path}");
+        check("$.a[0].id", json!([1]));
+        check("$.a[-1].b", json!([{ "id": 3 }]));
+        check("$.a[*].id", json!([1, 2]));
+        check("$['x y']", json!([4]));
+        check("$..id", json!([1, 2, 3]));
+        check("$.none.id", json!([]));
+        check("$.a[?(@.b)].id", json!([2]));
+        check("$.a[0:1].id", json!([1]));
+        for path in ["a", "$.", "$.a[0"] {
+            assert!(super::select(&root, path).is_err(), "{path}");
+        }
     }
 }
