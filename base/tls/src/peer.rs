@@ -4,10 +4,12 @@
 //! Name ::= SEQUENCE OF SET OF SEQUENCE { OBJECT IDENTIFIER, some string }
 //! ```
 //!
-//! Source: RFC 5280 §4.1.2.4; X.690 for the encoding. Of several common names the last one counts, as in Go.
+//! Source: RFC 5280 §4.1.2.4. Of several common names the last one counts, as in Go.
 
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
+use yasna::tags::{TAG_IA5STRING, TAG_PRINTABLESTRING, TAG_TELETEXSTRING, TAG_UTF8STRING};
+use yasna::{BERReader, Tag};
 
 /// The names in a certificate, which must have been verified before.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -20,13 +22,9 @@ pub struct PeerCertificate {
     pub uris: Vec<String>,
 }
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-/// `id-at-commonName`, 2.5.4.3.
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-/// UTF8String, PrintableString, TeletexString and IA5String.
-const STRINGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
+/// `id-at-commonName`.
+const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+const STRINGS: [Tag; 4] = [TAG_UTF8STRING, TAG_PRINTABLESTRING, TAG_TELETEXSTRING, TAG_IA5STRING];
 
 impl PeerCertificate {
     pub(crate) fn read(certificate: &CertificateDer<'_>) -> Self {
@@ -39,39 +37,22 @@ impl PeerCertificate {
     }
 }
 
-/// The last common name in the content of a subject.
+/// The last common name in the content of a subject, up to the first invalid attribute.
 fn common_name(subject: &[u8]) -> Option<String> {
     let mut found = None;
-    let mut sets = subject;
-    while let Some((SET, mut attributes)) = take(&mut sets) {
-        while let Some((SEQUENCE, mut attribute)) = take(&mut attributes) {
-            let is_common_name = take(&mut attribute) == Some((OBJECT_IDENTIFIER, COMMON_NAME));
-            if let Some((tag, text)) = take(&mut attribute).filter(|_| is_common_name)
-                && STRINGS.contains(&tag)
-            {
-                found = String::from_utf8(text.to_vec()).ok();
+    let mut read_attribute = |attribute: BERReader<'_, '_>| {
+        attribute.read_sequence(|fields| {
+            let (kind, value) = (fields.next().read_oid()?, fields.next().read_tagged_der()?);
+            if *kind.components() == COMMON_NAME && STRINGS.contains(&value.tag()) {
+                found = String::from_utf8(value.value().to_vec()).ok();
             }
-        }
-    }
-    found
-}
-
-/// Takes one element off the front: its tag and its content. `None` at the end, or if it is cut or longer than a name
-/// can be.
-fn take<'a>(rest: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
-    let (tag, after) = rest.split_first()?;
-    let (first, after) = after.split_first()?;
-    let (len_bytes, after) = match first {
-        0..=0x7f => (usize::from(*first), after),
-        0x81 => after.split_first().map(|(len, after)| (usize::from(*len), after))?,
-        0x82 => {
-            after.split_first_chunk().map(|(len, after)| (usize::from(u16::from_be_bytes(*len)), after))?
-        }
-        _ => return None,
+            Ok(())
+        })
     };
-    let (content, after) = after.split_at_checked(len_bytes)?;
-    *rest = after;
-    Some((*tag, content))
+    let name = yasna::construct_der(|name| name.write_sequence(|sets| sets.next().write_der(subject)));
+    // BER, because some authorities do not sort their sets.
+    let _ = yasna::parse_ber(&name, |name| name.read_sequence_of(|set| set.read_set_of(&mut read_attribute)));
+    found
 }
 
 #[cfg(test)]
