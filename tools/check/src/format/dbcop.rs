@@ -111,7 +111,7 @@ pub fn json(bytes: &[u8], words: &mut Words) -> Result<Vec<Transaction>, ScanErr
     let mut transactions = Vec::new();
     scanner.skip_blank()?;
     if scanner.peek()? == b'{' {
-        scanner.each(b'}', |scanner| match scanner.key()?.as_str() {
+        scanner.each(b'}', |scanner| match &*scanner.key()? {
             "data" | "sessions" => json_sessions(scanner, bytes, &mut transactions),
             _ => scanner.skip(),
         })?;

@@ -452,7 +452,7 @@ fn unescape(text: &str) -> Result<String, usize> {
 
 /// Decodes what follows `\u`: four digits, or eight with another `\u` between them for a surrogate pair. Also returns
 /// the length.
-pub fn unicode_escape(text: &str) -> Option<(char, usize)> {
+fn unicode_escape(text: &str) -> Option<(char, usize)> {
     let code = |text: &str| {
         let digits = text.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
         u32::from_str_radix(digits, 16).ok()

@@ -242,7 +242,7 @@ fn json_map<'a, 'w>(
 
 fn json_fields(scanner: &mut json::Scanner<'_, '_>, entry: &mut Entry) -> Result<(), ScanError> {
     scanner.each(b'}', |scanner| {
-        let field = Field::of(scanner.key()?.as_str().trim_start_matches(':').as_bytes());
+        let field = Field::of(scanner.key()?.trim_start_matches(':').as_bytes());
         match field {
             Some(field) => entry.set(field, scanner.value()?),
             None => scanner.skip()?,

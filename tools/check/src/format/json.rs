@@ -4,15 +4,20 @@
 //! colon (`":r"`), others as an object with one key: `{"$set": […]}`, `{"$map": [[k, v], …]}`, `{"$text": ":not a
 //! keyword"}` and `{"$edn": "1/3"}`.
 //!
+//! `serde_json` reads strings, numbers and literals. This module reads the brackets and commas around them, because it
+//! must stop at the end of a window of the file, and keep the exact text of numbers.
+//!
 //! **Invariant:** as in [`super::edn`].
 //!
 //! Source: RFC 8259. Trailing commas are accepted, and commas between the maps of a file are optional.
 
 use super::MAX_DEPTH;
 use super::bad_input::{Reason, ScanError};
-use super::edn::unicode_escape;
 use super::words::Words;
 use crate::history::Value;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::borrow::Cow;
 
 /// A position in JSON text.
 pub struct Scanner<'a, 'w> {
@@ -97,9 +102,9 @@ impl<'a, 'w> Scanner<'a, 'w> {
             b'0'..=b'9' | b'-' => self.number(),
             b'"' => {
                 let text = self.string()?;
-                Ok(match text.as_str().strip_prefix(':') {
+                Ok(match text.strip_prefix(':') {
                     Some(word) => Value::Keyword(self.words.share(word)),
-                    None => Value::Text(self.words.share(text.as_str())),
+                    None => Value::Text(self.words.share(&text)),
                 })
             }
             b'[' => {
@@ -111,7 +116,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
                 Ok(Value::List(values.into()))
             }
             b'{' => self.object(),
-            _ => self.literal(),
+            _ => Ok(self.scalar::<Option<bool>>("a value")?.map_or(Value::Nil, Value::Bool)),
         }
     }
 
@@ -145,7 +150,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
     ///
     /// # Errors
     /// If there is none.
-    pub fn key(&mut self) -> Result<Text<'a>, ScanError> {
+    pub fn key(&mut self) -> Result<Cow<'a, str>, ScanError> {
         if self.peek()? != b'"' {
             return Err(self.unexpected(self.at, "a key in quotes"));
         }
@@ -164,7 +169,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
         self.each(b'}', |scanner| {
             let key = scanner.key()?;
             let value = scanner.value()?;
-            pairs.push((Value::Text(scanner.words.share(key.as_str())), value));
+            pairs.push((Value::Text(scanner.words.share(&key)), value));
             Ok(())
         })?;
         if let [(Value::Text(key), _)] = &pairs[..]
@@ -179,64 +184,39 @@ impl<'a, 'w> Scanner<'a, 'w> {
         Ok(Value::map(pairs))
     }
 
-    fn literal(&mut self) -> Result<Value, ScanError> {
-        let start = self.at;
-        match self.word()? {
-            b"null" => Ok(Value::Nil),
-            b"true" => Ok(Value::Bool(true)),
-            b"false" => Ok(Value::Bool(false)),
-            _ => Err(self.unexpected(start, "a value")),
-        }
-    }
-
-    /// Consumes the bytes up to the next blank, comma, colon, quote or bracket.
-    fn word(&mut self) -> Result<&'a [u8], ScanError> {
+    /// Reads a string, a number or a literal.
+    fn scalar<T: Deserialize<'a>>(&mut self, wanted: &'static str) -> Result<T, ScanError> {
         let rest = &self.bytes[self.at..];
-        let ends = |byte: &u8| {
-            matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':' | b'"' | b'[' | b']' | b'{' | b'}')
-        };
-        let length = match rest.iter().position(ends) {
-            Some(length) => length,
-            None if self.ended => rest.len(),
-            None => return Err(ScanError::Incomplete),
-        };
-        self.at += length;
-        Ok(&rest[..length])
+        let is_string = rest.starts_with(b"\"");
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+        match values.next().ok_or(ScanError::Incomplete)? {
+            // A number may continue in the next window.
+            Ok(_) if values.byte_offset() == rest.len() && !self.ended => Err(ScanError::Incomplete),
+            Ok(value) => {
+                self.at += values.byte_offset();
+                Ok(value)
+            }
+            Err(error) if error.is_eof() && (is_string || !self.ended) => Err(ScanError::Incomplete),
+            Err(_) => Err(self.unexpected(self.at, wanted)),
+        }
     }
 
     fn number(&mut self) -> Result<Value, ScanError> {
         let start = self.at;
-        let word = self.word()?;
-        let text = std::str::from_utf8(word).map_err(|_| ScanError::bad(start, Reason::NotUtf8))?;
-        if let Ok(number) = text.parse() {
-            return Ok(Value::Int(number));
-        }
-        if is_number(text) { Ok(Value::Other(text.into())) } else { Err(self.unexpected(start, "a number")) }
+        self.scalar::<IgnoredAny>("a number")?;
+        let text = str::from_utf8(&self.bytes[start..self.at]).expect("a number is ASCII");
+        Ok(text.parse().map_or_else(|_| Value::Other(text.into()), Value::Int))
     }
 
-    fn string(&mut self) -> Result<Text<'a>, ScanError> {
+    fn string(&mut self) -> Result<Cow<'a, str>, ScanError> {
         let start = self.at;
-        let mut escaped = false;
-        let mut at = start + 1;
-        loop {
-            match self.bytes.get(at).ok_or(ScanError::Incomplete)? {
-                b'"' => break,
-                b'\\' => {
-                    escaped = true;
-                    at += 2;
-                }
-                _ => at += 1,
-            }
-        }
-        self.at = at + 1;
-        let inside = std::str::from_utf8(&self.bytes[start + 1..at]);
-        let inside = inside.map_err(|_| ScanError::bad(start, Reason::NotUtf8))?;
-        if !escaped {
-            return Ok(Text::Plain(inside));
-        }
-        unescape(inside)
-            .map(Text::Unescaped)
-            .map_err(|bad| self.unexpected(start + 1 + bad, "an escape such as \\n, \\\" or \\u00e9"))
+        let Unescaped(bytes) = self.scalar("a string with escapes such as \\n, \\\" or \\u00e9")?;
+        let written = str::from_utf8(&self.bytes[start + 1..self.at - 1]);
+        let written = written.map_err(|_| ScanError::bad(start, Reason::NotUtf8))?;
+        let Cow::Owned(bytes) = bytes else { return Ok(Cow::Borrowed(written)) };
+        // Half of a surrogate pair is three invalid bytes from 0xED on. It becomes one replacement character.
+        let replacement = |invalid: &[u8]| if invalid == [0xED] { "\u{FFFD}" } else { "" };
+        Ok(bytes.utf8_chunks().flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())]).collect())
     }
 
     /// Skips one value.
@@ -248,22 +228,9 @@ impl<'a, 'w> Scanner<'a, 'w> {
     }
 }
 
-/// The content of a string.
-pub enum Text<'a> {
-    /// Without escapes.
-    Plain(&'a str),
-    /// With its escapes replaced.
-    Unescaped(String),
-}
-
-impl Text<'_> {
-    pub fn as_str(&self) -> &str {
-        match self {
-            Text::Plain(text) => text,
-            Text::Unescaped(text) => text,
-        }
-    }
-}
+/// The content of a string. As bytes, it may have halves of surrogate pairs.
+#[derive(Deserialize)]
+struct Unescaped<'a>(#[serde(borrow)] Cow<'a, [u8]>);
 
 /// Decodes an object with one `$` key. The error says what was expected.
 fn escaped(key: &str, value: Value) -> Result<Value, &'static str> {
@@ -286,48 +253,8 @@ fn escaped(key: &str, value: Value) -> Result<Value, &'static str> {
 
 /// Whether this is a valid JSON number.
 pub fn is_number(text: &str) -> bool {
-    let all = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let text = text.strip_prefix('-').unwrap_or(text);
-    let (number, exponent) = match text.split_once(['e', 'E']) {
-        Some((number, exponent)) => (number, exponent.strip_prefix(['+', '-']).unwrap_or(exponent)),
-        None => (text, "0"),
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    all(whole) && all(fraction) && all(exponent)
-}
-
-/// Replaces escapes. Returns the index of the first invalid one as the error.
-fn unescape(text: &str) -> Result<String, usize> {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find('\\') {
-        let bad = text.len() - rest.len() + at;
-        out.push_str(&rest[..at]);
-        let escape = &rest[at + 1..];
-        let mut taken = 1;
-        match escape.as_bytes().first().ok_or(bad)? {
-            b'n' => out.push('\n'),
-            b't' => out.push('\t'),
-            b'r' => out.push('\r'),
-            b'b' => out.push('\u{8}'),
-            b'f' => out.push('\u{c}'),
-            byte @ (b'"' | b'\\' | b'/') => out.push(char::from(*byte)),
-            b'u' => {
-                // Half of a surrogate pair is not a character: it becomes the replacement character.
-                let (character, length) = unicode_escape(&escape[1..]).unwrap_or(('\u{FFFD}', 4));
-                if !escape.as_bytes().get(1..5).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-                {
-                    return Err(bad);
-                }
-                out.push(character);
-                taken += length;
-            }
-            _ => return Err(bad),
-        }
-        rest = &escape[taken..];
-    }
-    out.push_str(rest);
-    Ok(out)
+    text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte))
+        && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 #[cfg(test)]
