@@ -41,7 +41,7 @@ pub(crate) async fn authorize(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Rpc, Status> {
-    let is_user = |server: &Server| may(server, (headers, extensions), Right::User.needs());
+    let is_user = |server: &Server| may(server, headers, extensions, Right::User.needs());
     if headers.contains_key(KEYSPACE) && !is_user(&server) {
         // A stranger gets the same response for all keyspaces, whether they exist or not.
         let mut plain = headers.clone();
@@ -111,7 +111,7 @@ async fn caller(call: &Rpc, method: Method, headers: &HeaderMap) -> Result<Optio
 /// leader, and operators look at these pages when there is none.
 pub(crate) async fn may_see_cluster(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> bool {
     let Some((name, password)) = name_and_password(headers) else {
-        return may(server, (headers, extensions), Right::User.needs());
+        return may(server, headers, extensions, Right::User.needs());
     };
     let view = server.default_keyspace().keyspace.local_view();
     let hash = view.auth().user(&name).and_then(|user| user.password_hash.clone());
@@ -121,11 +121,7 @@ pub(crate) async fn may_see_cluster(server: &Server, headers: &HeaderMap, extens
 
 /// Whether the client of an HTTP request has these permissions in the default keyspace. While access control is
 /// disabled, everybody has them.
-pub(crate) fn may(
-    server: &Server,
-    (headers, extensions): (&HeaderMap, &Extensions),
-    needs: &[Need<'_>],
-) -> bool {
+pub(crate) fn may(server: &Server, headers: &HeaderMap, extensions: &Extensions, needs: &[Need<'_>]) -> bool {
     let view = server.default_keyspace().keyspace.local_view();
     let certificate = extensions.get().and_then(|PeerIdentity(name)| name.as_deref());
     let caller = identify(server, certificate, token(headers), view.auth());
@@ -134,7 +130,7 @@ pub(crate) fn may(
 }
 
 /// The name of the user who sends an HTTP request, if access control is enabled.
-pub(crate) fn user(server: &Server, (headers, extensions): (&HeaderMap, &Extensions)) -> Option<String> {
+pub(crate) fn user(server: &Server, headers: &HeaderMap, extensions: &Extensions) -> Option<String> {
     let view = server.default_keyspace().keyspace.local_view();
     let certificate = extensions.get().and_then(|PeerIdentity(name)| name.as_deref());
     identify(server, certificate, token(headers), view.auth()).ok()?.map(|caller| caller.name)

@@ -87,13 +87,16 @@ impl NodeLimits {
     /// Counts a request that is described by `entries`, if a rule applies to it.
     pub(crate) async fn check(
         &self,
-        (session, memory): (&mut RedisSession, &Memory),
+        session: &mut RedisSession,
+        memory: &Memory,
         view: &View,
-        rules: (&str, &Rules),
-        request: (&[Entry], u32),
+        domain: &str,
+        rules: &Rules,
+        entries: &[Entry],
+        hits: u32,
     ) -> Result<Option<Verdict>, Uncounted> {
         let nodes = u32::try_from(view.members().present.len()).unwrap_or(u32::MAX);
-        self.limits.check(&mut Leader { session, memory }, rules, request, nodes).await
+        self.limits.check(&mut Leader { session, memory }, domain, rules, entries, hits, nodes).await
     }
 }
 

@@ -94,8 +94,8 @@ async fn accept(
             Some(_) = connections.join_next() => {}
             (socket, _) = listener.next() => {
                 if let Some((place, socket)) = places.enter().zip(socket.into_std().ok()) {
-                    let guards = (silent.clone(), handshakes.clone());
-                    connections.spawn_on(connection(server.clone(), guards, (socket, place)), threads.next());
+                    let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, place);
+                    connections.spawn_on(served, threads.next());
                 }
             }
         }
@@ -111,8 +111,10 @@ async fn accept(
 
 async fn connection(
     server: Arc<Server>,
-    (silent, handshakes): (Arc<Incomplete>, Option<Arc<Handshakes>>),
-    (socket, place): (std::net::TcpStream, Connection),
+    silent: Arc<Incomplete>,
+    handshakes: Option<Arc<Handshakes>>,
+    socket: std::net::TcpStream,
+    place: Connection,
 ) {
     let socket = match socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket)) {
         Ok(socket) => socket,

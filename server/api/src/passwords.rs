@@ -297,18 +297,13 @@ mod tests {
     }
 
     /// An attempt from here, on a connection with so many failed ones.
-    async fn attempt(
-        all: &Passwords,
-        (user, failed): (String, u64),
-        text: String,
-        hash: Option<&Bytes>,
-    ) -> bool {
+    async fn attempt(all: &Passwords, user: String, failed: u64, text: String, hash: Option<&Bytes>) -> bool {
         let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
         all.matches(claim, text, hash.cloned(), PATIENCE).await.unwrap()
     }
 
     async fn login(passwords: &Passwords, password: &str, hash: &Bytes) -> bool {
-        attempt(passwords, ("ann".to_owned(), 0), password.to_owned(), Some(hash)).await
+        attempt(passwords, "ann".to_owned(), 0, password.to_owned(), Some(hash)).await
     }
 
     /// Takes all threads.
@@ -353,7 +348,7 @@ mod tests {
             let (passwords, hash) = passwords().await;
             let busy = occupy(&passwords);
             let guess =
-                |number: usize| attempt(&passwords, (user.into(), failed), number.to_string(), Some(&hash));
+                |number: usize| attempt(&passwords, user.into(), failed, number.to_string(), Some(&hash));
             let mut guesses: Vec<_> = (0..=GUESSES).map(guess).map(Box::pin).collect();
             let mut login = Box::pin(login(&passwords, "secret", &hash));
             let (earlier, later) = guesses.split_at_mut(GUESSES / 2);
@@ -381,7 +376,7 @@ mod tests {
         let took = Duration::from_secs(7);
         passwords.took_ns.store(took.as_secs() * 1_000_000_000, Ordering::Relaxed);
         let (busy, start) = (occupy(&passwords), tokio::time::Instant::now());
-        let guess = |number: usize| attempt(&passwords, (number.to_string(), 0), "guess".into(), None);
+        let guess = |number: usize| attempt(&passwords, number.to_string(), 0, "guess".into(), None);
         let mut guesses: Vec<_> = (0..GUESSES).map(guess).map(Box::pin).collect();
         assert!(select_all(&mut guesses).now_or_never().is_none());
         drop(busy);

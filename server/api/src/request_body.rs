@@ -6,12 +6,14 @@
 
 use crate::budget::{Inbox, Permit, SHORT_LEN_BYTES};
 use bytes::BytesMut;
+use http::request::Parts;
 use http::{Request, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use quorate_types::Bytes;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -20,7 +22,7 @@ use tokio::time::timeout;
 const DISCARDED_LEN_MAX_BYTES: usize = 16 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// A body whose rest is discarded when it is dropped.
 pub(crate) struct RequestBody {
     /// `None` after its end.
     body: Option<Incoming>,
@@ -28,8 +30,6 @@ pub(crate) struct RequestBody {
     is_sent: bool,
     /// Whether the client waits until the node wants the body.
     is_held_back: bool,
-    /// The memory for it, and where to get more.
-    memory: Option<(Inbox, Permit)>,
 }
 
 impl RequestBody {
@@ -37,41 +37,55 @@ impl RequestBody {
     pub(crate) fn of(request: Request<Incoming>) -> Request<RequestBody> {
         let is_sent = request.version() < Version::HTTP_2;
         let is_held_back = request.headers().contains_key(header::EXPECT);
-        request.map(|body| RequestBody { body: Some(body), is_sent, is_held_back, memory: None })
+        request.map(|body| RequestBody { body: Some(body), is_sent, is_held_back })
     }
+}
 
+/// The memory for a request's body, and where to get more. It is an extension of the request, because axum hides the
+/// type of the body.
+pub(crate) struct Reservation {
+    inbox: Inbox,
+    permit: Permit,
+}
+
+impl Reservation {
     /// Waits for the memory of a body with at most this length. If its length is unknown, it is short at first.
-    pub(crate) async fn reserve(&mut self, inbox: Inbox, len_max_bytes: usize) {
-        if !self.is_end_stream() {
+    pub(crate) async fn make(request: &mut Request<RequestBody>, inbox: Inbox, len_max_bytes: usize) {
+        if !request.is_end_stream() {
             let known =
-                self.size_hint().upper().map(|len_bytes| usize::try_from(len_bytes).unwrap_or(usize::MAX));
+                request.size_hint().upper().map(|len_bytes| usize::try_from(len_bytes).unwrap_or(usize::MAX));
             let permit = inbox.receive(known.unwrap_or(SHORT_LEN_BYTES).min(len_max_bytes)).await;
-            self.memory = Some((inbox, permit));
+            request.extensions_mut().insert(Arc::new(Reservation { inbox, permit }));
         }
     }
 
     /// Receives the body, if it has at most this length. The returned bytes keep its memory.
-    pub(crate) async fn whole(mut self, len_max_bytes: usize) -> Option<Bytes> {
+    pub(crate) async fn receive(
+        parts: &mut Parts,
+        mut body: axum::body::Body,
+        len_max_bytes: usize,
+    ) -> Option<Bytes> {
+        let mut memory = parts.extensions.remove::<Arc<Reservation>>().map(|memory| {
+            Arc::into_inner(memory).expect("extensions are not cloned before the body is received")
+        });
         let mut bytes = BytesMut::new();
-        while let Some(frame) = self.frame().await {
+        while let Some(frame) = body.frame().await {
             let Ok(data) = frame.ok()?.into_data() else { continue };
             let len_bytes = bytes.len() + data.len();
             if len_bytes > len_max_bytes {
                 return None;
             }
-            if let Some((inbox, permit)) =
-                self.memory.take_if(|(_, permit)| permit.len_bytes() < len_bytes as u64)
+            if let Some(Reservation { inbox, permit }) =
+                memory.take_if(|memory| memory.permit.len_bytes() < len_bytes as u64)
             {
                 drop(permit);
-                let permit = inbox.receive(len_max_bytes).await;
-                self.memory = Some((inbox, permit));
+                memory = Some(Reservation { permit: inbox.receive(len_max_bytes).await, inbox });
             }
             bytes.extend_from_slice(&data);
         }
-        let bytes = bytes.freeze();
-        Some(match self.memory.take() {
-            Some((_, permit)) => permit.keep(bytes),
-            None => bytes,
+        Some(match memory {
+            Some(memory) => memory.permit.keep(bytes.freeze()),
+            None => bytes.freeze(),
         })
     }
 }

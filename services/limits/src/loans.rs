@@ -124,7 +124,8 @@ impl Loans {
         &mut self,
         now: Time,
         key: &str,
-        (tokens, hits): (u32, u32),
+        tokens: u32,
+        hits: u32,
         is_admitted: Option<bool>,
     ) -> bool {
         let Some(loan) = self.loans.get_mut(key) else { return false };
@@ -174,9 +175,9 @@ mod tests {
                 Decision::Refuse => false,
                 Decision::Ask { tokens } => {
                     let mut is_admitted = admit(&mut due, now, limit, tokens);
-                    if node.on_reply(now, "k", (tokens, 1), Some(is_admitted)) {
+                    if node.on_reply(now, "k", tokens, 1, Some(is_admitted)) {
                         is_admitted = admit(&mut due, now, limit, 1);
-                        node.on_reply(now, "k", (1, 1), Some(is_admitted));
+                        node.on_reply(now, "k", 1, 1, Some(is_admitted));
                     }
                     is_admitted
                 }
@@ -219,9 +220,9 @@ mod tests {
             Decision::Ask { tokens: 1 },
             "another one is borrowing"
         );
-        assert!(!loans.on_reply(now, "k", (2, 1), None));
+        assert!(!loans.on_reply(now, "k", 2, 1, None));
         assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Ask { tokens: 2 });
-        assert!(!loans.on_reply(now, "k", (2, 1), Some(true)));
+        assert!(!loans.on_reply(now, "k", 2, 1, Some(true)));
         assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Admit { left: 0 });
     }
     #[test]

@@ -10,7 +10,7 @@ mod node;
 mod pages;
 
 use crate::counters::Method;
-use crate::http_api::routes::{PATHS, PREFIXES};
+use crate::http_api::routes;
 use messages::Extreme;
 use node::Target;
 use prost_reflect::DescriptorPool;
@@ -67,7 +67,7 @@ impl Search {
         for Extreme { name, encoded, json } in extremes {
             let name = format!("{} with {name}", method.path());
             target.fill().await;
-            self.check(&name, target.call(method, (&encoded, copies), may_wait)).await;
+            self.check(&name, target.call(method, &encoded, copies, may_wait)).await;
             let Some(path) = json_path else { continue };
             target.fill().await;
             let (line, text) = (format!("POST /v3/{path}"), json.repeat(copies));
@@ -80,14 +80,14 @@ impl Search {
         let target = Target::start().await;
         target.fill().await;
         let bodies = pages::bodies();
-        for (path, route) in PATHS.iter().chain(&PREFIXES) {
-            for (line, body) in pages::preparation(*route) {
+        for (route, _) in routes::all() {
+            for (line, body) in pages::preparation(route) {
                 target.send(&line, body.as_bytes(), false).await;
             }
-            for (line, takes_body) in pages::lines(path, *route) {
+            for (line, takes_body) in pages::lines(route) {
                 for (name, body) in &bodies[..if takes_body { bodies.len() } else { 1 }] {
                     let name = format!("{} with {name}", &line[..line.len().min(100)]);
-                    self.check(&name, target.send(&line, body.as_bytes(), path.ends_with("/stream"))).await;
+                    self.check(&name, target.send(&line, body.as_bytes(), route.ends_with("/stream"))).await;
                 }
             }
         }

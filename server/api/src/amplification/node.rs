@@ -80,7 +80,7 @@ impl Target {
     }
 
     /// Sends copies of a message over gRPC, and reads the response. Errors are responses, too.
-    pub(super) async fn call(&self, method: Method, (message, copies): (&[u8], usize), may_wait: bool) {
+    pub(super) async fn call(&self, method: Method, message: &[u8], copies: usize, may_wait: bool) {
         let mut builder = h2::client::Builder::new();
         builder.initial_window_size(1 << 20).initial_connection_window_size(1 << 20).max_frame_size(1 << 18);
         let (client, connection) = builder.handshake::<_, Bytes>(self.connect().await).await.unwrap();

@@ -1,16 +1,18 @@
 //! Builds extreme requests for the routes of the HTTP API.
 
-use crate::http_api::routes::Route;
 use serde_json::json;
 
 const HUGE: &str = "18446744073709551615";
 /// The lengths of bodies: just below the limits of sagas, of idempotency keys, and of all others.
 const LENS_BYTES: [usize; 3] = [250 << 10, 1000 << 10, 2000 << 10];
 
-/// The requests for a route, and whether they take a body. A new route does not compile until it is listed here.
-pub(super) fn lines(path: &str, route: Route) -> Vec<(String, bool)> {
+/// The requests for a route, and whether they take a body. A route with a fixed path needs no entry here.
+///
+/// # Panics
+/// If a route with a variable path is not listed.
+pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
     let below: &[&str] = match route {
-        Route::Leaderboards => &[
+        "/v1/leaderboards/*" => &[
             "PUT b",
             "POST b/scores",
             "GET b",
@@ -22,47 +24,39 @@ pub(super) fn lines(path: &str, route: Route) -> Vec<(String, bool)> {
             "DELETE b/players/p",
             "DELETE b",
         ],
-        Route::Sagas => &[
-            "POST /repeats",
-            "POST /parallel",
-            "POST /unknown",
-            "POST /s/edit",
-            "POST /s/done",
-            "POST /s/not-done",
-            "POST /s/signal/w",
-            "POST ?operation=edit&limit=N",
-            "GET ?limit=N&older_than_s=N",
-            "GET ?count&search=x",
-            "GET /s",
-            "PUT /definitions/d",
-            "PUT /choreographies/c",
-            "POST /choreographies/c",
-            "GET /choreographies/c?late",
-            "GET /choreographies/c/s",
+        "/v1/sagas" => {
+            &["POST ?operation=edit&limit=N", "GET ?limit=N&older_than_s=N", "GET ?count&search=x"]
+        }
+        "/v1/sagas/*" => &[
+            "POST repeats",
+            "POST parallel",
+            "POST unknown",
+            "POST s/edit",
+            "POST s/done",
+            "POST s/not-done",
+            "POST s/signal/w",
+            "GET s",
+            "PUT definitions/d",
+            "PUT choreographies/c",
+            "POST choreographies/c",
+            "GET choreographies/c?late",
+            "GET choreographies/c/s",
         ],
-        Route::Idempotency => &["POST s", "PUT s"],
-        Route::Limits => &["PUT d", "GET d", "POST d/k=v?hits=N", "POST d/k=v/k=v/k=v", "DELETE d"],
-        Route::Keyspaces => &[
+        "/v1/idempotency/*" => &["POST s", "PUT s"],
+        "/v1/limits/*" => &["PUT d", "GET d", "POST d/k=v?hits=N", "POST d/k=v/k=v/k=v", "DELETE d"],
+        "/v1/keyspaces/*" => &[
             "PUT redis/keys/k",
             "GET redis/keys/k",
             "PUT redis/siblings/s",
             "GET redis/siblings/s?reads=N",
             "POST redis/commands",
         ],
-        Route::Console => &["GET ", "GET ../../N"],
-        Route::Health
-        | Route::Live
-        | Route::Ready
-        | Route::Version
-        | Route::Metrics
-        | Route::Root
-        | Route::Vars
-        | Route::Status
-        | Route::Overview
-        | Route::SlowRequests
-        | Route::Locks => &["GET ", "GET ?verbose&exclude=N"],
+        "/console/*" => &["GET ", "GET ../../N"],
+        "/livez/*" | "/readyz/*" => &["GET ", "GET ?verbose&exclude=N"],
+        _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),
+        _ => &["GET ", "GET ?verbose&exclude=N", "POST ", "PUT ", "DELETE "],
     };
-    let mut lines = Vec::new();
+    let (path, mut lines) = (route.trim_end_matches('*'), Vec::new());
     for (method, rest) in below.iter().filter_map(|line| line.split_once(' ')) {
         let line = |number| format!("{method} {path}{}", rest.replace('N', number));
         lines.push((line(HUGE), matches!(method, "PUT" | "POST")));
@@ -75,8 +69,8 @@ pub(super) fn lines(path: &str, route: Route) -> Vec<(String, bool)> {
 }
 
 /// Requests that store what the others refer to.
-pub(super) fn preparation(route: Route) -> Vec<(String, String)> {
-    if route != Route::Sagas {
+pub(super) fn preparation(route: &str) -> Vec<(String, String)> {
+    if route != "/v1/sagas" {
         return Vec::new();
     }
     let define = |name: &str, steps| {

@@ -22,8 +22,8 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
     };
     let mut verdicts = Vec::with_capacity(descriptors.len());
     for (entries, hits) in descriptors {
-        let caller = (&mut session, &server.options.memory);
-        let checked = server.limits.check(caller, &view, (&domain, &*rules), (&entries, hits)).await;
+        let memory = &server.options.memory;
+        let checked = server.limits.check(&mut session, memory, &view, &domain, &rules, &entries, hits).await;
         verdicts.push(checked.map_err(|uncounted| Status::unavailable(uncounted.reason))?);
     }
     Reply::new(&envoy::response(&verdicts))

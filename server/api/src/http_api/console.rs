@@ -3,12 +3,13 @@
 //! The pages contain no data, so everybody gets them. They send the token of the user in a header, so no other page can
 //! use the session.
 
+use super::extract::{Node, Page};
 use crate::admission;
 use crate::grpc::Body;
 use crate::request_body::RequestBody;
 use crate::server::Server;
 use futures_util::stream;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use quorate_http::{response, text_response};
@@ -17,8 +18,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const PREFIX: &str = "/console/";
-pub(super) const OVERVIEW: &str = "/v1/overview";
+const PREFIX: &str = "/console/";
 pub(super) const STREAM: &str = "/v1/overview/stream";
 const EVENT_STREAM: &str = "text/event-stream";
 
@@ -29,21 +29,24 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// A browser that opens the address of the node gets the console. Other clients expect etcd's response.
-pub(super) fn is_browser_at_root(request: &Request<RequestBody>) -> bool {
-    let accepts = request.headers().get(header::ACCEPT).and_then(|accepts| accepts.to_str().ok());
-    request.uri().path() == "/" && accepts.is_some_and(|accepts| accepts.contains("text/html"))
-}
-
-pub(super) fn redirect() -> Response<Bytes> {
+pub(super) async fn root(Node(server): Node, headers: HeaderMap) -> Page {
+    let accepts = headers.get(header::ACCEPT).and_then(|accepts| accepts.to_str().ok());
+    if !server.options.console || !accepts.is_some_and(|accepts| accepts.contains("text/html")) {
+        return Page::not_found();
+    }
     let mut response = text_response(StatusCode::SEE_OTHER, "the console is at /console/\n");
     response.headers_mut().insert(header::LOCATION, HeaderValue::from_static(PREFIX));
-    response
+    Page(response)
+}
+
+pub(super) async fn files(Node(server): Node, uri: Uri) -> Page {
+    if server.options.console { Page(file(uri.path())) } else { Page::not_found() }
 }
 
 /// A file of the console.
-pub(super) fn file(path: &str) -> Response<Bytes> {
+fn file(path: &str) -> Response<Bytes> {
     let Some(file) = path.strip_prefix(PREFIX).and_then(crate::console::page) else {
-        return text_response(StatusCode::NOT_FOUND, "404 page not found\n");
+        return Page::not_found().0;
     };
     let mut response = response(StatusCode::OK, file.content_type, file.text);
     let headers = response.headers_mut();

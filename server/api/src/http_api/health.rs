@@ -1,10 +1,11 @@
 //! `/health`, `/livez` and `/readyz`, compatible with etcd.
 
+use super::extract::{Node, Page};
 use crate::error;
 use crate::etcd::alarm;
 use crate::grpc::Status;
 use crate::server::{Served, Server};
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use quorate_consensus::raft::Role;
 use quorate_driver::{Freshness, RequestOptions};
 use quorate_http::{JSON, Query, Response, response, text_response};
@@ -22,16 +23,6 @@ enum Check {
     LinearizableRead,
     NonLearner,
 }
-
-/// The checks of a path.
-#[derive(Clone, Copy)]
-pub(super) struct Checks(&'static [Check]);
-
-/// Whether the process should keep running.
-pub(super) const LIVE: Checks = Checks(&[Check::SerializableRead]);
-/// Whether it should get requests.
-pub(super) const READY: Checks =
-    Checks(&[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner]);
 
 impl Check {
     fn name(self) -> &'static str {
@@ -86,7 +77,8 @@ async fn read(server: &Server, freshness: Freshness) -> Result<(), Status> {
 }
 
 /// One line of JSON.
-pub(super) async fn health(server: &Server, query: &Query) -> Response {
+pub(super) async fn health(Node(server): Node, uri: Uri) -> Page {
+    let (server, query) = (&server, &Query::of(&uri));
     let serializable = query.contains("serializable", "true");
     let reason = if let Some(reason) = alarm(server, query) {
         reason
@@ -100,18 +92,30 @@ pub(super) async fn health(server: &Server, query: &Query) -> Response {
     let is_healthy = reason.is_empty();
     let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     // The reasons are constant texts without characters that need escapes.
-    response(status, JSON, format!(r#"{{"health":"{is_healthy}","reason":"{reason}"}}"#))
+    Page(response(status, JSON, format!(r#"{{"health":"{is_healthy}","reason":"{reason}"}}"#)))
+}
+
+/// Whether the process should keep running.
+pub(super) async fn live(Node(server): Node, uri: Uri) -> Page {
+    Page(checks(&server, &[Check::SerializableRead], &uri).await)
+}
+
+/// Whether the process should get requests.
+pub(super) async fn ready(Node(server): Node, uri: Uri) -> Page {
+    let all = [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+    Page(checks(&server, &all, &uri).await)
 }
 
 /// Runs all checks of a path except the excluded ones, or the single check in the path.
-pub(super) async fn checks(server: &Server, checks: Checks, only: Option<&str>, query: &Query) -> Response {
-    let only = only.filter(|name| !name.is_empty());
-    if only.is_some_and(|name| checks.0.iter().all(|check| check.name() != name)) {
-        return text_response(StatusCode::NOT_FOUND, "404 page not found\n");
+async fn checks(server: &Server, checks: &[Check], uri: &Uri) -> Response {
+    let query = Query::of(uri);
+    let only = uri.path().splitn(3, '/').nth(2).filter(|name| !name.is_empty());
+    if only.is_some_and(|name| checks.iter().all(|check| check.name() != name)) {
+        return Page::not_found().0;
     }
     let mut lines = String::new();
     let mut failed = false;
-    for check in checks.0.iter().filter(|check| only.is_none_or(|name| name == check.name())) {
+    for check in checks.iter().filter(|check| only.is_none_or(|name| name == check.name())) {
         let name = check.name();
         let excluded = only.is_none() && query.contains("exclude", name);
         let _ = if excluded {

@@ -4,72 +4,72 @@
 //! the guarantees that the keyspace declares for Redis clients. With the header `quorate-session`, they hold for the
 //! client's session on all nodes.
 
+use super::extract::{Node, Page};
 use super::redis_command::{self, as_json, bounded_json, failed, with_token};
 use super::{body_of, commands, siblings, to_parse};
-use crate::request_body::RequestBody;
-use crate::server::Server;
-use http::{Method, Request, StatusCode};
+use axum::extract::Request;
+use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use quorate_http::{Query, Response, json_error, parsed_len_bytes};
+use quorate_http::{Query, json_error, parsed_len_bytes};
 use quorate_node::declaration::{Data, Declarations, Level, SELECT_END};
 use quorate_redis_server::{Quorum, Session};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::time::Duration;
 
-pub(super) const PREFIX: &str = "/v1/keyspaces/";
+const PREFIX: &str = "/v1/keyspaces/";
 
 /// How many nodes have what the request wrote. A causal keyspace accepts writes even if that is only one.
 const COPIES_HEADER: &str = "quorate-copies";
 
 /// Handles a request whose path starts with [`PREFIX`].
-pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
-    let (parts, incoming) = request.into_parts();
+pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let (server, (mut parts, body)) = (&*server, request.into_parts());
     // This comes first, because the other errors describe keyspaces.
     let mut session = redis_command::session(server, &parts.headers)?;
     let decoded = |text| percent_decode_str(text).collect::<Bytes>();
-    let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
+    let uri = parts.uri.clone();
+    let path = uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let split = |kind: &str| path.split_once(kind).filter(|(_, key)| !key.is_empty());
     let siblings = split("/siblings/").filter(|(keyspace, _)| !keyspace.contains('/'));
     let commands = path.strip_suffix("/commands").filter(|keyspace| !keyspace.contains('/'));
     let Some((keyspace, key)) =
         siblings.or_else(|| split("/keys/")).or(commands.map(|keyspace| (keyspace, "")))
     else {
-        return Err(json_error(
+        return Err(Page(json_error(
             StatusCode::NOT_FOUND,
             "this path does not exist: use /v1/keyspaces/NAME/keys/KEY or /v1/keyspaces/NAME/commands",
-        ));
+        )));
     };
-    let quorum = quorum(Query::of(&parts.uri)).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
+    let quorum = quorum(Query::of(&uri)).map_err(|text| json_error(StatusCode::BAD_REQUEST, &text))?;
     let declarations = server.handle.declarations();
     let Some((database, level)) = database(declarations, keyspace) else {
-        return Err(json_error(StatusCode::NOT_FOUND, &no_such_keyspace(declarations, keyspace)));
+        return Err(Page(json_error(StatusCode::NOT_FOUND, &no_such_keyspace(declarations, keyspace))));
     };
     if quorum != Quorum::default() && level.has_leader() {
         let text = format!(
             "`reads` and `writes` are only for causal and eventual keyspaces; {keyspace:?} is {level}, and \
              its writes always have copies on a majority of nodes: leave them out"
         );
-        return Err(json_error(StatusCode::BAD_REQUEST, &text));
+        return Err(Page(json_error(StatusCode::BAD_REQUEST, &text)));
     }
-    let value = body_of(incoming, server.options.receive_limit_len_bytes()).await?;
+    let value = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     *session.quorum() = quorum;
     let key = decoded(key);
     let mut page = if commands.is_some() {
         if parts.method != Method::POST {
-            return Err(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST"));
+            return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST")));
         }
         let body = to_parse(server, value.clone(), parsed_len_bytes(&value)).await?;
         commands::answer(server, &mut session, database, &body).await
     } else if siblings.is_some() {
-        let of = (&parts.method, &parts.headers);
-        siblings::answer(server, &mut session, of, (database, key), value).await
+        siblings::answer(server, &mut session, &parts.method, &parts.headers, database, key, value).await
     } else {
         let words = match parts.method {
             Method::GET | Method::HEAD => vec![Bytes::from_static(b"get"), key],
             Method::PUT => vec![Bytes::from_static(b"set"), key, value],
             Method::DELETE => vec![Bytes::from_static(b"del"), key],
-            _ => return Err(json_error(StatusCode::METHOD_NOT_ALLOWED, "use GET, PUT or DELETE")),
+            _ => return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use GET, PUT or DELETE"))),
         };
         match session.run(&server.options.memory, words, database).await {
             Reply::Error(text) => failed(&text),
@@ -82,7 +82,7 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
         let others = session.wait_for_copies(database, 0, Some(Duration::ZERO)).await;
         page.headers_mut().insert(COPIES_HEADER, (others + 1).into());
     }
-    Ok(with_token(page, &mut session, &parts.headers).await)
+    Ok(Page(with_token(page, &mut session, &parts.headers).await))
 }
 
 /// Why requests here cannot use this keyspace.

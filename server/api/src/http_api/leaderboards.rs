@@ -5,11 +5,11 @@
 
 mod json;
 
+use super::extract::{Node, Page};
 use super::redis_command::{self, failed, with_token};
 use super::{body_of, to_parse};
-use crate::request_body::RequestBody;
-use crate::server::Server;
-use http::{Method, Request, StatusCode};
+use axum::extract::Request;
+use http::{Method, StatusCode};
 use json::Shape;
 use percent_encoding::percent_decode_str;
 use quorate_http::{Query, Response, json_error, json_response, parsed_len_bytes};
@@ -20,7 +20,7 @@ use quorate_resp::Reply;
 use quorate_types::Bytes;
 use serde_json::{Map, Value};
 
-pub(super) const PREFIX: &str = "/v1/leaderboards/";
+const PREFIX: &str = "/v1/leaderboards/";
 const TOP_DEFAULT: &str = "10";
 const AROUND_DEFAULT: &str = "5";
 /// Options with the same names in the URL and in the command.
@@ -43,16 +43,16 @@ enum BadRequest {
 }
 
 /// Handles a request whose path starts with [`PREFIX`].
-pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
-    let (parts, body) = request.into_parts();
+pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let (server, (mut parts, body)) = (&*server, request.into_parts());
     let mut session = redis_command::session(server, &parts.headers)?;
-    let body = body_of(body, server.options.receive_limit_len_bytes()).await?;
+    let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
     let body = to_parse(server, body.clone(), parsed_len_bytes(&body)).await?;
     let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let query = Query::of(&parts.uri);
     let key = optional_key_of(&parts.headers)
         .map_err(|problem| json_error(problem.status(), &problem.to_string()))?;
-    let command = command_of(&parts.method, path, &query, (key, &body)).map_err(|bad| match bad {
+    let command = command_of(&parts.method, path, &query, key, &body).map_err(|bad| match bad {
         BadRequest::Path => json_error(StatusCode::NOT_FOUND, "this path does not exist"),
         BadRequest::Method => {
             json_error(StatusCode::METHOD_NOT_ALLOWED, "this path does not support this method")
@@ -60,13 +60,13 @@ pub(super) async fn answer(server: &Server, request: Request<RequestBody>) -> Re
         BadRequest::Request(text) => json_error(StatusCode::BAD_REQUEST, &text),
     })?;
     let Ok(database) = query.value("database").unwrap_or("0").parse() else {
-        return Err(json_error(StatusCode::BAD_REQUEST, "the number of the database is invalid"));
+        return Err(Page(json_error(StatusCode::BAD_REQUEST, "the number of the database is invalid")));
     };
     if server.redis.as_ref().is_some_and(|redis| database >= redis.databases()) {
-        return Err(json_error(StatusCode::BAD_REQUEST, "this database does not exist"));
+        return Err(Page(json_error(StatusCode::BAD_REQUEST, "this database does not exist")));
     }
     let reply = session.run(&server.options.memory, command.words, database).await;
-    Ok(with_token(written(reply, &command.shape), &mut session, &parts.headers).await)
+    Ok(Page(with_token(written(reply, &command.shape), &mut session, &parts.headers).await))
 }
 
 /// Converts a request to a command.
@@ -74,7 +74,8 @@ fn command_of(
     method: &Method,
     path: &str,
     query: &Query,
-    (key, body): (Option<String>, &[u8]),
+    key: Option<String>,
+    body: &[u8],
 ) -> Result<LeaderboardCommand, BadRequest> {
     let decoded = |text| percent_decode_str(text).collect::<Bytes>();
     let segments: Vec<Bytes> = path.split('/').map(decoded).collect();
@@ -167,7 +168,7 @@ mod tests {
 
     fn words(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
-        match command_of(&method, path, &Query::parse(query), (None, body.as_bytes())) {
+        match command_of(&method, path, &Query::parse(query), None, body.as_bytes()) {
             Ok(command) => {
                 let words = command.words.iter().map(|word| String::from_utf8_lossy(word).into_owned());
                 Ok(words.collect::<Vec<_>>().join(" "))

@@ -1,18 +1,18 @@
 //! `GET /v1/locks`: who holds each lock or leads each election, and who waits. `docs/locks.md` describes them.
 
+use super::ROOM_TIMEOUT;
+use super::extract::{Authenticated, Page};
 use crate::admission;
 use crate::error;
 use crate::etcd::queue;
 use crate::large::Claimant;
-use crate::request_body::RequestBody;
 use crate::server::Server;
-use http::{Extensions, HeaderMap, Request, StatusCode};
+use http::StatusCode;
+use http::request::Parts;
 use quorate_http::{Response, json_error, json_response};
 use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
-use std::sync::Arc;
-use std::time::Duration;
 
 /// A list contains so many locks,
 const LOCKS_MAX: usize = 1000;
@@ -24,21 +24,16 @@ const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
 const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.
-pub(super) async fn locks(
-    server: &Arc<Server>,
-    request: &Request<RequestBody>,
-    timeout: Duration,
-) -> Response {
-    let claimant = Claimant { server, timeout };
-    let (server, headers, extensions) =
-        (server.clone(), request.headers().clone(), request.extensions().clone());
-    match claimant.on_thread(LIST_LEN_BYTES, move || list(&server, (&headers, &extensions))).await {
+pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) -> Page {
+    let claimant = Claimant { server: &server, timeout: ROOM_TIMEOUT };
+    let server = server.clone();
+    Page(match claimant.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
         Ok((page, _)) => page,
         Err(status) => json_error(StatusCode::SERVICE_UNAVAILABLE, status.message()),
-    }
+    })
 }
 
-fn list(server: &Server, client: (&HeaderMap, &Extensions)) -> Response {
+fn list(server: &Server, request: &Parts) -> Response {
     let keyspace = &server.default_keyspace().keyspace;
     let (view, now_ns) = (keyspace.local_view(), keyspace.cluster_time_ns());
     let queues = match queue::all(&view) {
@@ -47,7 +42,7 @@ fn list(server: &Server, client: (&HeaderMap, &Extensions)) -> Response {
     };
     let may_read = |name: &[u8]| {
         let range = KeyRange::prefix(&[name, b"/"].concat());
-        admission::may(server, client, &[Need::Read(&range)])
+        admission::may(server, &request.headers, &request.extensions, &[Need::Read(&range)])
     };
     let client = |client: &KeyValue| {
         let lease = client.lease.and_then(|id| view.lease(id, false, now_ns).ok().flatten());

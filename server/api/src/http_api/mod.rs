@@ -6,6 +6,7 @@
 mod access;
 mod commands;
 mod console;
+mod extract;
 mod health;
 mod keys;
 mod leaderboards;
@@ -24,17 +25,18 @@ use crate::admission;
 use crate::grpc::Body;
 use crate::json_api;
 use crate::large::Claimant;
-use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION, PARSED_LEN_MAX_BYTES};
-use crate::request_body::RequestBody;
+use crate::options::PARSED_LEN_MAX_BYTES;
+use crate::request_body::{RequestBody, Reservation};
 use crate::server::Server;
-use crate::slow;
+use extract::Node;
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use quorate_http::{JSON, Query, json_error, response, text_response};
+use quorate_http::{json_error, text_response};
 use quorate_types::Bytes;
-use routes::Route;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use tower_service::Service;
 
 /// The approximate maximum size of a page.
 const PAGE_LEN_BYTES: u64 = 64 << 10;
@@ -42,6 +44,8 @@ const PAGE_LEN_BYTES: u64 = 64 << 10;
 const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 
 /// Handles a request that is not gRPC.
 pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> Response<Body> {
@@ -60,7 +64,7 @@ pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> R
         json_api::answer(server, request).await
     } else if request.uri().path() == console::STREAM
         && request.method() == Method::GET
-        && sees(&server, &request).await
+        && admission::may_see_cluster(&server, request.headers(), request.extensions()).await
     {
         console::stream(server, &request)
     } else {
@@ -83,7 +87,7 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
     } else {
         let room = async {
             // In the same order as for a call; otherwise, they could wait for each other.
-            request.body_mut().reserve(server.inbox(), server.options.receive_limit_len_bytes()).await;
+            Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes()).await;
             server.answers.take(client, PAGE_LEN_BYTES).await
         };
         let Ok(room) = tokio::time::timeout(ROOM_TIMEOUT, room).await else {
@@ -91,19 +95,14 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
         };
         room
     };
-    let route = Route::of(request.uri().path());
-    let page = match route {
-        Some(Route::Leaderboards) => leaderboards::answer(server, request).await,
-        Some(Route::Sagas) => services::saga(server, request).await,
-        Some(Route::Idempotency) => services::idempotency_key(server, request).await,
-        Some(Route::Limits) => services::limit(server, request).await,
-        Some(Route::Keyspaces) => keys::answer(server, request).await,
-        _ => Ok(page(server, route, &request).await),
-    };
-    let (Ok(mut page) | Err(mut page)) = page;
+    let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+    request.extensions_mut().insert(Node(server.clone()));
+    let Ok(page) = ROUTER.clone().call(request).await;
+    let (parts, body) = page.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
+    let mut page = Response::from_parts(parts, body);
     let len_bytes = page.body().len() as u64;
-    if len_bytes > PAGE_LEN_BYTES && matches!(route, Some(Route::Sagas | Route::Idempotency | Route::Limits))
-    {
+    if len_bytes > PAGE_LEN_BYTES && is_service {
         // These wait for the store, so hundreds of them can get a large record at the same moment.
         let text = "the node has no memory for the response; the request may have taken effect: repeat it";
         match server.records.take_now(client, len_bytes) {
@@ -117,11 +116,6 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
     })
 }
 
-/// Whether the client may see pages that describe the cluster.
-async fn sees(server: &Server, request: &Request<RequestBody>) -> bool {
-    admission::may_see_cluster(server, request.headers(), request.extensions()).await
-}
-
 fn is_health_check(path: &str) -> bool {
     ["/health", "/livez", "/readyz"].iter().any(|check| path.starts_with(check))
 }
@@ -130,8 +124,8 @@ fn is_health_check(path: &str) -> bool {
 ///
 /// # Errors
 /// The response, if the body has more than `limit` bytes, or does not arrive in time.
-async fn body_of(body: RequestBody, limit: usize) -> Result<Bytes, Response<Bytes>> {
-    let body = tokio::time::timeout(BODY_TIMEOUT, body.whole(limit)).await;
+async fn body_of(parts: &mut Parts, body: axum::body::Body, limit: usize) -> Result<Bytes, Response<Bytes>> {
+    let body = tokio::time::timeout(BODY_TIMEOUT, Reservation::receive(parts, body, limit)).await;
     body.ok().flatten().ok_or_else(|| {
         let text = format!("the request is incomplete, or longer than {limit} bytes");
         json_error(StatusCode::PAYLOAD_TOO_LARGE, &text)
@@ -157,49 +151,4 @@ async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Resu
 
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {
     response.map(|body| Body::Whole((!is_head).then_some(body)))
-}
-
-async fn page(server: &Arc<Server>, route: Option<Route>, request: &Request<RequestBody>) -> Response<Bytes> {
-    let uri = request.uri();
-    if ![Method::GET, Method::HEAD].contains(request.method()) {
-        return text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-    }
-    let query = &Query::of(uri);
-    let check = uri.path().splitn(3, '/').nth(2);
-    match route {
-        Some(Route::Health) => health::health(server, query).await,
-        Some(Route::Live) => health::checks(server, health::LIVE, check, query).await,
-        Some(Route::Ready) => health::checks(server, health::READY, check, query).await,
-        Some(Route::Version) => response(StatusCode::OK, JSON, version(server)),
-        Some(Route::Metrics) => metrics::metrics(server),
-        Some(Route::Root) if server.options.console && console::is_browser_at_root(request) => {
-            console::redirect()
-        }
-        Some(Route::Console) if server.options.console => console::file(uri.path()),
-        Some(
-            route @ (Route::Vars | Route::Status | Route::Overview | Route::SlowRequests | Route::Locks),
-        ) => {
-            if !sees(server, request).await {
-                let text = "authentication is required: send a token, or a name and a password, in the header Authorization\n";
-                return text_response(StatusCode::UNAUTHORIZED, text);
-            }
-            let page = match route {
-                Route::Overview => server.overviews.newest(&server.handle),
-                Route::Locks => return locks::locks(server, request, ROOM_TIMEOUT).await,
-                Route::Status => status::status(server).into(),
-                Route::SlowRequests => slow::recent_json(&server.handle).into(),
-                _ => vars::vars(server).into(),
-            };
-            response(StatusCode::OK, JSON, page)
-        }
-        _ => text_response(StatusCode::NOT_FOUND, "404 page not found\n"),
-    }
-}
-
-fn version(server: &Server) -> String {
-    format!(
-        r#"{{"etcdserver":"{COMPATIBILITY_VERSION}","etcdcluster":"{COMPATIBILITY_LEVEL}","storage":"{COMPATIBILITY_LEVEL}","quorate":"{}","cluster_version":{}}}"#,
-        env!("CARGO_PKG_VERSION"),
-        server.cluster_version()
-    )
 }

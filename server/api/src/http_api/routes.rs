@@ -1,61 +1,74 @@
-//! The paths of the HTTP API, except for those of etcd's calls.
+//! The routes of the HTTP API, except for etcd's calls.
+//!
+//! **Invariant.** The router knows only paths that are the same on every node. An API with data gets all paths below
+//! its prefix, and authenticates the client before it says whether a path exists.
 
-use super::{console, keys, leaderboards, services};
+use super::extract::{Authenticated, Node, Page};
+use super::{console, health, keys, leaderboards, locks, metrics, services, status, vars};
+use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use crate::slow;
+use axum::Router;
+use axum::handler::Handler;
+use axum::routing::{MethodRouter, any, get};
+use http::StatusCode;
+use quorate_http::{JSON, response, text_response};
+use quorate_types::Bytes;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Route {
-    Leaderboards,
-    Sagas,
-    Idempotency,
-    Limits,
-    Keyspaces,
-    Health,
-    Live,
-    Ready,
-    Version,
-    Metrics,
-    Root,
-    Console,
-    Vars,
-    Status,
-    Overview,
-    SlowRequests,
-    Locks,
+/// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
+pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
+    vec![
+        ("/v1/keyspaces/*", any(keys::answer)),
+        ("/v1/leaderboards/*", any(leaderboards::answer)),
+        ("/v1/sagas", any(services::saga)),
+        ("/v1/sagas/*", any(services::saga)),
+        ("/v1/idempotency/*", any(services::idempotency_key)),
+        ("/v1/limits/*", any(services::limit)),
+        ("/v1/locks", page(locks::locks)),
+        ("/v1/status", page(async |Authenticated(server)| json(status::status(&server)))),
+        ("/v1/slow-requests", page(async |Authenticated(server)| json(slow::recent_json(&server.handle)))),
+        ("/v1/overview", page(overview)),
+        // `console::stream` takes the `GET` requests of authenticated clients before they get here.
+        (console::STREAM, page(overview)),
+        ("/debug/vars", page(async |Authenticated(server)| json(vars::vars(&server)))),
+        ("/health", page(health::health)),
+        ("/livez", page(health::live)),
+        ("/livez/*", page(health::live)),
+        ("/readyz", page(health::ready)),
+        ("/readyz/*", page(health::ready)),
+        ("/metrics", page(async |Node(server)| Page(metrics::metrics(&server)))),
+        ("/version", page(version)),
+        ("/", page(console::root)),
+        ("/console/*", page(console::files)),
+    ]
 }
 
-/// Routes with one path.
-pub(crate) const PATHS: [(&str, Route); 12] = [
-    ("/health", Route::Health),
-    ("/livez", Route::Live),
-    ("/readyz", Route::Ready),
-    ("/version", Route::Version),
-    ("/metrics", Route::Metrics),
-    ("/", Route::Root),
-    ("/debug/vars", Route::Vars),
-    ("/v1/status", Route::Status),
-    (console::OVERVIEW, Route::Overview),
-    (console::STREAM, Route::Overview),
-    ("/v1/slow-requests", Route::SlowRequests),
-    ("/v1/locks", Route::Locks),
-];
+pub(super) fn router() -> Router {
+    let router = Router::new().fallback_service(page(async || Page::not_found()));
+    all().into_iter().fold(router, |router, (path, methods)| match path.strip_suffix('*') {
+        // axum's wildcard does not match an empty rest.
+        Some(prefix) => router.route(prefix, methods.clone()).route(&format!("{prefix}{{*rest}}"), methods),
+        None => router.route(path, methods),
+    })
+}
 
-/// Routes for all paths with a prefix.
-pub(crate) const PREFIXES: [(&str, Route); 8] = [
-    (leaderboards::PREFIX, Route::Leaderboards),
-    (services::SAGAS, Route::Sagas),
-    (services::IDEMPOTENCY, Route::Idempotency),
-    (services::LIMITS, Route::Limits),
-    (keys::PREFIX, Route::Keyspaces),
-    ("/livez/", Route::Live),
-    ("/readyz/", Route::Ready),
-    (console::PREFIX, Route::Console),
-];
+/// A route for `GET` and `HEAD`.
+fn page<T: 'static>(handler: impl Handler<T, ()>) -> MethodRouter {
+    get(handler)
+        .fallback(async || Page(text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n")))
+}
 
-impl Route {
-    pub(super) fn of(path: &str) -> Option<Route> {
-        let exact = PATHS.iter().find(|(known, _)| path == *known);
-        exact
-            .or_else(|| PREFIXES.iter().find(|(prefix, _)| path.starts_with(prefix)))
-            .map(|(_, route)| *route)
-    }
+fn json(text: impl Into<Bytes>) -> Page {
+    Page(response(StatusCode::OK, JSON, text))
+}
+
+async fn overview(Authenticated(server): Authenticated) -> Page {
+    json(server.overviews.newest(&server.handle))
+}
+
+async fn version(Node(server): Node) -> Page {
+    json(format!(
+        r#"{{"etcdserver":"{COMPATIBILITY_VERSION}","etcdcluster":"{COMPATIBILITY_LEVEL}","storage":"{COMPATIBILITY_LEVEL}","quorate":"{}","cluster_version":{}}}"#,
+        env!("CARGO_PKG_VERSION"),
+        server.cluster_version()
+    ))
 }

@@ -4,13 +4,14 @@
 //! Their records are ordinary keys, so the caller needs permission to read or write these. A user who may only
 //! write them gets no content of a record, neither in a response nor in an error.
 
+use super::extract::{Node, Page};
 use super::redis_command::{failed, session};
 use super::{body_of, to_parse};
 use crate::admission;
-use crate::request_body::RequestBody;
 use crate::sagas::NodeLedger;
 use crate::server::Server;
-use http::{Method, Request, StatusCode};
+use axum::extract::Request;
+use http::{Method, StatusCode};
 use quorate_http::{Response, json_error, parsed_document_len_bytes, parsed_len_bytes};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
@@ -18,9 +19,7 @@ use quorate_limits::driver::{KEYS as RULES, api as limits};
 use quorate_saga::driver::api as sagas;
 
 /// Paths of sagas, idempotency keys and rate limits start with these.
-pub(super) const SAGAS: &str = sagas::PATH;
-pub(super) const IDEMPOTENCY: &str = idempotency::PREFIX;
-pub(super) const LIMITS: &str = limits::PREFIX;
+pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits::PREFIX];
 /// The keys of their records start with these.
 const SAGA_KEYS: &str = "sagas/";
 const IDEMPOTENCY_KEYS: &str = "idempotency/";
@@ -28,67 +27,68 @@ const IDEMPOTENCY_KEYS: &str = "idempotency/";
 /// The whole request, if its client may access the keys that start with `keys`.
 async fn authorized(
     server: &Server,
-    request: Request<RequestBody>,
-    (keys, body_len_max_bytes): (&str, usize),
+    request: Request,
+    keys: &str,
+    body_len_max_bytes: usize,
 ) -> Result<quorate_http::Request, Response> {
+    let (mut parts, body) = request.into_parts();
     let range = KeyRange::prefix(keys.as_bytes());
-    let need = if request.method() == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
-    if !admission::may(server, (request.headers(), request.extensions()), &[need]) {
+    let need = if parts.method == Method::GET { Need::Read(&range) } else { Need::Write(&range) };
+    if !admission::may(server, &parts.headers, &parts.extensions, &[need]) {
         let text = format!(
             "permission denied: send the token of a user who may access the keys that start with {keys:?}, in the header \
              Authorization"
         );
         // A user without this right is still signed in.
-        let is_known = super::sees(server, &request).await;
+        let is_known = admission::may_see_cluster(server, &parts.headers, &parts.extensions).await;
         return Err(json_error(
             if is_known { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED },
             &text,
         ));
     }
-    let (parts, body) = request.into_parts();
-    let body = body_of(body, body_len_max_bytes).await?;
+    let body = body_of(&mut parts, body, body_len_max_bytes).await?;
     // Definitions and rules can be TOML.
     let len_bytes =
         if parts.method == Method::PUT { parsed_document_len_bytes(&body) } else { parsed_len_bytes(&body) };
-    Ok(Request::from_parts(parts, to_parse(server, body, len_bytes).await?))
+    Ok(http::Request::from_parts(parts, to_parse(server, body, len_bytes).await?))
 }
 
 /// Whether the client may read the keys that start with `keys`.
 fn may_read(server: &Server, request: &quorate_http::Request, keys: &str) -> bool {
     let range = KeyRange::prefix(keys.as_bytes());
-    admission::may(server, (request.headers(), request.extensions()), &[Need::Read(&range)])
+    admission::may(server, request.headers(), request.extensions(), &[Need::Read(&range)])
 }
 
-pub(super) async fn saga(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
-    let request = authorized(server, request, (SAGA_KEYS, sagas::BODY_LEN_MAX_BYTES)).await?;
+pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let request = authorized(&server, request, SAGA_KEYS, sagas::BODY_LEN_MAX_BYTES).await?;
     let none = || json_error(StatusCode::NOT_FOUND, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
-    let user = admission::user(server, (request.headers(), request.extensions()));
-    Ok(sagas::answer(&sagas.for_user(user, may_read(server, &request, SAGA_KEYS)), &request).await)
+    let user = admission::user(&server, request.headers(), request.extensions());
+    Ok(Page(sagas::answer(&sagas.for_user(user, may_read(&server, &request, SAGA_KEYS)), &request).await))
 }
 
-pub(super) async fn idempotency_key(
-    server: &Server,
-    request: Request<RequestBody>,
-) -> Result<Response, Response> {
-    let request = authorized(server, request, (IDEMPOTENCY_KEYS, idempotency::BODY_LEN_MAX_BYTES)).await?;
-    Ok(idempotency::answer(&server.idempotency, &request, may_read(server, &request, IDEMPOTENCY_KEYS)).await)
+pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Result<Page, Page> {
+    let request = authorized(&server, request, IDEMPOTENCY_KEYS, idempotency::BODY_LEN_MAX_BYTES).await?;
+    let may_read = may_read(&server, &request, IDEMPOTENCY_KEYS);
+    Ok(Page(idempotency::answer(&server.idempotency, &request, may_read).await))
 }
 
-pub(super) async fn limit(server: &Server, request: Request<RequestBody>) -> Result<Response, Response> {
+pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (domain, entries, hits) = match limits::parse(request.method(), request.uri())? {
         limits::Target::Count { domain, entries, hits } => (domain, entries, hits),
         limits::Target::Rules { domain } => {
-            let limit = server.options.receive_limit_len_bytes();
-            let request = authorized(server, request, (RULES, limit)).await?;
-            return Ok(limits::rules(&NodeLedger::new(&server.handle), &domain, &request).await);
+            let request =
+                authorized(&server, request, RULES, server.options.receive_limit_len_bytes()).await?;
+            return Ok(Page(limits::rules(&NodeLedger::new(&server.handle), &domain, &request).await));
         }
     };
-    let mut session = session(server, request.headers())?;
+    let mut session = session(&server, request.headers())?;
     crate::limits::permit(&session, &domain, &entries).map_err(|refusal| failed(&refusal))?;
     let view = server.default_keyspace().keyspace.local_view();
     let rules = server.limits.rules(&view, &domain).ok_or_else(limits::no_rules)?;
-    let caller = (&mut session, &server.options.memory);
-    let checked = server.limits.check(caller, &view, (&domain, &rules), (&entries, hits)).await;
-    limits::counted(checked).map_err(|uncounted| failed(uncounted.reason.as_bytes()))
+    let checked = server
+        .limits
+        .check(&mut session, &server.options.memory, &view, &domain, &rules, &entries, hits)
+        .await;
+    Ok(Page(limits::counted(checked).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
 }

@@ -39,8 +39,10 @@ const SIBLINGS_MAX: i64 = 100;
 pub(super) async fn answer(
     server: &Server,
     session: &mut RedisSession,
-    (method, headers): (&Method, &HeaderMap),
-    (database, key): (u16, Bytes),
+    method: &Method,
+    headers: &HeaderMap,
+    database: u16,
+    key: Bytes,
     value: Bytes,
 ) -> Response {
     let context = headers.get(HEADER).map(HeaderValue::as_bytes).unwrap_or_default();

@@ -5,7 +5,7 @@ use super::lines::Lines;
 use super::routes::Route;
 use crate::grpc::{Body, Status};
 use crate::server::Server;
-use http::response::Parts;
+use http::Response;
 use http_body::Body as _;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -24,15 +24,16 @@ pub(super) struct StartedResponse {
 pub(super) async fn answered(
     server: Arc<Server>,
     route: &Route,
-    (parts, body): (Parts, Body),
+    response: Response<Body>,
 ) -> Result<StartedResponse, Status> {
+    let (parts, body) = response.into_parts();
     if let Some(status) = Status::from_header_map(&parts.headers) {
         return Err(status);
     }
     match body {
         Body::Unary { frame: Some(frame), .. } if !route.gives_stream => {
             let (kind, is_long) = (route.output.clone(), frame.len() > json::CONVERTED_AT_ONCE_LEN_BYTES);
-            let write = move || json::write(&server, &kind, &frame, (b"", b""));
+            let write = move || json::write(&server, &kind, &frame, b"", b"");
             let failed = |_| Err(Status::internal("the response cannot be converted"));
             let text = if is_long { spawn_blocking(write).await.unwrap_or_else(failed) } else { write() };
             let body = Body::Unary { frame: Some(text?), trailers: None };

@@ -32,22 +32,24 @@ pub(super) fn write(
     server: &Server,
     kind: &MessageDescriptor,
     frames: &[u8],
-    around: (&[u8], &[u8]),
+    open: &[u8],
+    close: &[u8],
 ) -> Result<Bytes, Status> {
     let unencodable = |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
     let mut length = Length::default();
-    write_all(kind, frames, around, &mut length).map_err(unencodable)?;
+    write_all(kind, frames, open, close, &mut length).map_err(unencodable)?;
     let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.answers };
     let permit = budget.charge(server.client.id, length.0 as u64);
     let mut text = Vec::with_capacity(length.0);
-    write_all(kind, frames, around, &mut text).map_err(unencodable)?;
+    write_all(kind, frames, open, close, &mut text).map_err(unencodable)?;
     Ok(permit.hold(text.into(), &server.connection))
 }
 
 fn write_all(
     kind: &MessageDescriptor,
     mut frames: &[u8],
-    (open, close): (&[u8], &[u8]),
+    open: &[u8],
+    close: &[u8],
     out: &mut impl Text,
 ) -> io::Result<()> {
     while let Some(([_, length @ ..], rest)) = frames.split_first_chunk::<PREFIX_LEN_BYTES>() {

@@ -51,7 +51,7 @@ impl Lines {
         let lines = match frame.map(Frame::into_data) {
             Some(Ok(messages)) => {
                 self.source = messages.clone();
-                json::write(&self.server, &self.kind, &messages, (OPEN, CLOSE))
+                json::write(&self.server, &self.kind, &messages, OPEN, CLOSE)
             }
             Some(Err(end)) => {
                 self.body = None;

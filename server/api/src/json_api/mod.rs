@@ -85,7 +85,7 @@ async fn call(
     *request.headers_mut() = metadata(headers);
     let response = crate::etcd::dispatch(server.clone(), route.method, request).await;
     let kept: Vec<_> = own_headers(response.headers()).collect();
-    let mut response = match answered(server, route, response.into_parts()).await {
+    let mut response = match answered(server, route, response).await {
         Ok(StartedResponse { body }) => {
             let mut response = Response::new(body);
             response.headers_mut().insert(header::CONTENT_TYPE, json::CONTENT_TYPE);

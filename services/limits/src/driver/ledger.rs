@@ -44,7 +44,7 @@ impl<L: Ledger> LedgerLimits<L> {
             Err(response) => return response,
         };
         let checked = match self.rules(&domain).await {
-            Ok(Some(rules)) => self.check((&domain, &rules), &entries, hits).await,
+            Ok(Some(rules)) => self.check(&domain, &rules, &entries, hits).await,
             Ok(None) => return api::no_rules(),
             Err(error) => return failed(&error),
         };
@@ -70,7 +70,7 @@ impl<L: Ledger> LedgerLimits<L> {
         let mut verdicts = Vec::with_capacity(descriptors.len());
         for (entries, hits) in descriptors {
             verdicts.push(match &rules {
-                Some(rules) => self.check((&domain, rules), &entries, hits).await?,
+                Some(rules) => self.check(&domain, rules, &entries, hits).await?,
                 None => None,
             });
         }
@@ -79,12 +79,13 @@ impl<L: Ledger> LedgerLimits<L> {
 
     async fn check(
         &self,
-        rules: (&str, &Rules),
+        domain: &str,
+        rules: &Rules,
         entries: &[Entry],
         hits: u32,
     ) -> Result<Option<Verdict>, Uncounted> {
         // Nobody knows how many other processes there are.
-        self.limits.check(&mut &self.counts, rules, (entries, hits), 1).await
+        self.limits.check(&mut &self.counts, domain, rules, entries, hits, 1).await
     }
 
     /// The rules of a domain. While the ledger does not respond, the last ones apply.

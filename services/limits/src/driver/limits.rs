@@ -71,8 +71,10 @@ impl Limits {
     pub async fn check(
         &self,
         counter: &mut impl Counter,
-        (domain, rules): (&str, &Rules),
-        (entries, hits): (&[Entry], u32),
+        domain: &str,
+        rules: &Rules,
+        entries: &[Entry],
+        hits: u32,
         nodes: u32,
     ) -> Result<Option<Verdict>, Uncounted> {
         let Some(limit) = rules.find(entries) else { return Ok(None) };
@@ -126,7 +128,7 @@ impl Limits {
         let count = counter.count(key, limit, tokens).await;
         let mut is_admitted = count.as_ref().ok().map(|count| count.is_admitted);
         bug!(SilenceLends, is_admitted = is_admitted.or(Some(true)));
-        let ask_again = self.with_loans(|loans, now| loans.on_reply(now, key, (tokens, hits), is_admitted));
+        let ask_again = self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
         let Count { is_admitted, left, reset, retry } = count?;
         let verdict = Verdict {
             limit: *limit,
@@ -195,7 +197,7 @@ mod tests {
                 (Rules::parse(&rules).expect("valid"), Limits::default(), Away(0));
             let (mut admitted, mut failed, entries) = (0, 0, [entry("user", "ann")]);
             for _ in 0..10 {
-                match limits.check(&mut away, ("api", &rules), (&entries, 1), 3).await {
+                match limits.check(&mut away, "api", &rules, &entries, 1, 3).await {
                     Ok(verdict) => admitted += usize::from(verdict.expect("there is a rule").is_admitted),
                     Err(_) => failed += 1,
                 }

@@ -39,6 +39,11 @@ async fn a_stranger_gets_the_same_response_whatever_exists() {
         "GET /v1/keyspaces/NAME/commands",
         "GET /v1/leaderboards/NAME",
         "GET /v1/sagas/NAME",
+        // Neither an unknown path nor a wrong method changes the response.
+        "PATCH /v1/keyspaces/NAME/unknown",
+        "PATCH /v1/leaderboards/NAME/unknown",
+        "PATCH /v1/sagas/NAME/unknown/a/b",
+        "GET /v1/keyspaces/",
         "POST /v1/idempotency/NAME",
         "GET /v1/limits/NAME",
         "POST /v1/limits/NAME?user=ann",

@@ -1,0 +1,61 @@
+//! The arguments and the result of axum's handlers.
+
+use crate::admission;
+use crate::server::Server;
+use axum::body::Body;
+use axum::extract::FromRequestParts;
+use axum::response::IntoResponse;
+use http::StatusCode;
+use http::request::Parts;
+use quorate_http::{Response, text_response};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// The server of the request's connection. All connections share one router, so it travels in the request.
+#[derive(Clone)]
+pub(super) struct Node(pub(super) Arc<Server>);
+
+impl FromRequestParts<()> for Node {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Node, Infallible> {
+        Ok(parts.extensions.remove().expect("it is inserted before routing, and extracted once"))
+    }
+}
+
+/// Like [`Node`], but rejects clients that may not see pages that describe the cluster.
+pub(super) struct Authenticated(pub(super) Arc<Server>);
+
+impl FromRequestParts<()> for Authenticated {
+    type Rejection = Page;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Authenticated, Page> {
+        let Ok(Node(server)) = Node::from_request_parts(parts, &()).await;
+        if admission::may_see_cluster(&server, &parts.headers, &parts.extensions).await {
+            return Ok(Authenticated(server));
+        }
+        let text = "authentication is required: send a token, or a name and a password, in the header Authorization\n";
+        Err(Page(text_response(StatusCode::UNAUTHORIZED, text)))
+    }
+}
+
+/// A response with its whole body, so that its memory can be counted.
+pub(super) struct Page(pub(super) Response);
+
+impl Page {
+    pub(super) fn not_found() -> Page {
+        Page(text_response(StatusCode::NOT_FOUND, "404 page not found\n"))
+    }
+}
+
+impl From<Response> for Page {
+    fn from(response: Response) -> Page {
+        Page(response)
+    }
+}
+
+impl IntoResponse for Page {
+    fn into_response(self) -> axum::response::Response {
+        self.0.map(Body::from)
+    }
+}
