@@ -109,7 +109,7 @@ impl Args {
             metrics_page::serve(address, "quorate_consumer", move || rows(&metrics)).await?;
         }
         let consumer =
-            Consumer::new(source, action, (&self.to, &tls), options, metrics.clone()).map_err(unfit)?;
+            Consumer::new(source, action, &self.to, &tls, options, metrics.clone()).map_err(unfit)?;
         let mut signals = StopSignals::listen()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
         let (applied, dead) = (metrics.applied.load(Ordering::Relaxed), metrics.dead.load(Ordering::Relaxed));

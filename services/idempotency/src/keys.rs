@@ -172,7 +172,7 @@ impl<L: Ledger> Keys<L> {
         let (mut revision, mut is_recovering) = (0, false);
         for _ in 0..ROUNDS_MAX {
             let attempt = getrandom::u64().map_err(|error| LedgerError::Unavailable(error.to_string()))?;
-            if let Some(epoch) = self.claim(times, (scope, key), revision, fingerprint, attempt).await? {
+            if let Some(epoch) = self.claim(times, scope, key, revision, fingerprint, attempt).await? {
                 let (scope, key) = (scope.to_owned(), key.to_owned());
                 let fingerprint = fingerprint.to_owned();
                 let retention_s = times.retention.as_secs();
@@ -210,7 +210,8 @@ impl<L: Ledger> Keys<L> {
     async fn claim(
         &self,
         times: Times,
-        (scope, key): (&str, &str),
+        scope: &str,
+        key: &str,
         revision: i64,
         fingerprint: &str,
         attempt: u64,

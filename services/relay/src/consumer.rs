@@ -124,7 +124,8 @@ impl Consumer {
     pub fn new(
         source: Source,
         action: Action,
-        (to, tls): (&str, &TlsOptions),
+        to: &str,
+        tls: &TlsOptions,
         options: ConsumerOptions,
         metrics: Arc<ConsumerMetrics>,
     ) -> Result<Consumer, TargetError> {

@@ -226,7 +226,7 @@ impl Schedule {
         };
         let is_alone = batch.len() == 1;
         let is_dead =
-            failure.is_some() && self.is_given_up(now, &aggregate, is_alone, (has_arrived, is_rejected));
+            failure.is_some() && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
         let pause = (failure.is_some() && !is_dead).then(|| wished.unwrap_or_default());
         let reason = failure.filter(|_| is_dead);
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
@@ -262,7 +262,8 @@ impl Schedule {
         now: Time,
         aggregate: &Aggregate,
         is_alone: bool,
-        (has_arrived, is_rejected): (bool, bool),
+        has_arrived: bool,
+        is_rejected: bool,
     ) -> bool {
         let (published, blocked) = (self.published, self.blocked());
         let lane = self.lanes.get_mut(aggregate).expect("events on their way have a lane");

@@ -45,7 +45,7 @@ fn consumer_with(
         until_end: true,
     };
     let source = Source::new(&url, Some("scores"), &tls).expect("a valid URL");
-    Consumer::new(source, action, (&url, &tls), options, metrics.clone()).expect("a valid URL")
+    Consumer::new(source, action, &url, &tls, options, metrics.clone()).expect("a valid URL")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -111,7 +111,8 @@ impl Host {
     pub(crate) fn on_end(
         &mut self,
         now: Time,
-        (started, pass): (Time, HostPass),
+        started: Time,
+        pass: HostPass,
         outcome: Outcome,
         is_repeated: bool,
         rng: &mut Rng,

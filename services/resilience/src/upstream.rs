@@ -252,8 +252,7 @@ impl Upstream {
         }
         // The host may have been removed.
         if let Some(host) = self.hosts.iter_mut().find(|host| host.id == attempt.host_id) {
-            let began = (attempt.started, attempt.pass);
-            host.on_end(now, began, outcome, attempt.is_repeated, &mut self.rng);
+            host.on_end(now, attempt.started, attempt.pass, outcome, attempt.is_repeated, &mut self.rng);
         }
     }
 

@@ -87,7 +87,7 @@ impl Unknown {
 }
 
 /// What the answer means. `refusals` is empty for calls that may not be refused.
-pub(crate) fn meaning(answer: Answer, (refusals, result_len_max_bytes): (&[String], usize)) -> Meaning {
+pub(crate) fn meaning(answer: Answer, refusals: &[String], result_len_max_bytes: usize) -> Meaning {
     let unknown = |why, retry_after, is_unreached, is_bug| {
         Meaning::Unknown(Unknown { why, retry_after, is_unreached, is_bug, is_blocked: false })
     };
@@ -139,7 +139,7 @@ mod tests {
         let refusals = ["402".to_owned(), "out-of-stock".to_owned()];
         let check = |status: u16, body: Value, expect: &str| {
             let answer = Answer::Response { status, retry_after: None, body };
-            let found = match meaning(answer, (&refusals, 99)) {
+            let found = match meaning(answer, &refusals, 99) {
                 Meaning::Done(_) => "done",
                 Meaning::Refused(_) => "refused",
                 Meaning::Unknown(unknown) if unknown.is_bug => "bug",
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn reasons_are_readable() {
         let answer = |body| Answer::Response { status: 402, retry_after: None, body };
-        let refused = |body| match meaning(answer(body), (&["402".to_owned()], 99)) {
+        let refused = |body| match meaning(answer(body), &["402".to_owned()], 99) {
             Meaning::Refused(why) => why,
             other => panic!("{other:?}"),
         };

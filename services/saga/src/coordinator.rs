@@ -124,11 +124,11 @@ impl Coordinator {
             Input::Definition { definition, version } => self.definitions.add(definition, version),
             Input::Retention { time, lease } => drop(self.retention.insert(time, lease)),
             Input::Start { request, id, definition, input, user } => {
-                self.on_start(now, (request, id, user), &definition, input, out);
+                self.on_start(now, request, id, user, &definition, input, out);
             }
             Input::Operate { request, saga, revision, order } => {
                 let id = saga.id.clone();
-                let refusal = self.on_order(now, (request, &order), saga, revision, out).err();
+                let refusal = self.on_order(now, request, &order, saga, revision, out).err();
                 out.extend(refusal.map(|refusal| Effect::Saved { request, id, refusal: Some(refusal) }));
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
@@ -172,13 +172,13 @@ impl Coordinator {
         if live.phase != Phase::Calling(call) {
             return live.siblings.on_answered(call, answer);
         }
-        let next = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
+        let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
         let at_ms = unix_ms(now);
         let runs_ahead =
-            next.1 == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(next.0 + 1);
-        match live.meaning(next, answer) {
-            Meaning::Done(result) => live.saga.on_done(&live.definition, next, result, at_ms),
-            Meaning::Refused(why) => live.saga.on_refused(&live.definition, next.0, &why, at_ms),
+            operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
+        match live.meaning(at, operation, answer) {
+            Meaning::Done(result) => live.saga.on_done(&live.definition, at, operation, result, at_ms),
+            Meaning::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
             Meaning::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
         }
         live.on_outcome();
@@ -361,7 +361,7 @@ impl Coordinator {
             self.last_call += 1;
             let number = self.last_call;
             if let Turn::Now = self.services.begin(now, number, &live.definition.steps[at].call, id) {
-                match live.call_step((at, Operation::Action), number) {
+                match live.call_step(at, Operation::Action, number) {
                     Ok(call) => {
                         live.siblings.on_called(at, number);
                         out.push(Effect::Call(call));

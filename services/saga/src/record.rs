@@ -282,7 +282,8 @@ impl Saga {
     pub(crate) fn on_done(
         &mut self,
         definition: &Definition,
-        (at, operation): (usize, Operation),
+        at: usize,
+        operation: Operation,
         result: Value,
         at_ms: u64,
     ) {
@@ -317,7 +318,8 @@ impl Saga {
     pub(crate) fn on_not_done(
         &mut self,
         definition: &Definition,
-        (at, undone): (usize, &[String]),
+        at: usize,
+        undone: &[String],
         why: &str,
         at_ms: u64,
     ) -> Result<(), HalfDone> {
@@ -369,7 +371,7 @@ impl Saga {
 
     fn end_wait(&mut self, definition: &Definition, at: usize, signal: Signal, at_ms: u64) {
         match signal {
-            Signal::Done(result) => self.on_done(definition, (at, Operation::Action), result, at_ms),
+            Signal::Done(result) => self.on_done(definition, at, Operation::Action, result, at_ms),
             Signal::Refused(why) => self.on_refused(definition, at, &why, at_ms),
         }
     }
@@ -521,7 +523,7 @@ mod tests {
 
     fn act(definition: &Definition, saga: &mut Saga, expect: (usize, Operation)) {
         assert_eq!(saga.next(definition), Some(expect));
-        saga.on_done(definition, expect, Value::Null, 7);
+        saga.on_done(definition, expect.0, expect.1, Value::Null, 7);
     }
 
     #[test]

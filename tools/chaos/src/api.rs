@@ -88,7 +88,8 @@ impl Proxies {
             (&Method::POST, ["reset"]) => reset(&mut proxies).await,
             (&Method::GET, ["proxies"]) => Ok(ok(&all(&proxies))),
             (&Method::POST, ["proxies"]) => {
-                let proxy = self.create(&mut proxies, parse(&read(body)?)?).await?;
+                let (description, toxics) = parse(&read(body)?)?;
+                let proxy = self.create(&mut proxies, description, toxics).await?;
                 Ok(json_response(StatusCode::CREATED, &proxy))
             }
             (&Method::POST, ["populate"]) => self.populate(&mut proxies, body).await,
@@ -113,7 +114,8 @@ impl Proxies {
     async fn create(
         &self,
         proxies: &mut BTreeMap<String, Proxy>,
-        (description, toxics): (Description, Vec<Toxic>),
+        description: Description,
+        toxics: Vec<Toxic>,
     ) -> Result<Value> {
         if proxies.contains_key(&description.name) {
             return Err(ApiError::ProxyExists);
@@ -147,7 +149,7 @@ impl Proxies {
                 old.disable().await;
                 proxies.remove(&new.name);
             }
-            created.push(self.create(proxies, (new, toxics)).await?);
+            created.push(self.create(proxies, new, toxics).await?);
         }
         Ok(json_response(StatusCode::CREATED, &json!({ "proxies": created })))
     }

@@ -200,7 +200,7 @@ impl Stage {
             }
             (Kind::Bandwidth { rate }, Item::Data(data)) => self.throttle(now, rate, data),
             (Kind::Slicer { average_size, size_variation, delay }, Item::Data(data)) => {
-                self.slice(now, (average_size, size_variation, delay), data, rng);
+                self.slice(now, average_size, size_variation, delay, data, rng);
             }
             (Kind::Timeout { .. }, Item::Data(_)) => {
                 self.restart_timeout(now);
@@ -290,7 +290,9 @@ impl Stage {
     fn slice(
         &mut self,
         now: Time,
-        (average, variation, delay_us): (u64, u64, u64),
+        average: u64,
+        variation: u64,
+        delay_us: u64,
         mut data: Bytes,
         rng: &mut Rng,
     ) {

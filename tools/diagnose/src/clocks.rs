@@ -34,7 +34,7 @@ pub(crate) fn correct(spans: &mut [Span], parents: &[Option<u32>]) -> bool {
         }
         while let Some(at) = path.pop() {
             let parent = parents[at].expect("spans without a caller end the path") as usize;
-            shifts_ns[at] = shift_ns(&spans[at], (&spans[parent], shifts_ns[parent]), &ahead_ns);
+            shifts_ns[at] = shift_ns(&spans[at], &spans[parent], shifts_ns[parent], &ahead_ns);
         }
     }
     for (span, shift_ns) in spans.iter_mut().zip(&shifts_ns) {
@@ -43,7 +43,7 @@ pub(crate) fn correct(spans: &mut [Span], parents: &[Option<u32>]) -> bool {
     shifts_ns.iter().any(|shift_ns| *shift_ns != 0)
 }
 
-fn shift_ns(span: &Span, (caller, caller_shift_ns): (&Span, i64), ahead_ns: &HashMap<Pair, i64>) -> i64 {
+fn shift_ns(span: &Span, caller: &Span, caller_shift_ns: i64, ahead_ns: &HashMap<Pair, i64>) -> i64 {
     if span.place.service == caller.place.service {
         return caller_shift_ns;
     }

@@ -11,7 +11,9 @@ impl Coordinator {
     pub(super) fn on_start(
         &mut self,
         now: Time,
-        (request, id, user): (u64, Option<String>, Option<String>),
+        request: u64,
+        id: Option<String>,
+        user: Option<String>,
         definition: &str,
         input: Value,
         out: &mut Vec<Effect>,
@@ -46,7 +48,8 @@ impl Coordinator {
     pub(super) fn on_order(
         &mut self,
         now: Time,
-        (request, order): (u64, &Order),
+        request: u64,
+        order: &Order,
         mut saga: Saga,
         revision: i64,
         out: &mut Vec<Effect>,

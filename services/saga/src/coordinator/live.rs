@@ -175,11 +175,11 @@ impl Live {
 
     /// What the answer to a call means. A response without a value that is needed later does not count: otherwise, the
     /// saga would go on to a step that can never be called.
-    pub(super) fn meaning(&self, (at, operation): (usize, Operation), answer: Answer) -> Meaning {
+    pub(super) fn meaning(&self, at: usize, operation: Operation, answer: Answer) -> Meaning {
         let refusals = self.saga.refusals(&self.definition, at, operation);
-        let meaning = meaning(answer, (refusals, self.definition.result_len_max_bytes()));
+        let meaning = meaning(answer, refusals, self.definition.result_len_max_bytes());
         let Meaning::Done(result) = &meaning else { return meaning };
-        match self.check_result((at, operation), result) {
+        match self.check_result(at, operation, result) {
             Ok(()) => meaning,
             Err(why) => {
                 let why = format!("the response is incomplete: {why}");
@@ -190,7 +190,7 @@ impl Live {
     }
 
     /// Checks the result of a step, unless the saga is undone anyway.
-    fn check_result(&self, (at, operation): (usize, Operation), result: &Value) -> Result<(), String> {
+    fn check_result(&self, at: usize, operation: Operation, result: &Value) -> Result<(), String> {
         match (operation, self.saga.status) {
             (Operation::Action, Status::Running) => {
                 self.definition.check_value(at, &self.saga.steps[at].name, result)
@@ -343,13 +343,13 @@ impl Live {
                 format!("an operator cancels it: {reason}")
             }
             Order::Done { step, reason, result } => {
-                let next = self.saga.next(&self.definition).ok_or(Refusal::Ended)?;
-                if self.saga.steps[next.0].name != *step {
+                let (at, operation) = self.saga.next(&self.definition).ok_or(Refusal::Ended)?;
+                if self.saga.steps[at].name != *step {
                     return Err(Refusal::OtherStep);
                 }
-                self.check_result(next, result).map_err(Refusal::NoValue)?;
-                self.saga.on_done(&self.definition, next, result.clone(), at_ms);
-                format!("an operator declares the {} of {step} done: {reason}", next.1.name())
+                self.check_result(at, operation, result).map_err(Refusal::NoValue)?;
+                self.saga.on_done(&self.definition, at, operation, result.clone(), at_ms);
+                format!("an operator declares the {} of {step} done: {reason}", operation.name())
             }
             Order::NotDone { step, reason, undone } => {
                 let is_action = |(at, operation): &(usize, Operation)| {
@@ -357,7 +357,7 @@ impl Live {
                 };
                 let next = self.saga.next(&self.definition).filter(is_action);
                 let (at, _) = next.ok_or(Refusal::OtherStep)?;
-                self.saga.on_not_done(&self.definition, (at, undone), reason, at_ms)?;
+                self.saga.on_not_done(&self.definition, at, undone, reason, at_ms)?;
                 format!("an operator declares that {step} did not happen: {reason}")
             }
             Order::Signal { step, signal } => {
@@ -422,8 +422,8 @@ impl Live {
     /// # Errors
     /// If a placeholder has no value.
     pub(super) fn call(&mut self, number: u64) -> Result<ServiceCall, String> {
-        let next = self.saga.next(&self.definition).ok_or("there is nothing left to call")?;
-        self.call_step(next, number)
+        let (at, operation) = self.saga.next(&self.definition).ok_or("there is nothing left to call")?;
+        self.call_step(at, operation, number)
     }
 
     /// The call for a step.
@@ -432,7 +432,8 @@ impl Live {
     /// If a placeholder has no value.
     pub(super) fn call_step(
         &mut self,
-        (at, operation): (usize, Operation),
+        at: usize,
+        operation: Operation,
         number: u64,
     ) -> Result<ServiceCall, String> {
         #[cfg(test)]
