@@ -7,10 +7,10 @@ use quorate_command::args::flags;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_driver::{Member, PeerSecret, node_id};
+use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::node::CLOCK_AHEAD;
 use quorate_serve::redis_port::Followers;
 use quorate_serve::traces::TraceArgs;
-use quorate_serve::upkeep::UpkeepArgs;
 use rustix::process::{self, Pid};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ pub(crate) struct ChildrenConfig {
     pub(crate) data: PathBuf,
     /// The file with the `[[keyspace]]` declarations.
     pub(crate) declarations: Option<PathBuf>,
-    pub(crate) upkeep: UpkeepArgs,
+    pub(crate) maintenance: MaintenanceArgs,
     pub(crate) log: LogArgs,
     pub(crate) traces: TraceArgs,
 }
@@ -77,7 +77,7 @@ impl ChildrenConfig {
             redis_followers: Followers::Redirect,
             data: dir.to_owned(),
             declarations: None,
-            upkeep: UpkeepArgs::default(),
+            maintenance: MaintenanceArgs::default(),
             log: LogArgs::default(),
             traces: TraceArgs::default(),
         })
@@ -227,7 +227,7 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     if let Some(file) = &config.declarations {
         flag("--config", file.display().to_string());
     }
-    arguments.extend(flags(&config.upkeep)?);
+    arguments.extend(flags(&config.maintenance)?);
     arguments.extend(flags(&config.log)?);
     arguments.extend(flags(&config.traces)?);
     Ok(arguments)

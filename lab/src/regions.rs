@@ -31,8 +31,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections to one node. It accepts no more itself.
 const CONNECTIONS_MAX: usize = 1024;
 /// Pieces of data that may be on their way in one direction of a connection. Then the sender has to wait.
-const PIECES_MAX: usize = 256;
-const PIECE_LEN_BYTES: usize = 64 << 10;
+const CHUNKS_MAX: usize = 256;
+const CHUNK_LEN_BYTES: usize = 64 << 10;
 
 /// The network between regions. It works until this is dropped.
 pub(crate) struct RegionNetwork {
@@ -250,26 +250,26 @@ impl Route {
         mut from: OwnedReadHalf,
         mut to: OwnedWriteHalf,
     ) -> io::Result<()> {
-        let (sender, mut pieces) = mpsc::channel::<(Instant, Bytes)>(PIECES_MAX);
+        let (sender, mut chunks) = mpsc::channel::<(Instant, Bytes)>(CHUNKS_MAX);
         let receive = async move {
             loop {
                 if !received.is_empty() {
-                    let piece = (Instant::now() + self.delay(), received.split().freeze());
-                    if sender.send(piece).await.is_err() {
+                    let chunk = (Instant::now() + self.delay(), received.split().freeze());
+                    if sender.send(chunk).await.is_err() {
                         return Ok(());
                     }
                 }
-                received.reserve(PIECE_LEN_BYTES);
+                received.reserve(CHUNK_LEN_BYTES);
                 if from.read_buf(&mut received).await? == 0 {
                     return Ok(());
                 }
             }
         };
         let deliver = async move {
-            while let Some((due, piece)) = pieces.recv().await {
+            while let Some((due, chunk)) = chunks.recv().await {
                 sleep_until(due).await;
                 self.connected().await;
-                to.write_all(&piece).await?;
+                to.write_all(&chunk).await?;
             }
             io::Result::Ok(())
         };

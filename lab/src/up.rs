@@ -12,11 +12,11 @@ use quorate_command::output::counted;
 use quorate_driver::{Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_redis_server::Memory;
+use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::open_files::OpenFiles;
 use quorate_serve::redis_port::{Followers, RedisPort};
 use quorate_serve::serving::{self, Served, StopSignals, declarations};
 use quorate_serve::traces::{TraceArgs, Traces};
-use quorate_serve::upkeep::UpkeepArgs;
 use serde::{Deserialize, Serialize};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -82,7 +82,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["nodes", "redis_port", "redis_followers", "data", "ephemeral", "processes", "config", "regions"])]
     lab: bool,
     #[command(flatten)]
-    upkeep: UpkeepArgs,
+    maintenance: MaintenanceArgs,
     #[command(flatten)]
     log: LogArgs,
     #[command(flatten)]
@@ -231,7 +231,7 @@ impl Args {
             redis_followers: self.redis_followers,
             data: self.data.clone(),
             declarations,
-            upkeep: self.upkeep.clone(),
+            maintenance: self.maintenance.clone(),
             log: self.log.clone(),
             traces: self.traces.clone(),
         };
@@ -263,7 +263,7 @@ impl Args {
         files: OpenFiles,
         network: Option<&RegionNetwork>,
     ) -> Result<Vec<Running>, Failure> {
-        let upkeep = self.upkeep.options()?;
+        let maintenance = self.maintenance.options()?;
         let secret = PeerSecret::draw()?;
         let config = |member: &Member, redis_port, tracer| NodeConfig {
             name: member.name.clone(),
@@ -279,7 +279,7 @@ impl Args {
             declarations: declarations.clone(),
             timing: network.map_or_else(Timing::default, |_| regions::timing(self.latency)),
             watch_progress_interval: None,
-            upkeep: upkeep.clone(),
+            maintenance: maintenance.clone(),
             memory_meter: Some(Arc::new(memory.clone())),
             open_files_max: Some(files.node_files_max()),
             tracer,

@@ -49,7 +49,7 @@ pub const INTEROP_TESTS: [Trial; 18] = [
     },
     Trial {
         name: "redis-packages",
-        about: "run libraries that use Redis, unmodified, on three nodes; `--smoke` runs two of them, `--parts` uses a keyspace with parts",
+        about: "run libraries that use Redis, unmodified, on three nodes; `--smoke` runs two of them, `--shards` uses a keyspace with shards",
     },
     Trial {
         name: "redis-suite",
@@ -66,7 +66,7 @@ pub const INTEROP_TESTS: [Trial; 18] = [
     },
     Trial {
         name: "scaling",
-        about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with parts",
+        about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with shards",
     },
     Trial {
         name: "soak",

@@ -33,7 +33,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     if has("--inject-bug") && !chosen.iter().any(|flag| has(flag)) {
         all.extend(["--seeds", SMOKE_SEEDS]);
     } else if !chosen.iter().any(|flag| has(flag)) {
-        all.extend(["--seeds", NIGHTLY_SEEDS, "--require-marks=all"]);
+        all.extend(["--seeds", NIGHTLY_SEEDS, "--require-coverage=all"]);
     }
     all.extend(arguments.iter().map(String::as_str));
     cargo(root, &all, &[])

@@ -52,7 +52,7 @@ pub fn check_checkers(root: &Path) -> Result<(), String> {
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
 /// The command for it: all guarantees must hold, and the usual marks must be reached.
-pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-marks"];
+pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"];
 
 /// Runs the simulation for every change, with `binary`.
 ///

@@ -98,15 +98,15 @@ where
 
     async fn serve(self: Arc<Self>, listener: TcpListener) {
         let (_running, stop) = watch::channel(false);
-        accept(listener, stop, |socket, client| self.clone().converse(socket, client.ip())).await;
+        accept(listener, stop, |socket, client| self.clone().serve_connection(socket, client.ip())).await;
     }
 
-    async fn converse(self: Arc<Self>, socket: TcpStream, client: IpAddr) {
+    async fn serve_connection(self: Arc<Self>, socket: TcpStream, client: IpAddr) {
         let handled = Arc::new(watch::Sender::new(0));
         let (server, counter) = (self.clone(), handled.clone());
         let service = service_fn(move |request| {
             let (server, counter) = (server.clone(), counter.clone());
-            async move { Ok::<_, Infallible>(server.answer(client, request, &counter).await) }
+            async move { Ok::<_, Infallible>(server.respond(client, request, &counter).await) }
         });
         let mut builder = Builder::new(TokioExecutor::new());
         builder
@@ -146,7 +146,7 @@ where
         }
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         client: IpAddr,
         request: http::Request<Incoming>,

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for all responses of a batch.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_LEN_BYTES: usize = 64 << 10;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -50,7 +50,7 @@ impl RedisLink {
     /// # Errors
     /// If the network fails or a response is invalid. Any of the requests may have been executed.
     pub async fn exchange(&mut self) -> io::Result<Vec<Reply>> {
-        let exchanged = tokio::time::timeout(ANSWER_TIMEOUT, self.send_and_receive()).await;
+        let exchanged = tokio::time::timeout(RESPONSE_TIMEOUT, self.send_and_receive()).await;
         exchanged.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
@@ -59,13 +59,13 @@ impl RedisLink {
         self.stream.flush().await?;
         self.out.clear();
         let mut replies = Vec::with_capacity(self.open);
-        let mut piece = vec![0; READ_LEN_BYTES];
+        let mut chunk = vec![0; READ_LEN_BYTES];
         while replies.len() < self.open {
             match self.parser.next_reply().map_err(io::Error::other)? {
                 Some(reply) => replies.push(reply),
-                None => match self.stream.read(&mut piece).await? {
+                None => match self.stream.read(&mut chunk).await? {
                     0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    len => self.parser.feed(&piece[..len]),
+                    len => self.parser.feed(&chunk[..len]),
                 },
             }
         }
@@ -77,7 +77,7 @@ impl RedisLink {
     ///
     /// # Errors
     /// As [`RedisLink::exchange`].
-    pub async fn ask(&mut self, request: &[&[u8]]) -> io::Result<Reply> {
+    pub async fn send_request(&mut self, request: &[&[u8]]) -> io::Result<Reply> {
         self.put(request);
         Ok(self.exchange().await?.swap_remove(0))
     }

@@ -66,22 +66,22 @@ impl RedisReplica {
         let stream = within(Duration::from_secs(5), connect(address, tls)).await?;
         let mut replica = RedisReplica { stream, input: BytesMut::new(), heard_at: Instant::now() };
         match user {
-            Some(("", password)) => drop(replica.ask(&[b"AUTH", password.as_bytes()]).await?),
+            Some(("", password)) => drop(replica.send_request(&[b"AUTH", password.as_bytes()]).await?),
             Some((name, password)) => {
-                replica.ask(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
+                replica.send_request(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
             }
             None => {}
         }
         // Without `eof`, the server says how long the dump file is.
-        replica.ask(&[b"REPLCONF", b"capa", b"psync2"]).await?;
+        replica.send_request(&[b"REPLCONF", b"capa", b"psync2"]).await?;
         let (history, next) = match from {
             Some(from) => (from.history.clone(), (from.offset + 1).to_string()),
             None => ("?".to_owned(), "-1".to_owned()),
         };
-        let answer = replica.ask(&[b"PSYNC", history.as_bytes(), next.as_bytes()]).await?;
-        let refused = || JoinError::Refused(answer.clone());
-        let words: Vec<&str> = answer.split(' ').collect();
-        let joined = match (&words[..], from) {
+        let response = replica.send_request(&[b"PSYNC", history.as_bytes(), next.as_bytes()]).await?;
+        let refused = || JoinError::Refused(response.clone());
+        let args: Vec<&str> = response.split(' ').collect();
+        let joined = match (&args[..], from) {
             (["CONTINUE", history @ ..], Some(_)) => {
                 Joined::Continued { history: history.first().map(|name| (*name).to_owned()) }
             }
@@ -97,7 +97,7 @@ impl RedisReplica {
     }
 
     /// Sends a request whose response is one line, and returns it.
-    async fn ask(&mut self, request: &[&[u8]]) -> Result<String, JoinError> {
+    async fn send_request(&mut self, request: &[&[u8]]) -> Result<String, JoinError> {
         self.send(request).await?;
         let line = self.line().await?;
         match line.split_at_checked(1) {

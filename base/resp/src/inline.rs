@@ -10,13 +10,13 @@ use bytes::Bytes;
 /// white space.
 #[must_use]
 pub fn split_inline(line: &[u8]) -> Option<Vec<Bytes>> {
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     let mut rest = line;
     loop {
         let start = rest.iter().position(|byte| !is_space(*byte));
-        let Some(start) = start else { return Some(words) };
-        let (word, after) = word(&rest[start..])?;
-        words.push(Bytes::from(word));
+        let Some(start) = start else { return Some(args) };
+        let (arg, after) = arg(&rest[start..])?;
+        args.push(Bytes::from(arg));
         rest = after;
     }
 }
@@ -27,42 +27,42 @@ fn is_space(byte: u8) -> bool {
 }
 
 /// The word that `text` starts with, and what follows it.
-fn word(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut word = Vec::new();
+fn arg(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut arg = Vec::new();
     let mut at = 0;
     loop {
         match text.get(at) {
-            None => return Some((word, &[])),
+            None => return Some((arg, &[])),
             // A zero byte ends the line, as a C string ends.
-            Some(0) => return Some((word, &[])),
-            Some(byte) if is_space(*byte) => return Some((word, &text[at..])),
+            Some(0) => return Some((arg, &[])),
+            Some(byte) if is_space(*byte) => return Some((arg, &text[at..])),
             Some(quote @ (b'"' | b'\'')) => {
                 let len = if *quote == b'"' {
-                    double_quoted(&text[at + 1..], &mut word)?
+                    double_quoted(&text[at + 1..], &mut arg)?
                 } else {
-                    single_quoted(&text[at + 1..], &mut word)?
+                    single_quoted(&text[at + 1..], &mut arg)?
                 };
                 let after = &text[at + 1 + len..];
                 let is_closed = after.first().is_none_or(|byte| *byte == 0 || is_space(*byte));
-                return is_closed.then_some((word, after));
+                return is_closed.then_some((arg, after));
             }
-            Some(byte) => word.push(*byte),
+            Some(byte) => arg.push(*byte),
         }
         at += 1;
     }
 }
 
 /// Appends what stands up to the closing double quote; gives the length up to and with it.
-fn double_quoted(text: &[u8], word: &mut Vec<u8>) -> Option<usize> {
+fn double_quoted(text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
     let mut at = 0;
     loop {
         match &text[at.min(text.len())..] {
             [b'\\', b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                word.push(hex(*high) << 4 | hex(*low));
+                arg.push(hex(*high) << 4 | hex(*low));
                 at += 4;
             }
             [b'\\', escaped, ..] => {
-                word.push(match escaped {
+                arg.push(match escaped {
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
@@ -75,7 +75,7 @@ fn double_quoted(text: &[u8], word: &mut Vec<u8>) -> Option<usize> {
             [b'"', ..] => return Some(at + 1),
             [] | [0, ..] => return None,
             [byte, ..] => {
-                word.push(*byte);
+                arg.push(*byte);
                 at += 1;
             }
         }
@@ -83,18 +83,18 @@ fn double_quoted(text: &[u8], word: &mut Vec<u8>) -> Option<usize> {
 }
 
 /// As [`double_quoted`], for single quotes.
-fn single_quoted(text: &[u8], word: &mut Vec<u8>) -> Option<usize> {
+fn single_quoted(text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
     let mut at = 0;
     loop {
         match &text[at.min(text.len())..] {
             [b'\\', b'\'', ..] => {
-                word.push(b'\'');
+                arg.push(b'\'');
                 at += 2;
             }
             [b'\'', ..] => return Some(at + 1),
             [] | [0, ..] => return None,
             [byte, ..] => {
-                word.push(*byte);
+                arg.push(*byte);
                 at += 1;
             }
         }
@@ -117,9 +117,9 @@ mod tests {
     #[test]
     fn words_and_quotes() {
         let check = |line: &str, expect: Option<&[&[u8]]>| {
-            let words = split_inline(line.as_bytes());
-            let words = words.as_ref().map(|words| words.iter().map(|word| &word[..]).collect::<Vec<_>>());
-            assert_eq!(words.as_deref(), expect, "{line}");
+            let args = split_inline(line.as_bytes());
+            let args = args.as_ref().map(|args| args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
+            assert_eq!(args.as_deref(), expect, "{line}");
         };
         check("", Some(&[]));
         check("  \t ", Some(&[]));

@@ -12,21 +12,21 @@
 
 #![forbid(unsafe_code)]
 
+mod chunks;
 mod double;
 mod glob;
 mod inline;
 mod number;
-mod pieces;
 mod reader;
 mod reply;
 mod request;
 mod writer;
 
+pub use chunks::Chunks;
 pub use double::{Double, double_text, parse_double};
 pub use glob::{Matcher as GlobMatcher, matches as glob_matches, matches_within as glob_matches_within};
 pub use inline::split_inline;
 pub use number::{parse_integer, put_integer};
-pub use pieces::Pieces;
 pub use reader::{Malformed, ReplyLimits, ReplyParser};
 pub use reply::{Kept, Protocol, Reply};
 pub use request::{ProtocolError, RequestLimits, RequestParser};

@@ -220,8 +220,8 @@ impl RequestParser {
                     }
                     Some(_) => match self.inline()? {
                         None => return Ok(None),
-                        Some(words) if words.is_empty() => {}
-                        Some(words) => return Ok(Some(words)),
+                        Some(args) if args.is_empty() => {}
+                        Some(args) => return Ok(Some(args)),
                     },
                 },
                 Next::Length { left: 0 } => {

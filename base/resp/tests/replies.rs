@@ -4,11 +4,11 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_resp::{Malformed, Protocol, Reply, ReplyLimits, ReplyParser};
 
-fn read<'a>(limits: ReplyLimits, pieces: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Reply>, Malformed> {
+fn read<'a>(limits: ReplyLimits, chunks: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Reply>, Malformed> {
     let mut parser = ReplyParser::new(limits);
     let mut replies = Vec::new();
-    for piece in pieces {
-        parser.feed(piece);
+    for chunk in chunks {
+        parser.feed(chunk);
         while let Some(reply) = parser.next_reply()? {
             replies.push(reply);
         }

@@ -17,11 +17,11 @@ fn encoded(arguments: &[Vec<u8>]) -> Vec<u8> {
 }
 
 /// Feeds `pieces` one by one, and takes what is whole after each.
-fn parsed<'a>(limits: RequestLimits, pieces: impl Iterator<Item = &'a [u8]>) -> Parsed {
+fn parsed<'a>(limits: RequestLimits, chunks: impl Iterator<Item = &'a [u8]>) -> Parsed {
     let mut parser = RequestParser::new(limits);
     let mut requests = Vec::new();
-    for piece in pieces {
-        parser.feed(piece);
+    for chunk in chunks {
+        parser.feed(chunk);
         loop {
             match parser.next_request() {
                 Ok(Some(request)) => requests.push(request),
@@ -80,7 +80,7 @@ fn inline_commands_and_arrays_take_turns() {
     assert_eq!(error, None);
     assert_eq!(
         requests,
-        expect.map(|words| words.iter().map(|word| Bytes::copy_from_slice(word)).collect::<Vec<_>>())
+        expect.map(|args| args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect::<Vec<_>>())
     );
 }
 
@@ -131,9 +131,9 @@ fn limits_are_hit() {
 fn a_request_that_is_too_long_is_skipped() {
     let mut parser = RequestParser::new(small());
     let long = b"*3\r\n$1\r\na\r\n$11\r\n01234567890\r\n$1\r\n*\r\n*1\r\n$1\r\nb\r\n";
-    for piece in long.chunks(3) {
+    for chunk in long.chunks(3) {
         assert!(parser.buffer().len() < 20, "it is not kept");
-        parser.feed(piece);
+        parser.feed(chunk);
         match parser.next_request() {
             Ok(None) => {}
             Ok(request) => return assert_eq!(request, Some(vec![Bytes::from_static(b"b")])),

@@ -10,23 +10,23 @@
 #![forbid(unsafe_code)]
 
 mod batch;
-mod divided;
 mod files;
 mod lagging;
 mod memory;
 mod overlay;
-mod part_engine;
+mod shard_engine;
+mod sharded;
 mod snapshot;
 
 pub use batch::{Batch, Change};
-pub use divided::DividedTables;
 pub use files::{FileSet, Goal, Record, Records, SortedFile, WriteFile};
 pub use lagging::LaggingEngine;
 #[cfg(debug_assertions)]
 pub use memory::read_steps;
 pub use memory::{MemoryEngine, MemoryTables, is_empty};
 pub use overlay::{Overlay, changed};
-pub use part_engine::PartEngine;
+pub use shard_engine::ShardEngine;
+pub use sharded::ShardedTables;
 pub use snapshot::{SnapshotCursor, SnapshotError, SnapshotWriter};
 
 use quorate_types::Bytes;

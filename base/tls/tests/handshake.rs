@@ -4,7 +4,7 @@
 
 mod pki;
 
-use pki::{Authority, Wish, side};
+use pki::{Authority, CertificateOptions, side};
 use quorate_tls::{
     Acceptor, Allowed, Connector, HTTP, HTTP_2, HandshakeError, Identity, TlsOptions, Version,
     channel_binding, self_signed,
@@ -55,7 +55,7 @@ impl Case {
 
     /// A server that shows a certificate, and demands one if so asked.
     fn server(&self, demands: bool) -> TlsOptions {
-        let mut options = side(Some(self.good.issue("server", &Wish::default())), &self.good);
+        let mut options = side(Some(self.good.issue("server", &CertificateOptions::default())), &self.good);
         options.client_cert_auth = demands;
         if !demands {
             options.trusted_ca = None;
@@ -64,8 +64,8 @@ impl Case {
     }
 
     fn client(&self, common_name: &'static str, serial: u64) -> TlsOptions {
-        let wish = Wish { common_name, serial, ..Wish::default() };
-        side(Some(self.good.issue(&format!("client-{serial}"), &wish)), &self.good)
+        let options = CertificateOptions { common_name, serial, ..CertificateOptions::default() };
+        side(Some(self.good.issue(&format!("client-{serial}"), &options)), &self.good)
     }
 }
 
@@ -84,7 +84,7 @@ async fn a_server_is_known_by_authority_and_name() {
     refused(meet(&server, &side(None, &case.other), "localhost").await, "UnknownIssuer");
     let blind = TlsOptions { skip_verify: true, ..TlsOptions::default() };
     assert_eq!(meet(&server, &blind, "elsewhere.example").await, Ok(None));
-    let past = Wish { until_year: 2001, ..Wish::default() };
+    let past = CertificateOptions { until_year: 2001, ..CertificateOptions::default() };
     let old = TlsOptions { identity: Some(case.good.issue("old", &past)), ..TlsOptions::default() };
     refused(meet(&old, &client, "localhost").await, "expired");
 }
@@ -102,9 +102,9 @@ async fn a_client_is_known_by_authority_date_and_name() {
         "a certificate lets in, and makes nobody root"
     );
     refused(meet(&server, &side(None, &case.good), "localhost").await, "peer sent no certificates");
-    let stranger = side(Some(case.other.issue("client", &Wish::default())), &case.good);
+    let stranger = side(Some(case.other.issue("client", &CertificateOptions::default())), &case.good);
     refused(meet(&server, &stranger, "localhost").await, "UnknownIssuer");
-    let past = Wish { until_year: 2001, ..Wish::default() };
+    let past = CertificateOptions { until_year: 2001, ..CertificateOptions::default() };
     let old = side(Some(case.good.issue("old", &past)), &case.good);
     refused(meet(&server, &old, "localhost").await, "xpired");
     let named = |common_name: &str| {
@@ -119,8 +119,8 @@ async fn a_clients_certificate_makes_nobody_a_peer() {
     let case = Case::new();
     let node = case.server(true);
     let (acceptor, connector) = (Acceptor::new(&node, &[]).unwrap(), Connector::new(&node, &[]).unwrap());
-    let check = async |wish: Wish, host: &str, expect: bool| {
-        let dialler = side(Some(case.good.issue("dialler", &wish)), &case.good);
+    let check = async |options: CertificateOptions, host: &str, expect: bool| {
+        let dialler = side(Some(case.good.issue("dialler", &options)), &case.good);
         let dialler = Connector::new(&dialler, &[]).unwrap();
         let (near, far) = tokio::io::duplex(1 << 14);
         let (accepted, dialled) =
@@ -130,10 +130,11 @@ async fn a_clients_certificate_makes_nobody_a_peer() {
         let ends = (channel_binding(accepted.get_ref().1), channel_binding(dialled.get_ref().1));
         assert_eq!(ends.0.unwrap(), ends.1.unwrap(), "both ends are in the same session");
     };
-    check(Wish::default(), "127.0.0.1", true).await;
-    check(Wish::default(), "10.0.0.1", false).await;
-    check(Wish { is_for_clients: true, ..Wish::default() }, "127.0.0.1", false).await;
-    check(Wish { hosts: &[], ..Wish::default() }, "127.0.0.1", false).await;
+    check(CertificateOptions::default(), "127.0.0.1", true).await;
+    check(CertificateOptions::default(), "10.0.0.1", false).await;
+    check(CertificateOptions { is_for_clients: true, ..CertificateOptions::default() }, "127.0.0.1", false)
+        .await;
+    check(CertificateOptions { hosts: &[], ..CertificateOptions::default() }, "127.0.0.1", false).await;
 }
 
 #[tokio::test]
@@ -227,7 +228,7 @@ fn files_and_options_that_make_no_sense_are_named() {
     check(TlsOptions { identity: None, ..good.clone() }, "a certificate and its private key are required");
     check(TlsOptions { trusted_ca: None, client_cert_auth: true, ..good.clone() }, "specify a CA file");
     let mut mixed = good.clone();
-    mixed.identity.as_mut().unwrap().key = case.good.issue("another", &Wish::default()).key;
+    mixed.identity.as_mut().unwrap().key = case.good.issue("another", &CertificateOptions::default()).key;
     check(mixed, "cannot be used together");
     let mut swapped = good.clone();
     let identity = swapped.identity.as_mut().unwrap();

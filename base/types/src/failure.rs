@@ -8,7 +8,7 @@ pub enum RequestFailure {
     /// Nothing was done: no leader is known, and the request did not want to wait for one.
     NoLeader,
     /// Nothing was done: the deadline came before the request entered any log.
-    TimedOutUnsent,
+    NotApplied,
     /// A write **may have been done, or may still be**: the deadline came first, or a snapshot from the leader replaced
     /// the part of the log that would tell.
     TimedOut,
@@ -29,7 +29,7 @@ pub enum RequestFailure {
 crate::layout! {
     enum RequestFailure: "failure" {
         1 = NoLeader,
-        2 = TimedOutUnsent,
+        2 = NotApplied,
         3 = TimedOut,
         4 = Overloaded,
         5 = DiskFailed,
@@ -52,9 +52,7 @@ impl fmt::Display for RequestFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             RequestFailure::NoLeader => "no leader is known",
-            RequestFailure::TimedOutUnsent => {
-                "the request timed out before it was accepted; nothing was done"
-            }
+            RequestFailure::NotApplied => "the request timed out before it was accepted; nothing was done",
             RequestFailure::TimedOut => "the request timed out; a write may or may not have been applied",
             RequestFailure::TooFewReplicas => "too few nodes can be reached for what the keyspace declares",
             RequestFailure::Loading => "the node is new and still copies the data of this keyspace",

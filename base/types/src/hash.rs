@@ -63,12 +63,12 @@ impl StateHash {
     }
 
     /// Adds a row of a single piece. For short rows, this is much faster than a [`RowHash`].
-    pub fn add_piece(&mut self, row: &[u8]) {
+    pub fn add_item(&mut self, row: &[u8]) {
         self.0 = self.0.wrapping_add(xxh3_128(row));
     }
 
-    /// Removes what [`StateHash::add_piece`] added.
-    pub fn remove_piece(&mut self, row: &[u8]) {
+    /// Removes what [`StateHash::add_item`] added.
+    pub fn remove_item(&mut self, row: &[u8]) {
         self.0 = self.0.wrapping_sub(xxh3_128(row));
     }
 }
@@ -92,9 +92,9 @@ mod tests {
         only_a.add(&a);
         assert_eq!(ab, only_a);
         assert_ne!(ab, ba);
-        ab.add_piece(b"c");
+        ab.add_item(b"c");
         assert_ne!(ab, only_a);
-        ab.remove_piece(b"c");
+        ab.remove_item(b"c");
         assert_eq!(ab, only_a);
     }
 

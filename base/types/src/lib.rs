@@ -11,6 +11,7 @@
 pub mod bug;
 mod clock;
 pub mod codec;
+pub mod coverage_point;
 mod failure;
 mod fence;
 mod hash;
@@ -18,8 +19,7 @@ mod histogram;
 mod id;
 pub mod layout;
 mod lock;
-pub mod mark;
-mod named;
+mod named_enum;
 mod rng;
 mod time;
 mod trace;
@@ -27,6 +27,7 @@ mod trace;
 pub use bug::Bug;
 pub use bytes::Bytes;
 pub use clock::{Dot, HybridClock, ReplicaId, Timestamp, VersionVector};
+pub use coverage_point::CoveragePoint;
 pub use failure::RequestFailure;
 pub use fence::FenceToken;
 pub use hash::{RowHash, StateHash};
@@ -36,7 +37,6 @@ pub use id::{
     UNANSWERED,
 };
 pub use lock::Lock;
-pub use mark::Mark;
 pub use rng::Rng;
 pub use time::Time;
 pub use trace::{SpanId, TraceContext, TraceId};

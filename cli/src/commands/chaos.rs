@@ -75,7 +75,7 @@ impl Args {
         println!("The API listens on http://{}. Repeat this run with --seed {seed}.", self.listen);
         let served = quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| {
             let chaos = chaos.clone();
-            async move { chaos.answer(&request).await.map(Full::new) }
+            async move { chaos.respond(&request).await.map(Full::new) }
         });
         tokio::select! {
             () = served => Ok(()),

@@ -18,8 +18,8 @@ const VALUE_LEN_BYTES: usize = 10_000;
 /// Enough for the cluster to start, and for the limit to take effect.
 const ROUNDS_MAX: usize = 20_000;
 
-fn ask(connection: &mut Connection, words: &[&str]) -> Reply {
-    connection.ask(&words.iter().map(|word| Bytes::from((*word).to_owned())).collect::<Vec<_>>())
+fn send_request(connection: &mut Connection, words: &[&str]) -> Reply {
+    connection.send_request(&words.iter().map(|word| Bytes::from((*word).to_owned())).collect::<Vec<_>>())
 }
 
 /// The small node is over its limit from the start. It leads the parts, or follows them without any client.
@@ -48,9 +48,9 @@ fn check(is_small_preferred: bool) {
         let key = round.to_string();
         let script = ["EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", "1", &key, &value];
         let set = ["SET", &key, &value];
-        let reply = ask(&mut connection, if round % 2 == 0 { &script } else { &set });
+        let reply = send_request(&mut connection, if round % 2 == 0 { &script } else { &set });
         assert!(!format!("{reply:?}").contains("OOM"), "{reply:?}");
-        let Reply::Integer(keys) = ask(&mut connection, &["DBSIZE"]) else { return false };
+        let Reply::Integer(keys) = send_request(&mut connection, &["DBSIZE"]) else { return false };
         keys > 0 && keys + 500 < round as i64
     });
     assert!(has_evicted_many);

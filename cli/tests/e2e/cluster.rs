@@ -12,7 +12,7 @@ use tokio::time::sleep;
 pub const NODES: usize = 3;
 /// How long a cluster may take to reach a state that is waited for.
 const TIMEOUT: Duration = Duration::from_secs(20);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take to say how it is.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -122,7 +122,7 @@ impl Cluster {
                 return leader;
             }
             assert!(Instant::now() < deadline, "the nodes do not agree on a leader");
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -154,7 +154,7 @@ impl Cluster {
                 return accounts;
             }
             assert!(Instant::now() < deadline, "the nodes do not catch up: {accounts:#?}");
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

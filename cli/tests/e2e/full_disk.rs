@@ -45,7 +45,7 @@ impl SmallDisk {
         self.0.join("ballast")
     }
 
-    fn make_room(&self) {
+    fn make_space(&self) {
         fs::remove_file(self.ballast()).unwrap();
     }
 }
@@ -129,17 +129,18 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
     assert!(refused.contains("delete at most"), "{refused}");
     assert_eq!(client.delete("large/0").await.unwrap().deleted, 1);
     let mut redis = Connection::open(redis.parse().unwrap(), Protocol::Resp2);
-    let mut ask =
-        |line: &str| redis.ask(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>());
-    assert!(ask("SET key value").is_error() && !ask("DEL key").is_error());
+    let mut send_request = |line: &str| {
+        redis.send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
+    };
+    assert!(send_request("SET key value").is_error() && !send_request("DEL key").is_error());
 
-    disk.make_room();
+    disk.make_space();
     let end = Instant::now() + CALL_TIMEOUT;
     while client.put("other", "value").await.is_err() {
         assert!(Instant::now() < end, "there is room again");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(!ask("SET key value").is_error());
+    assert!(!send_request("SET key value").is_error());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,7 +183,7 @@ async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
 
 /// What was acknowledged is there, and the node takes writes again.
 async fn check_after_room_was_made(node: &Node, disk: &SmallDisk, history: &History) {
-    disk.make_room();
+    disk.make_space();
     let _process = node.start();
     history.read_all(&node.client(), "final reads").await;
     history.judge();
@@ -199,7 +200,7 @@ async fn write_until_it_fails(client: &Client, history: &History) -> String {
         value.truncate(VALUE_LEN_BYTES);
         match caller.put(&key, &value).await {
             Err(error) if has_failed => return error.to_string(),
-            answer => has_failed = answer.is_err(),
+            response => has_failed = response.is_err(),
         }
     }
     panic!("{MAX_WRITES} values of {VALUE_LEN_BYTES} bytes fit on {DISK_LEN_MIB} MiB");

@@ -46,13 +46,13 @@ impl Caller {
     pub async fn put(&mut self, key: &str, value: &str) -> Result<PutResponse, Error> {
         self.keys.lock().unwrap().insert(key.to_owned());
         let call = self.recorded.invoke("put", key, value);
-        let answer = self.client.put(key.to_owned(), value.to_owned()).await;
-        match &answer {
-            Ok(answer) => call.ok(answer.header.as_ref().unwrap().revision),
+        let response = self.client.put(key.to_owned(), value.to_owned()).await;
+        match &response {
+            Ok(response) => call.ok(response.header.as_ref().unwrap().revision),
             Err(error) if error.is_ambiguous() => call.info(),
             Err(_) => call.fail(Value::Nil),
         }
-        answer
+        response
     }
 
     /// Reads a key.
@@ -113,8 +113,8 @@ impl History {
             .map(|(reader, key)| reader.invoke("get", &**key, Value::Nil))
             .collect();
         let Keys { key, range_end } = Keys::prefix(RECORDED);
-        let answer = client.range(RangeRequest { key, range_end, ..Default::default() }).await.unwrap();
-        let mut found: BTreeMap<&[u8], &KeyValue> = answer.kvs.iter().map(|kv| (&kv.key[..], kv)).collect();
+        let response = client.range(RangeRequest { key, range_end, ..Default::default() }).await.unwrap();
+        let mut found: BTreeMap<&[u8], &KeyValue> = response.kvs.iter().map(|kv| (&kv.key[..], kv)).collect();
         for (call, key) in calls.into_iter().zip(&keys) {
             call.ok(found.remove(key.as_bytes()).map_or(Value::Nil, seen));
         }

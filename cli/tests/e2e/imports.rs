@@ -1,7 +1,7 @@
 //! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything that the source has.
 
 use crate::process::{Process, free_address, run, start, take_turn};
-use crate::redis_files::{ask, fill, redis};
+use crate::redis_files::{fill, redis, send_request};
 use std::path::Path;
 
 /// A node of a new cluster. Returns its addresses for etcd and Redis clients.
@@ -47,18 +47,18 @@ fn redis_is_imported_while_it_changes() {
         "SETEX session 5000 x",
         "DEL long",
     ] {
-        ask(&mut source, line);
+        send_request(&mut source, line);
     }
     import.signal("INT");
     import.wait_for("the destination has every change");
     assert!(import.wait().success());
-    let digest = ask(&mut source, "DEBUG DIGEST");
+    let digest = send_request(&mut source, "DEBUG DIGEST");
 
     let copy = dir.path().join("copy.rdb").to_str().unwrap().to_owned();
     let saved = run(&["snapshot", "save", &copy, "--endpoints", &clients, "--keyspace", "redis"]);
     assert!(saved.status.success());
     let (_copy, mut copied) = redis(dir.path(), "copy.rdb").unwrap();
-    assert_eq!(ask(&mut copied, "DEBUG DIGEST"), digest);
+    assert_eq!(send_request(&mut copied, "DEBUG DIGEST"), digest);
 }
 
 #[test]

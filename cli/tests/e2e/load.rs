@@ -22,7 +22,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(2);
 /// How long a number of calls may take.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Clients at work.
 pub struct Load {
@@ -93,7 +93,7 @@ async fn wait_for_more(count: &AtomicU64, what: &str) {
     let deadline = Instant::now() + PROGRESS_TIMEOUT;
     while count.load(Ordering::SeqCst) < wanted {
         assert!(Instant::now() < deadline, "not one more {what} in time");
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

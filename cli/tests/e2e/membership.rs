@@ -15,7 +15,7 @@ use tokio::time::sleep;
 /// Generous: the machine may be busy. What is usual is printed.
 const MAX_GAP: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const KEYSPACES: &str = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
 
 struct Member {
@@ -106,7 +106,7 @@ impl Growing {
             let deadline = Instant::now() + TIMEOUT;
             while ask_cart(member, "SCARD cart") != Reply::Integer(self.in_cart) {
                 assert!(Instant::now() < deadline, "{name} lacks something");
-                std::thread::sleep(LOOK_INTERVAL);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
     }
@@ -120,7 +120,7 @@ impl Growing {
         let deadline = Instant::now() + TIMEOUT;
         while !client.status().await.is_ok_and(|status| is_so(&status)) {
             assert!(Instant::now() < deadline, "{name} does not get there");
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -140,13 +140,14 @@ impl Growing {
 /// Asks a member in the causal keyspace, again and again while it copies the data.
 fn ask_cart(member: &Member, line: &str) -> Reply {
     let mut connection = Connection::open(member.redis.parse().unwrap(), Protocol::Resp2);
-    let mut ask = |line: &str| {
-        connection.ask(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>())
+    let mut send_request = |line: &str| {
+        connection
+            .send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>())
     };
-    assert_eq!(ask("SELECT 2"), Reply::OK);
+    assert_eq!(send_request("SELECT 2"), Reply::OK);
     loop {
-        match ask(line) {
-            Reply::Error(text) if text.starts_with(b"LOADING") => std::thread::sleep(LOOK_INTERVAL),
+        match send_request(line) {
+            Reply::Error(text) if text.starts_with(b"LOADING") => std::thread::sleep(POLL_INTERVAL),
             reply => return reply,
         }
     }
@@ -260,7 +261,7 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
         if words.contains("not enough started members") || Instant::now() > deadline {
             break words;
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     };
     assert!(words.contains("writes would stop"), "{words}");
 

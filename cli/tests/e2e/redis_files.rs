@@ -17,13 +17,14 @@ pub fn redis(directory: &Path, file: &str) -> Option<(Server, Connection)> {
     Some((server, connection))
 }
 
-pub fn ask(connection: &mut Connection, line: &str) -> Reply {
-    let reply = connection.ask(&line.split(' ').map(|word| Bytes::from(word.to_owned())).collect::<Vec<_>>());
+pub fn send_request(connection: &mut Connection, line: &str) -> Reply {
+    let reply = connection
+        .send_request(&line.split(' ').map(|word| Bytes::from(word.to_owned())).collect::<Vec<_>>());
     assert!(!reply.is_error(), "{line}: {reply:?}");
     reply
 }
 
-/// Values of every kind, few and many parts of each, as Redis packs them in one way or another.
+/// Values of every kind, few and many shards of each, as Redis packs them in one way or another.
 pub fn fill(connection: &mut Connection) {
     let long = "x".repeat(5_000);
     for line in [
@@ -48,13 +49,13 @@ pub fn fill(connection: &mut Connection) {
         "SET elsewhere 1",
         "EXPIREAT elsewhere 4102444800",
     ] {
-        ask(connection, line);
+        send_request(connection, line);
     }
     for (command, key) in
         [("RPUSH", "many-elements"), ("SADD", "many-names"), ("HSET", "many-fields"), ("ZADD", "many-scores")]
     {
-        let parts: Vec<String> = (0..2_000).map(|number| format!("{number} part-{number}")).collect();
-        ask(connection, &format!("{command} {key} {}", parts.join(" ")));
+        let shards: Vec<String> = (0..2_000).map(|number| format!("{number} shard-{number}")).collect();
+        send_request(connection, &format!("{command} {key} {}", shards.join(" ")));
     }
 }
 
@@ -71,12 +72,12 @@ fn redis_data_comes_and_goes_by_files() {
         return;
     };
     fill(&mut theirs);
-    let digest = ask(&mut theirs, "DEBUG DIGEST");
+    let digest = send_request(&mut theirs, "DEBUG DIGEST");
     // The digest does not contain groups.
-    ask(&mut theirs, "SELECT 0");
+    send_request(&mut theirs, "SELECT 0");
     let about_groups = ["XINFO GROUPS stream", "XPENDING stream readers", "XINFO GROUPS trimmed"];
-    let groups = about_groups.map(|line| ask(&mut theirs, line));
-    ask(&mut theirs, "SAVE");
+    let groups = about_groups.map(|line| send_request(&mut theirs, line));
+    send_request(&mut theirs, "SAVE");
 
     let (clients, peers, redis_clients) = (free_address(), free_address(), free_address());
     let (data, file) = (dir.path().join("data"), |name| dir.path().join(name).to_str().unwrap().to_owned());
@@ -111,18 +112,18 @@ fn redis_data_comes_and_goes_by_files() {
     assert!(said(&restored).contains("quorate snapshot load"), "{}", said(&restored));
 
     let (_redis, mut back) = redis(dir.path(), "ours.rdb").unwrap();
-    assert_eq!(ask(&mut back, "DEBUG DIGEST"), digest);
-    assert_eq!(about_groups.map(|line| ask(&mut back, line)), groups);
+    assert_eq!(send_request(&mut back, "DEBUG DIGEST"), digest);
+    assert_eq!(about_groups.map(|line| send_request(&mut back, line)), groups);
 
     // With the name of a leaderboard its scores go, which stand under keys of their own.
     let mut ours_live = Connection::open(redis_clients.parse().unwrap(), Protocol::Resp2);
-    ask(&mut ours_live, "LB.CREATE game MERGE max");
-    ask(&mut ours_live, "LB.ADD game 5 ann 7 bob");
-    let rank = ask(&mut ours_live, "LB.RANK game ann");
+    send_request(&mut ours_live, "LB.CREATE game MERGE max");
+    send_request(&mut ours_live, "LB.ADD game 5 ann 7 bob");
+    let rank = send_request(&mut ours_live, "LB.RANK game ann");
     assert!(run(&save).status.success());
     let loaded = run(&["snapshot", "load", &ours, "--to", &redis_clients, "--replace"]);
     assert!(loaded.status.success(), "{}", said(&loaded));
-    assert_eq!(ask(&mut ours_live, "LB.RANK game ann"), rank);
+    assert_eq!(send_request(&mut ours_live, "LB.RANK game ann"), rank);
 }
 
 /// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis
@@ -142,22 +143,22 @@ fn start_carts(dir: &Path, name: &str, level: &str) -> (Process, String, String)
 
 fn open(address: &str) -> Connection {
     let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
-    ask(&mut connection, "SELECT 2");
+    send_request(&mut connection, "SELECT 2");
     connection
 }
 
 #[test]
-fn a_backup_of_many_parts_shows_one_moment_while_clients_write() {
+fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let level = "'linearizable'\nparts = 8\ndurability = 'memory'";
+    let level = "'linearizable'\nshards = 8\ndurability = 'memory'";
     let (_old, clients, address) = start_carts(dir.path(), "old", level);
     let (_new, _, new_address) = start_carts(dir.path(), "new", level);
     let (mut old, mut new) = (open(&address), open(&new_address));
-    // Transactions across parts work once the node has said which cluster version it supports.
+    // Transactions across shards work once the node has said which cluster version it supports.
     for connection in [&mut old, &mut new] {
         let set = ["MSET", "a", "0", "b", "0", "c", "0"].map(Bytes::from);
-        assert!((0..100_000).any(|_| connection.ask(&set) == Reply::OK));
+        assert!((0..100_000).any(|_| connection.send_request(&set) == Reply::OK));
     }
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     for _ in 0..3 {
@@ -165,18 +166,21 @@ fn a_backup_of_many_parts_shows_one_moment_while_clients_write() {
             let save = ["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"];
             let saving = scope.spawn(move || run(&save));
             while !saving.is_finished() {
-                let Reply::Integer(count) = ask(&mut old, "INCR first") else { panic!("it is a counter") };
-                ask(&mut old, &format!("MSET a {count} b {count} c {count}"));
+                let Reply::Integer(count) = send_request(&mut old, "INCR first") else {
+                    panic!("it is a counter")
+                };
+                send_request(&mut old, &format!("MSET a {count} b {count} c {count}"));
             }
             saving.join().unwrap()
         });
         assert!(saved.status.success(), "{}", said(&saved));
         let loaded = run(&["snapshot", "load", &file, "--to", &new_address, "--replace"]);
         assert!(loaded.status.success(), "{}", said(&loaded));
-        let [first, a, b, c] = ["first", "a", "b", "c"].map(|key| ask(&mut new, &format!("INCRBY {key} 0")));
+        let [first, a, b, c] =
+            ["first", "a", "b", "c"].map(|key| send_request(&mut new, &format!("INCRBY {key} 0")));
         assert!(a == b && b == c, "half of a transaction: {a:?}, {b:?}, {c:?}");
         assert!(
-            first == a || first == ask(&mut new, "INCR a"),
+            first == a || first == send_request(&mut new, "INCR a"),
             "{first:?} and {a:?} are from different moments"
         );
     }
@@ -190,7 +194,7 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let mut old = open(&address);
     for line in ["SADD cart apple pear", "SREM cart pear", "INCRBY visits 3", "INCR visits", "ZADD top 5 ann"]
     {
-        ask(&mut old, line);
+        send_request(&mut old, line);
     }
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     let saved = run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]);
@@ -200,6 +204,6 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     assert!(loaded.status.success(), "{}", said(&loaded));
     let mut new = open(&address);
     for line in ["SMEMBERS cart", "GET visits", "ZSCORE top ann", "DBSIZE"] {
-        assert_eq!(ask(&mut new, line), ask(&mut old, line), "{line}");
+        assert_eq!(send_request(&mut new, line), send_request(&mut old, line), "{line}");
     }
 }

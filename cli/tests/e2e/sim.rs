@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// A cluster whose messages take longer than anybody's patience: it cannot elect a leader, which is a broken promise.
+/// A cluster whose messages take longer than anybody's timeout: it cannot elect a leader, which is a broken promise.
 const SLOW: &str = "\
 format = 1
 nodes = 3
@@ -54,7 +54,7 @@ fn exit_codes_tell_how_it_ended() {
     ends(&[&CALM[..], &["--minutes", "0"]].concat(), 0, "0 seeds");
     ends(&["--list"], 0, "vote-twice");
     ends(&["--scenario", "slow.toml"], 1, "a healed cluster serves");
-    ends(&[&CALM[..], &["--seeds", "0..1", "--require-marks=all"]].concat(), 2, "inconclusive");
+    ends(&[&CALM[..], &["--seeds", "0..1", "--require-coverage=all"]].concat(), 2, "inconclusive");
     ends(&["--scenario", "bad.toml"], 3, "bad.toml: line 8: operation 0: there is no node 4");
     ends(&["--scenario", "no-such-file.toml"], 3, "no-such-file.toml");
     ends(&["--seeds", "3..3"], 3, "must be larger");

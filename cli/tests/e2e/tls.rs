@@ -1,6 +1,6 @@
 //! Three nodes with mutual TLS among themselves and with their clients, asked by our client and by etcd's.
 
-use crate::pki::{Authority, Wish};
+use crate::pki::{Authority, CertificateOptions};
 use crate::process::{Process, Turn, free_address, run, start, take_turn};
 use quorate_tls::Identity;
 use std::process::{Command, Output};
@@ -34,7 +34,7 @@ impl Secured {
             flag("--data", dir.path().join(name(at)).to_str().unwrap());
             flag("--listen-client", &endpoints[at]);
             flag("--cluster", &members.join(","));
-            let own = |authority: &Authority| authority.issue(&name(at), &Wish::default());
+            let own = |authority: &Authority| authority.issue(&name(at), &CertificateOptions::default());
             let Identity { cert, key } = own(&clients);
             flag("--cert-file", cert.to_str().unwrap());
             flag("--key-file", key.to_str().unwrap());
@@ -43,13 +43,13 @@ impl Secured {
             flag("--peer-cert-file", cert.to_str().unwrap());
             flag("--peer-key-file", key.to_str().unwrap());
             flag("--peer-trusted-ca-file", peers.file.to_str().unwrap());
-            flag("--peer-cert-allowed-cn", Wish::default().common_name);
+            flag("--peer-cert-allowed-cn", CertificateOptions::default().common_name);
             arguments.extend(["--client-cert-auth", "--peer-client-cert-auth"].map(str::to_owned));
             start(&arguments, &dir.path().join(name(at) + ".log"))
         };
         let mut processes: Vec<Process> = (0..NODES).map(start_node).collect();
         processes.iter_mut().for_each(|process| drop(process.wait_for("ready: ")));
-        let options = options(&clients, &clients.issue("client", &Wish::default()));
+        let options = options(&clients, &clients.issue("client", &CertificateOptions::default()));
         Secured { processes, endpoints: endpoints.join(","), options, clients, dir, _turn: turn }
     }
 
@@ -88,7 +88,7 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     let bench = secured.quorate(good, &["bench", "put", "--count", "50", "--connections", "2"]);
     assert!(bench.status.success(), "{}", said(&bench));
     let other = Authority::new(secured.dir.path(), "other");
-    let stranger = options(&secured.clients, &other.issue("client", &Wish::default()));
+    let stranger = options(&secured.clients, &other.issue("client", &CertificateOptions::default()));
     let cases = [&good[..2], &stranger, &[], &["--insecure-skip-tls-verify".to_owned()]];
     for bad in cases {
         let get = secured.quorate(bad, &["kv", "get", "greeting", "--timeout", "500ms"]);

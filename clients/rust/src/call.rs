@@ -66,8 +66,8 @@ impl Rpc {
     pub(crate) fn failed(self, status: Status, fate: Fate) -> Error {
         match fate {
             Fate::Refused => Error::Refused { call: self.name, source: status },
-            Fate::Unanswered if self.writes => Error::OutcomeUnknown { call: self.name, source: status },
-            Fate::Unanswered | Fate::NeverSent => Error::Unavailable { call: self.name, source: status },
+            Fate::NoResponse if self.writes => Error::OutcomeUnknown { call: self.name, source: status },
+            Fate::NoResponse | Fate::NeverSent => Error::Unavailable { call: self.name, source: status },
         }
     }
 }
@@ -144,18 +144,18 @@ impl Core {
         R: Send,
         F: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        let answer = Mutex::new(None);
+        let reply = Mutex::new(None);
         let send = |channel: Channel, headers: Request<()>| -> Sending<'_> {
             let sending = send(channel, headers.map(|()| message.clone()));
             Box::pin(async {
                 let (headers, response, _) = sending.await?.into_parts();
-                *locked(&answer) = Some(response);
+                *locked(&reply) = Some(response);
                 Ok(headers)
             })
         };
         self.repeat(call, &send).await?;
-        let answer = locked(&answer).take();
-        Ok(answer.expect("a successful attempt has stored it"))
+        let reply = locked(&reply).take();
+        Ok(reply.expect("a successful attempt has stored it"))
     }
 
     /// The part of [`Core::call`] that is the same for all messages, so that it is compiled once.
@@ -176,15 +176,15 @@ impl Core {
         for is_last in [false, true] {
             let number = if call.may_be_numbered { self.number(deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
-            let words = match &outcome {
+            let args = match &outcome {
                 Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => source.message(),
                 _ => return outcome,
             };
-            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(words));
+            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(args));
             match outcome {
                 Err(Error::Refused { .. }) if is_gone && !is_last => {}
                 Err(Error::Refused { source, .. }) if once::was_done(source.message()) => {
-                    return Err(Error::AnswerLost { call: call.name, source });
+                    return Err(Error::ResponseLost { call: call.name, source });
                 }
                 _ => return outcome,
             }
@@ -270,7 +270,7 @@ impl Core {
             let may_repeat = match fate {
                 Fate::Refused => false,
                 Fate::NeverSent => true,
-                Fate::Unanswered => may_go_on && is_transient(&status),
+                Fate::NoResponse => may_go_on && is_transient(&status),
             };
             if fate != Fate::Refused {
                 self.leave(index);
@@ -281,9 +281,9 @@ impl Core {
             if !may_repeat || attempt == MAX_ATTEMPTS || Instant::now() + wait >= deadline {
                 // The result of the last attempt says nothing about earlier ones.
                 let speaks_for_all = !may_be_done || once::was_done(status.message());
-                return Err(call.failed(status, if speaks_for_all { fate } else { Fate::Unanswered }));
+                return Err(call.failed(status, if speaks_for_all { fate } else { Fate::NoResponse }));
             }
-            may_be_done |= call.writes && fate == Fate::Unanswered;
+            may_be_done |= call.writes && fate == Fate::NoResponse;
             if all_tried {
                 sleep(wait).await;
             }

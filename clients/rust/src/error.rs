@@ -41,7 +41,7 @@ pub enum Error {
     },
     /// A repeated write **was already applied** by an earlier attempt, but its response is lost.
     #[error("{call}: {}", source.message())]
-    AnswerLost {
+    ResponseLost {
         call: &'static str,
         /// Says when it was applied.
         #[source]
@@ -107,7 +107,7 @@ fn reason(status: &Status) -> String {
 pub(crate) enum Fate {
     NeverSent,
     /// It may have been applied, or may still be.
-    Unanswered,
+    NoResponse,
     /// The server did not apply it, and will not.
     Refused,
 }
@@ -123,7 +123,7 @@ pub(crate) fn fate(status: &Status) -> Fate {
             }
             cause = error.source();
         }
-        return Fate::Unanswered;
+        return Fate::NoResponse;
     }
     match status.code() {
         // etcd rejects this before it proposes anything, but with the code for unexpected errors.
@@ -133,7 +133,7 @@ pub(crate) fn fate(status: &Status) -> Fate {
         | Code::Cancelled
         | Code::Unknown
         | Code::Internal
-        | Code::Aborted => Fate::Unanswered,
+        | Code::Aborted => Fate::NoResponse,
         _ => Fate::Refused,
     }
 }
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn only_what_the_server_says_is_a_refusal() {
-        check(&Status::unavailable("etcdserver: request timed out"), Fate::Unanswered);
-        check(&Status::unknown("raft proposal dropped"), Fate::Unanswered);
+        check(&Status::unavailable("etcdserver: request timed out"), Fate::NoResponse);
+        check(&Status::unknown("raft proposal dropped"), Fate::NoResponse);
         check(&Status::unknown("etcdserver: too many requests"), Fate::Refused);
         check(&Status::out_of_range("etcdserver: mvcc: required revision has been compacted"), Fate::Refused);
         check(&Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), Fate::Refused);
@@ -159,7 +159,7 @@ mod tests {
     fn a_code_made_by_the_transport_proves_nothing() {
         let mut broken = Status::new(Code::ResourceExhausted, "enhance your calm");
         broken.set_source(std::sync::Arc::new(std::io::Error::other("connection reset")));
-        check(&broken, Fate::Unanswered);
+        check(&broken, Fate::NoResponse);
         let mut unconnected = Status::unavailable("tcp connect error");
         unconnected.set_source(std::sync::Arc::new(ConnectError("refused".into())));
         check(&unconnected, Fate::NeverSent);

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use tower_service::Service;
 
 /// Limit for the length of a response.
-const ANSWER_LEN_MAX_BYTES: usize = 64 << 20;
+const RESPONSE_LEN_MAX_BYTES: usize = 64 << 20;
 
 /// The method, the path with its query, and the body.
 #[derive(Clone)]
@@ -36,8 +36,8 @@ struct Refusal {
 
 /// Makes a call and parses its response.
 pub(crate) async fn call<R: DeserializeOwned>(core: &Core, call: Rpc, message: Message) -> Result<R, Error> {
-    let answer = exchange(core, call, message).await?;
-    serde_json::from_slice(&answer).map_err(|wrong| {
+    let response = exchange(core, call, message).await?;
+    serde_json::from_slice(&response).map_err(|wrong| {
         let source = Status::data_loss(format!("the response is invalid: {wrong}"));
         if call.writes {
             Error::OutcomeUnknown { call: call.name, source }
@@ -74,23 +74,23 @@ async fn send(
     if let Some((session, token)) = message.session.as_ref().zip(response.headers().get(SESSION_HEADER)) {
         locked(session).clone_from(token);
     }
-    let body = Limited::new(response.into_body(), ANSWER_LEN_MAX_BYTES).collect().await;
+    let body = Limited::new(response.into_body(), RESPONSE_LEN_MAX_BYTES).collect().await;
     let body = body.map_err(Status::from_error)?.to_bytes();
     // Over a rate limit, which is a result like others.
     if status.is_success() || status == StatusCode::TOO_MANY_REQUESTS {
         return Ok(Response::new(body));
     }
-    let words =
+    let args =
         serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.error);
     Err(match status.as_u16() {
-        401 => Status::unauthenticated(words),
-        403 => Status::permission_denied(words),
-        404 => Status::not_found(words),
+        401 => Status::unauthenticated(args),
+        403 => Status::permission_denied(args),
+        404 => Status::not_found(args),
         // Nothing was done, so a read is repeated on another endpoint. The caller decides about writes.
-        503 if writes => Status::failed_precondition(words),
-        503 => Status::unavailable(words),
-        500.. => Status::deadline_exceeded(words),
-        _ => Status::invalid_argument(words),
+        503 if writes => Status::failed_precondition(args),
+        503 => Status::unavailable(args),
+        500.. => Status::deadline_exceeded(args),
+        _ => Status::invalid_argument(args),
     })
 }
 

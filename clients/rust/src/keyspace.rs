@@ -51,7 +51,7 @@ impl Keyspace {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
         let call = Rpc::read("get a key");
         let name = call.name;
-        let found: Found = match self.ask(call, Method::GET, key.as_ref(), Bytes::new()).await {
+        let found: Found = match self.send_request(call, Method::GET, key.as_ref(), Bytes::new()).await {
             Err(Error::Refused { source, .. })
                 if source.code() == Code::NotFound && source.message() == "no such key" =>
             {
@@ -71,7 +71,7 @@ impl Keyspace {
     /// As every call.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Error> {
         let call = Rpc::write_once("put a key");
-        self.ask::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into()).await.map(drop)
+        self.send_request::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into()).await.map(drop)
     }
 
     /// Deletes a key. Returns whether it existed.
@@ -80,11 +80,11 @@ impl Keyspace {
     /// As every call.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let call = Rpc::write_once("delete a key");
-        let Deleted { deleted } = self.ask(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;
+        let Deleted { deleted } = self.send_request(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;
         Ok(deleted > 0)
     }
 
-    async fn ask<R: DeserializeOwned>(
+    async fn send_request<R: DeserializeOwned>(
         &self,
         call: Rpc,
         method: Method,

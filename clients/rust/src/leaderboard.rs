@@ -54,10 +54,10 @@ pub struct Rules {
     /// The number of past seasons that can still be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u16>,
-    /// The number of parts among which the players are distributed, in a keyspace with parts; `None` for 16. A
-    /// leaderboard with a tag in its name, such as `{weekly}`, is in one part.
+    /// The number of shards among which the players are distributed, in a keyspace with shards; `None` for 16. A
+    /// leaderboard with a tag in its name, such as `{weekly}`, is in one shard.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub parts: Option<u16>,
+    pub shards: Option<u16>,
 }
 
 /// A player's rank.
@@ -129,7 +129,7 @@ impl Leaderboard {
     pub async fn declare(&self, rules: &Rules) -> Result<(), Error> {
         let body = serde_json::to_vec(rules).expect("rules have a text");
         // Creating it twice has no effect.
-        self.ask::<serde_json::Value>(Rpc::read("declare a leaderboard"), Method::PUT, "", body)
+        self.send_request::<serde_json::Value>(Rpc::read("declare a leaderboard"), Method::PUT, "", body)
             .await
             .map(drop)
     }
@@ -146,7 +146,7 @@ impl Leaderboard {
             scores.into_iter().map(|(player, score)| (player.into(), score)).collect();
         let body = serde_json::to_vec(&scores).expect("names and numbers have a text");
         let response: BTreeMap<String, Score> =
-            self.ask(Rpc::write_once("add scores"), Method::POST, "/scores", body).await?;
+            self.send_request(Rpc::write_once("add scores"), Method::POST, "/scores", body).await?;
         Ok(response.into_iter().map(|(player, Score(score))| (player, score)).collect())
     }
 
@@ -188,7 +188,7 @@ impl Leaderboard {
     pub async fn remove(&self, player: &str) -> Result<bool, Error> {
         let path = self.of_player(player);
         let response: BTreeMap<String, u64> =
-            self.ask(Rpc::write_once("remove a player"), Method::DELETE, &path, Vec::new()).await?;
+            self.send_request(Rpc::write_once("remove a player"), Method::DELETE, &path, Vec::new()).await?;
         Ok(response.into_values().any(|count| count > 0))
     }
 
@@ -198,7 +198,7 @@ impl Leaderboard {
     /// As every call.
     pub async fn delete(&self) -> Result<(), Error> {
         let call = Rpc::write_once("delete a leaderboard");
-        self.ask::<serde_json::Value>(call, Method::DELETE, "", Vec::new()).await.map(drop)
+        self.send_request::<serde_json::Value>(call, Method::DELETE, "", Vec::new()).await.map(drop)
     }
 
     fn of_player(&self, player: &str) -> String {
@@ -206,10 +206,10 @@ impl Leaderboard {
     }
 
     async fn get<R: DeserializeOwned>(&self, name: &'static str, below: &str) -> Result<R, Error> {
-        self.ask(Rpc::read(name), Method::GET, below, Vec::new()).await
+        self.send_request(Rpc::read(name), Method::GET, below, Vec::new()).await
     }
 
-    async fn ask<R: DeserializeOwned>(
+    async fn send_request<R: DeserializeOwned>(
         &self,
         call: Rpc,
         method: Method,
@@ -228,14 +228,14 @@ impl Leaderboard {
 }
 
 /// Converts "not found" to `None`.
-fn found<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
+fn found<T>(response: Result<T, Error>) -> Result<Option<T>, Error> {
+    match response {
         Err(Error::Refused { source, .. })
             if source.code() == Code::NotFound && source.message() == "no such player" =>
         {
             Ok(None)
         }
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 

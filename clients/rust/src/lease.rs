@@ -20,7 +20,7 @@ use crate::{Error, pb};
 
 /// The next renewal is sent only after the response to the previous one.
 const MAX_UNSENT_RENEWALS: usize = 1;
-const RENEWALS_PER_LIFE: u32 = 3;
+const RENEWALS_PER_LIFETIME: u32 = 3;
 /// The pauses before a renewal without a response is repeated.
 const PAUSES: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_millis(200) };
 
@@ -57,15 +57,15 @@ impl KeepAlive {
             }
             None => {
                 let mut stream = self.open().await?;
-                let outcome = timeout(limit, answer(&mut stream)).await;
+                let outcome = timeout(limit, respond(&mut stream)).await;
                 (stream, outcome)
             }
         };
         let status = match outcome {
-            Ok(Ok(answer)) if answer.ttl <= 0 => return Err(Error::LeaseGone { id: self.id }),
-            Ok(Ok(answer)) => {
+            Ok(Ok(response)) if response.ttl <= 0 => return Err(Error::LeaseGone { id: self.id }),
+            Ok(Ok(response)) => {
                 self.stream = Some(stream);
-                return Ok(answer.ttl);
+                return Ok(response.ttl);
             }
             Ok(Err(status)) => status,
             Err(_) => Status::deadline_exceeded("no answer in time"),
@@ -85,14 +85,14 @@ impl KeepAlive {
         let (mut alive_until, mut failures): (Option<Instant>, u32) = (None, 0);
         loop {
             let begun = Instant::now();
-            let patience =
+            let max_wait =
                 alive_until.map_or(self.core.timeout(), |until| until.saturating_duration_since(begun));
-            match timeout(patience, self.renew()).await {
+            match timeout(max_wait, self.renew()).await {
                 Ok(Ok(ttl_s)) => {
                     renewed(ttl_s);
-                    let life = Duration::from_secs(ttl_s.unsigned_abs());
-                    (alive_until, failures) = (Some(begun + life), 0);
-                    sleep(life / RENEWALS_PER_LIFE).await;
+                    let lifetime = Duration::from_secs(ttl_s.unsigned_abs());
+                    (alive_until, failures) = (Some(begun + lifetime), 0);
+                    sleep(lifetime / RENEWALS_PER_LIFETIME).await;
                 }
                 Ok(Err(error @ Error::Unavailable { .. })) if alive_until.is_none() => return Err(error),
                 Ok(Err(Error::Unavailable { .. })) => {
@@ -131,11 +131,11 @@ impl KeepAlive {
 /// Sends a renewal and waits for the response.
 async fn exchange(stream: &mut Stream, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
     stream.requests.send(pb::LeaseKeepAliveRequest { id }).await.map_err(|_| closed())?;
-    answer(stream).await
+    respond(stream).await
 }
 
 /// Waits for the response to the pending renewal.
-async fn answer(stream: &mut Stream) -> Result<pb::LeaseKeepAliveResponse, Status> {
+async fn respond(stream: &mut Stream) -> Result<pb::LeaseKeepAliveResponse, Status> {
     stream.responses.message().await?.ok_or_else(closed)
 }
 

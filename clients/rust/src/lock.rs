@@ -159,7 +159,7 @@ async fn enqueue(client: &Client, key: &Bytes, lease: i64) -> Result<i64, Error>
     let response = loop {
         match client.txn(txn.clone()).await {
             // If the key exists then, it is the one of the first attempt.
-            Err(Error::OutcomeUnknown { .. } | Error::AnswerLost { .. }) if attempts < ATTEMPTS_MAX => {
+            Err(Error::OutcomeUnknown { .. } | Error::ResponseLost { .. }) if attempts < ATTEMPTS_MAX => {
                 attempts += 1;
             }
             response => break response?,

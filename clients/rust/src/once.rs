@@ -82,8 +82,8 @@ impl Once {
     }
 
     /// Handles the response to [`OPEN`]: an id, or nothing.
-    pub(crate) fn opened(&self, answer: &MetadataMap) {
-        let id = answer.get(HEADER).and_then(|id| id.to_str().ok());
+    pub(crate) fn opened(&self, response: &MetadataMap) {
+        let id = response.get(HEADER).and_then(|id| id.to_str().ok());
         let session = id.map_or(Session::Unsupported, |id| Session::Open(id.into()));
         *self.state() = Numbering { session, ..Numbering::default() };
     }
@@ -118,8 +118,8 @@ impl Number<'_> {
     }
 
     /// Whether this error text means that the session has expired. The next number then belongs to a new session.
-    pub(crate) fn session_is_gone(&self, words: &str) -> bool {
-        let is_gone = words.contains(NO_SESSION);
+    pub(crate) fn session_is_gone(&self, args: &str) -> bool {
+        let is_gone = args.contains(NO_SESSION);
         if is_gone {
             self.once.forget(&self.session);
         }
@@ -137,8 +137,8 @@ impl Drop for Number<'_> {
 }
 
 /// Whether this error text means that the write was applied before, but its response is lost.
-pub(crate) fn was_done(words: &str) -> bool {
-    words.contains(NOT_KEPT)
+pub(crate) fn was_done(args: &str) -> bool {
+    args.contains(NOT_KEPT)
 }
 
 #[cfg(test)]
@@ -147,9 +147,9 @@ mod tests {
     use tonic::metadata::MetadataMap;
 
     fn open(once: &Once, id: &'static str) {
-        let mut answer = MetadataMap::new();
-        answer.insert(HEADER, id.parse().expect("text"));
-        once.opened(&answer);
+        let mut response = MetadataMap::new();
+        response.insert(HEADER, id.parse().expect("text"));
+        once.opened(&response);
     }
 
     fn number(once: &Once) -> Number<'_> {

@@ -253,7 +253,7 @@ async fn leader(nodes: &[SocketAddr]) -> Result<usize, Failure> {
 async fn until_serving(node: SocketAddr) -> Result<(), Failure> {
     let since = Instant::now();
     while since.elapsed() < RETURN_TIMEOUT {
-        let size = async { clients::connect(node).await?.ask(&[b"DBSIZE"]).await };
+        let size = async { clients::connect(node).await?.send_request(&[b"DBSIZE"]).await };
         if let Ok(Reply::Integer(_)) = size.await {
             return Ok(());
         }

@@ -48,10 +48,10 @@ struct NodeRequest {
 }
 
 pub(super) async fn serve(listener: TcpListener, lab: Arc<Lab>) {
-    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| answer(lab.clone(), request)).await;
+    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| respond(lab.clone(), request)).await;
 }
 
-async fn answer(lab: Arc<Lab>, request: Request) -> Response<Body> {
+async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
     let path = request.uri().path().trim_start_matches('/');
     let whole = match (request.method(), path) {
         (&Method::GET, "lab/stream") => return stream(&lab),
@@ -63,7 +63,7 @@ async fn answer(lab: Arc<Lab>, request: Request) -> Response<Body> {
             Ok(received) => json_response(StatusCode::OK, &received),
             Err(error) => json_error(StatusCode::BAD_REQUEST, &error),
         },
-        (&Method::POST, path) if path.starts_with(shop::PATH) => shop::answer(path, request.body()),
+        (&Method::POST, path) if path.starts_with(shop::PATH) => shop::respond(path, request.body()),
         (&Method::GET, "lab/verdict") => {
             let is_bad = lab.state.hold().screen.verdict.is_bad();
             let status = if is_bad { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };

@@ -39,7 +39,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(2);
 /// Raft's election timeout is longer, so slow links do not change the leader.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(100);
 /// How long a client waits for a response.
-const PATIENCE: Duration = Duration::from_millis(800);
+const TIMEOUT: Duration = Duration::from_millis(800);
 /// Between two requests of a client. With more requests, the check takes longer than people wait.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How often the page changes.
@@ -99,7 +99,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     };
     let redis: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
     let urls: Vec<String> = config.members.iter().flat_map(|member| member.client_urls.clone()).collect();
-    let scene = Arc::new(Scene::new(redis.clone(), PATIENCE, PAUSE));
+    let scene = Arc::new(Scene::new(redis.clone(), TIMEOUT, PAUSE));
     let screen = Screen::new(&urls);
     let shown = watch::Sender::new(screen.json().into());
     let state = Session {
@@ -260,7 +260,7 @@ impl Lab {
             ),
         };
         state.proofs = proofs;
-        state.scene = Arc::new(Scene::new(self.redis.clone(), PATIENCE, PAUSE));
+        state.scene = Arc::new(Scene::new(self.redis.clone(), TIMEOUT, PAUSE));
         state.clients = start_clients(&state.scene);
         state.screen.begin();
     }
@@ -269,12 +269,12 @@ impl Lab {
     async fn empty(&self, scene: &Scene) {
         for (number, keyspace) in KEYSPACES.iter().enumerate() {
             for node in &self.redis {
-                let mut connection = Connection::new(*node, number, scene.patience);
+                let mut connection = Connection::new(*node, number, scene.timeout);
                 while clients::read(keyspace, None, &mut connection)
                     .await
                     .is_none_or(|shown| !shown.is_empty())
                 {
-                    connection.ask(&["DEL".to_owned(), keyspace.name.to_owned()]).await;
+                    connection.send_request(&["DEL".to_owned(), keyspace.name.to_owned()]).await;
                     tokio::time::sleep(TICK / 5).await;
                 }
             }

@@ -45,7 +45,7 @@ pub(super) enum Verdict {
 /// What the clients of a node get from a keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Got {
-    Answers,
+    Responses,
     StaleReads,
     Errors,
 }
@@ -54,7 +54,7 @@ impl Got {
     /// For the past, in which each result is one letter.
     fn letter(self) -> char {
         match self {
-            Got::Answers => 'a',
+            Got::Responses => 'a',
             Got::StaleReads => 's',
             Got::Errors => 'e',
         }
@@ -184,9 +184,11 @@ impl Verdict {
         };
         let checked = if let Verdict::Checked(checked) = self { &checked[..] } else { &[] };
         let details = checked.iter().zip(&KEYSPACES).map(|(checked, keyspace)| {
-            let found = match (&checked.loss, checked.answer) {
+            let found = match (&checked.loss, checked.response) {
                 (Some(loss), _) => loss.clone(),
-                (None, Answer::Holds) => format!("{} operations are {}", checked.operations, keyspace.level),
+                (None, Answer::Holds) => {
+                    format!("{} operations are {}", checked.operations, keyspace.level)
+                }
                 (None, Answer::Violated) => format!("the operations are not {}", keyspace.level),
                 (None, Answer::Unknown) => "the check took too long".to_owned(),
             };
@@ -200,7 +202,7 @@ fn result<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> (Got, Stri
     let staleness = requests.clone().map(|request| request.staleness).max().unwrap_or_default();
     let old = format!("{:.0} s old", staleness.as_secs_f64());
     match Service::of(requests) {
-        Service::Full if staleness < STALE => (Got::Answers, "reads and writes".to_owned()),
+        Service::Full if staleness < STALE => (Got::Responses, "reads and writes".to_owned()),
         Service::Full => (Got::StaleReads, format!("writes; reads {old}")),
         Service::ReadOnly if staleness < STALE => (Got::StaleReads, "reads only".to_owned()),
         Service::ReadOnly => (Got::StaleReads, format!("reads only, {old}")),
@@ -229,7 +231,7 @@ mod tests {
         let check = |requests: &[Request], got: Got, text: &str| {
             assert_eq!(result(requests.iter()), (got, text.to_owned()));
         };
-        check(&[request(true, true, 0), request(false, true, 0)], Got::Answers, "reads and writes");
+        check(&[request(true, true, 0), request(false, true, 0)], Got::Responses, "reads and writes");
         check(&[request(true, true, 0), request(false, true, 4)], Got::StaleReads, "writes; reads 4 s old");
         check(&[request(true, false, 0), request(false, true, 4)], Got::StaleReads, "reads only, 4 s old");
         check(&[request(true, false, 0)], Got::Errors, "refuses");

@@ -9,7 +9,7 @@ pub(super) const PATH: &str = "lab/shop/";
 /// Nobody has more money than this.
 const BALANCE: u64 = 100;
 
-pub(super) fn answer(path: &str, body: &[u8]) -> Response {
+pub(super) fn respond(path: &str, body: &[u8]) -> Response {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     match &path[PATH.len()..] {
         "reserve" | "release" | "confirm" => json_response(StatusCode::OK, &json!({ "item": body["item"] })),

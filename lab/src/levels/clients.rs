@@ -19,7 +19,7 @@ pub(crate) struct Scene {
     /// The nodes' addresses for Redis clients. The nodes belong to the regions in turn.
     pub(crate) nodes: Vec<SocketAddr>,
     /// How long a client waits for a response.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     /// Between two requests of a client.
     pub(crate) pause: Duration,
     pub(crate) observations: Observations,
@@ -30,10 +30,10 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    pub(crate) fn new(nodes: Vec<SocketAddr>, patience: Duration, pause: Duration) -> Scene {
+    pub(crate) fn new(nodes: Vec<SocketAddr>, timeout: Duration, pause: Duration) -> Scene {
         Scene {
             nodes,
-            patience,
+            timeout,
             pause,
             observations: Observations::start(),
             recorders: KEYSPACES.iter().map(|_| Recorder::new(OPERATIONS_MAX)).collect(),
@@ -56,30 +56,30 @@ pub(crate) enum Outcome {
 pub(crate) struct Connection {
     address: String,
     database: usize,
-    patience: Duration,
+    timeout: Duration,
     link: Option<RedisLink>,
 }
 
 impl Connection {
-    pub(crate) fn new(node: SocketAddr, database: usize, patience: Duration) -> Connection {
-        Connection { address: node.to_string(), database, patience, link: None }
+    pub(crate) fn new(node: SocketAddr, database: usize, timeout: Duration) -> Connection {
+        Connection { address: node.to_string(), database, timeout, link: None }
     }
 
-    pub(crate) async fn ask(&mut self, command: &[String]) -> Outcome {
+    pub(crate) async fn send_request(&mut self, command: &[String]) -> Outcome {
         let exchange = async {
             let mut link = match self.link.take() {
                 Some(link) => link,
                 None => {
                     let mut link = RedisLink::open(&self.address, None).await?;
-                    link.ask(&[b"SELECT", self.database.to_string().as_bytes()]).await?;
+                    link.send_request(&[b"SELECT", self.database.to_string().as_bytes()]).await?;
                     link
                 }
             };
             let words: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
-            let reply = link.ask(&words).await?;
+            let reply = link.send_request(&words).await?;
             std::io::Result::Ok((link, reply))
         };
-        match timeout(self.patience, exchange).await {
+        match timeout(self.timeout, exchange).await {
             Ok(Ok((link, reply))) => {
                 self.link = Some(link);
                 match &reply {
@@ -98,7 +98,7 @@ pub(crate) async fn run(scene: &Scene, number: usize, region: usize) {
     let keyspace = &KEYSPACES[number];
     let mut recorded = scene.recorders[number].client(REGIONS[region]);
     let of_region: Vec<_> = scene.nodes.iter().skip(region).step_by(REGIONS.len()).collect();
-    let mut connection = Connection::new(*of_region[number % of_region.len()], number, scene.patience);
+    let mut connection = Connection::new(*of_region[number % of_region.len()], number, scene.timeout);
     let request = |is_write| Request {
         keyspace: number,
         region,
@@ -140,7 +140,7 @@ async fn write(
         Content::Set => ("add", element),
     };
     let call = recorded.invoke(function, Value::Nil, input);
-    match connection.ask(command).await {
+    match connection.send_request(command).await {
         Outcome::Done(Reply::Integer(total)) => {
             call.ok(if function == "add-and-get" { Value::Int(total) } else { Value::Nil });
             true
@@ -163,7 +163,7 @@ pub(crate) async fn read(
     connection: &mut Connection,
 ) -> Option<Shown> {
     let call = recorded.map(|recorded| recorded.invoke("read", Value::Nil, Value::Nil));
-    let shown = match connection.ask(&keyspace.read_command()).await {
+    let shown = match connection.send_request(&keyspace.read_command()).await {
         Outcome::Done(reply) => keyspace.shown(&reply),
         Outcome::Refused | Outcome::Unknown => None,
     };

@@ -24,14 +24,14 @@ const STEPS_MAX: u64 = 1 << 32;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Checked {
     pub(crate) operations: usize,
-    pub(crate) answer: Answer,
+    pub(crate) response: Answer,
     /// What is wrong with the data at the end.
     pub(crate) loss: Option<String>,
 }
 
 impl Checked {
     pub(crate) fn holds(&self) -> bool {
-        self.answer == Answer::Holds && self.loss.is_none()
+        self.response == Answer::Holds && self.loss.is_none()
     }
 }
 
@@ -43,7 +43,7 @@ pub(crate) async fn agreement(scene: &Scene) -> Result<Vec<Shown>, String> {
     let mut agreed = Vec::new();
     for (number, keyspace) in KEYSPACES.iter().enumerate() {
         let mut nodes: Vec<Connection> =
-            scene.nodes.iter().map(|node| Connection::new(*node, number, scene.patience)).collect();
+            scene.nodes.iter().map(|node| Connection::new(*node, number, scene.timeout)).collect();
         let since = Instant::now();
         loop {
             let mut all = Vec::new();
@@ -88,8 +88,8 @@ pub(crate) fn check(
     };
     let settings = Settings { level: Some(level), allowance: &Limited, runner: &InTurn };
     let report = judge(history, subject, settings).map_err(|error| format!("{}: {error}", keyspace.name))?;
-    let answer = report.verdict(level).map_or(Answer::Unknown, Verdict::answer);
-    Ok((Checked { operations: history.ops.len(), answer, loss: loss(history, end) }, report))
+    let response = report.verdict(level).map_or(Answer::Unknown, Verdict::answer);
+    Ok((Checked { operations: history.ops.len(), response, loss: loss(history, end) }, report))
 }
 
 /// Why `end` cannot be the data after these writes, if that is so.
@@ -134,7 +134,7 @@ mod tests {
         b.invoke("read", Value::Nil, Value::Nil).ok(Shown::Elements(seen.to_vec()).value());
         let end = Shown::Elements(end.to_vec());
         let (checked, _) = check(&KEYSPACES[keyspace], &recorder.finish(), &end).expect("it fits the model");
-        (checked.answer, checked.loss.is_some())
+        (checked.response, checked.loss.is_some())
     }
 
     #[test]
@@ -154,6 +154,6 @@ mod tests {
         client.invoke("read", Value::Nil, Value::Nil).ok(0);
         let (checked, _) =
             check(&KEYSPACES[0], &recorder.finish(), &Shown::Total(1)).expect("it fits the model");
-        assert_eq!((checked.answer, checked.loss), (Answer::Violated, None));
+        assert_eq!((checked.response, checked.loss), (Answer::Violated, None));
     }
 }

@@ -279,9 +279,9 @@ mod tests {
         [&[0, 0, len_bytes, 1, flags, 0, 0, 0, 1], &payload[..]].concat()
     }
 
-    /// Sends `sent` in pieces of `piece_len_bytes`, and returns the output.
-    async fn read(sent: &[u8], piece_len_bytes: usize) -> Vec<u8> {
-        let (mut client, server) = tokio::io::duplex(piece_len_bytes);
+    /// Sends `sent` in pieces of `chunk_len_bytes`, and returns the output.
+    async fn read(sent: &[u8], chunk_len_bytes: usize) -> Vec<u8> {
+        let (mut client, server) = tokio::io::duplex(chunk_len_bytes);
         let sent = sent.to_vec();
         tokio::spawn(async move { client.write_all(&sent).await });
         let mut got = Vec::new();
@@ -291,8 +291,8 @@ mod tests {
 
     async fn check(sent: &[&[u8]], expect: &[&[u8]]) {
         let (sent, expect) = (sent.concat(), expect.concat());
-        for piece_len_bytes in [1, 2, 7, 25, 40, 1 << 20] {
-            assert_eq!(read(&sent, piece_len_bytes).await, expect, "in pieces of {piece_len_bytes}");
+        for chunk_len_bytes in [1, 2, 7, 25, 40, 1 << 20] {
+            assert_eq!(read(&sent, chunk_len_bytes).await, expect, "in pieces of {chunk_len_bytes}");
         }
     }
 

@@ -11,7 +11,7 @@ use crate::budget::Permit;
 use crate::counters::Method;
 use crate::error;
 use crate::grpc::{Reply, Status, timeout};
-use crate::large::{Claimant, Reading, SMALL, memory_len_bytes};
+use crate::large_requests::{Claimant, Reading, SMALL, memory_len_bytes};
 use crate::numbered::{self, Numbered};
 use crate::options::WRITE_OVERHEAD_LEN_BYTES;
 use crate::request_trace::Steps;
@@ -25,7 +25,7 @@ use quorate_kv::{
     By, Command, Cost, Envelope, Need, Operation, Outcome, ReadError, Refusal, SessionWrite, TxnRequest,
     View, deleted_len_bytes, growth_len_bytes,
 };
-use quorate_node::Answer;
+use quorate_node::WriteResult;
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_types::{LogIndex, Revision, SessionId};
@@ -225,7 +225,7 @@ impl Rpc {
         };
         let done = self.propose(command, session).await?;
         if done.outcome == Outcome::DoneBefore {
-            return Err(error::answer_not_kept(done.revision));
+            return Err(error::response_not_kept(done.revision));
         }
         Ok(done)
     }
@@ -247,19 +247,19 @@ impl Rpc {
         self.admit(&command).await?;
         self.end_step("admit", start);
         let envelope = Envelope { by: self.by(), session, ..command.into() };
-        let (answer, permit) = if can_be_large(&envelope.command) {
+        let (response, permit) = if can_be_large(&envelope.command) {
             Box::pin(self.execute_reserved(envelope)).await?
         } else {
             (self.send(envelope).await?, None)
         };
-        let outcome = answer.outcome.map_err(error::refusal)?;
-        Ok(Done { outcome, revision: answer.revision, index: answer.index, permit })
+        let outcome = response.outcome.map_err(error::refusal)?;
+        Ok(Done { outcome, revision: response.revision, index: response.index, permit })
     }
 
     /// Proposes a write when it is the client's turn.
-    async fn send(&self, envelope: Envelope) -> Result<Answer, Status> {
+    async fn send(&self, envelope: Envelope) -> Result<WriteResult, Status> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
-        let _room = self.claimant().room(&self.server.writes, len_bytes).await?;
+        let _permit = self.claimant().capacity(&self.server.writes, len_bytes).await?;
         self.served.keyspace.execute(envelope, self.options).await.map_err(|error| self.write_failed(error))
     }
 
@@ -270,16 +270,16 @@ impl Rpc {
 
     /// Proposes a write with a small reservation. If all replicas refuse it for that, it is measured, and proposed
     /// again when this node has the memory. So only a user with the permissions can have it measured.
-    async fn execute_reserved(&self, envelope: Envelope) -> Result<(Answer, Option<Permit>), Status> {
+    async fn execute_reserved(&self, envelope: Envelope) -> Result<(WriteResult, Option<Permit>), Status> {
         let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
         let first = Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
         let mut permit = match returns_pairs(&envelope.command) {
-            true => Some(self.claimant().room(&self.server.answers, response_len_bytes).await?),
+            true => Some(self.claimant().capacity(&self.server.responses, response_len_bytes).await?),
             false => None,
         };
-        let mut answer = self.send(Envelope { reserved: Some(first), ..envelope.clone() }).await?;
+        let mut response = self.send(Envelope { reserved: Some(first), ..envelope.clone() }).await?;
         for _ in 0..MEASUREMENTS_MAX {
-            if answer.outcome != Err(Refusal::NotReserved) {
+            if response.outcome != Err(Refusal::NotReserved) {
                 break;
             }
             drop(permit);
@@ -295,19 +295,24 @@ impl Rpc {
             };
             let reserved = with_margin(self.claimant().measure(measure).await?, first);
             let len_bytes = memory_len_bytes(reserved) - FIRST_WRITTEN_LEN_BYTES;
-            let room = self.claimant().room(&self.server.reads, len_bytes).await?;
-            (answer, permit) =
-                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, room).await?;
+            let capacity = self.claimant().capacity(&self.server.reads, len_bytes).await?;
+            (response, permit) =
+                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, capacity).await?;
         }
-        Ok((answer, permit))
+        Ok((response, permit))
     }
 
     /// Proposes a write from a task of its own, which keeps the memory even if the client stops waiting.
-    async fn send_large(&self, envelope: Envelope, room: Permit) -> Result<(Answer, Option<Permit>), Status> {
+    async fn send_large(
+        &self,
+        envelope: Envelope,
+        capacity: Permit,
+    ) -> Result<(WriteResult, Option<Permit>), Status> {
         let (served, options) = (self.served.clone(), RequestOptions { timeout: None, ..self.options });
-        let sending = tokio::spawn(async move { (served.keyspace.execute(envelope, options).await, room) });
+        let sending =
+            tokio::spawn(async move { (served.keyspace.execute(envelope, options).await, capacity) });
         match tokio::time::timeout(self.timeout(), sending).await {
-            Ok(Ok((Ok(answer), room))) => Ok((answer, Some(room))),
+            Ok(Ok((Ok(response), capacity))) => Ok((response, Some(capacity))),
             Ok(Ok((Err(failure), _))) => Err(self.write_failed(failure)),
             Ok(Err(_)) => Err(error::stopped()),
             Err(_) => Err(self.write_failed(RequestFailure::TimedOut)),
@@ -320,7 +325,7 @@ impl Rpc {
     }
 
     /// Responds as soon as there is memory for the response.
-    pub(crate) async fn answer(&self, reading: impl Reading<Output = Reply>) -> Result<Reply, Status> {
+    pub(crate) async fn respond(&self, reading: impl Reading<Output = Reply>) -> Result<Reply, Status> {
         let (reply, permit) = self.claimant().read(reading).await?;
         Ok(Reply { permit: Some(permit), ..reply })
     }
@@ -389,7 +394,7 @@ impl Rpc {
 
     /// The status of a request without an outcome.
     pub(crate) fn failed(&self, failure: RequestFailure) -> Status {
-        let timed_out = matches!(failure, RequestFailure::TimedOut | RequestFailure::TimedOutUnsent);
+        let timed_out = matches!(failure, RequestFailure::TimedOut | RequestFailure::NotApplied);
         if timed_out && self.options.timeout.is_some_and(|timeout| timeout <= self.started.elapsed()) {
             return error::deadline_exceeded();
         }

@@ -37,14 +37,14 @@ struct Shared {
 pub(crate) struct Connection {
     shared: Arc<Shared>,
     stalled: watch::Sender<bool>,
-    pub(crate) answers: Answers,
+    pub(crate) responses: PendingResponses,
     /// See [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
 }
 
 /// The responses on a connection that count against a budget.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct PendingResponses {
     pub(crate) sent_len_bytes: AtomicU64,
     pub(crate) read_len_bytes: AtomicU64,
 }
@@ -78,7 +78,7 @@ impl Connections {
             return Some(Connection {
                 shared,
                 stalled,
-                answers: Answers::default(),
+                responses: PendingResponses::default(),
                 login_attempts: AtomicU64::new(0),
             });
         }

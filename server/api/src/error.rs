@@ -81,7 +81,7 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
 }
 
 /// The status of a repeated numbered write that was applied before, but whose response was too large to keep.
-pub(crate) fn answer_not_kept(revision: Revision) -> Status {
+pub(crate) fn response_not_kept(revision: Revision) -> Status {
     let text = format!(
         "the write was done before; its answer was too large to keep; the store was at revision {revision} then"
     );
@@ -92,10 +92,10 @@ pub(crate) fn answer_not_kept(revision: Revision) -> Status {
 pub(crate) fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
     let (code, text) = match failure {
         RequestFailure::NoLeader | RequestFailure::TooFewReplicas => return no_leader(),
-        RequestFailure::TimedOut | RequestFailure::TimedOutUnsent if leader_changed => {
+        RequestFailure::TimedOut | RequestFailure::NotApplied if leader_changed => {
             (Code::Unavailable, "request timed out, possibly due to previous leader failure")
         }
-        RequestFailure::TimedOut | RequestFailure::TimedOutUnsent => (Code::Unavailable, "request timed out"),
+        RequestFailure::TimedOut | RequestFailure::NotApplied => (Code::Unavailable, "request timed out"),
         RequestFailure::Loading => (Code::Unavailable, "this member is new and still copies the data"),
         RequestFailure::Overloaded => return overloaded(),
         RequestFailure::DiskFailed => {

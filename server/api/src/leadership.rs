@@ -9,7 +9,7 @@ use std::time::Instant;
 use tokio::sync::watch;
 
 /// Streams that require a leader end after this number of failed elections.
-const PATIENCE_ELECTIONS: u32 = 3;
+const TIMEOUT_ELECTIONS: u32 = 3;
 
 /// A task updates it with [`Leadership::follow`].
 pub(crate) struct Leadership {
@@ -51,13 +51,13 @@ impl Leadership {
     /// Observes a group until its node stops.
     pub(crate) async fn follow(&self, mut status: watch::Receiver<ShardStatus>, timing: &Timing) {
         let mut leader = status.borrow_and_update().leader;
-        let mut patience = timing.request_timeout();
+        let mut timeout = timing.request_timeout();
         loop {
             if leader.is_some() {
-                patience = PATIENCE_ELECTIONS * timing.election_max;
+                timeout = TIMEOUT_ELECTIONS * timing.election_max;
             }
             let changed = if leader.is_none() && !*self.leaderless.borrow() {
-                tokio::time::timeout(patience, next_leader(&mut status, leader)).await
+                tokio::time::timeout(timeout, next_leader(&mut status, leader)).await
             } else {
                 Ok(next_leader(&mut status, leader).await)
             };

@@ -1,16 +1,16 @@
 //! A port with gRPC over HTTP/2, and HTTP/1.1.
 
-use crate::answer::{Answering, refuse};
 use crate::authority::AuthorityRewriter;
 use crate::connections::Connection;
 use crate::counters::Method;
 use crate::etcd;
-use crate::gathered::Gathered;
 use crate::grpc::{self, Body, Status};
 use crate::http_api;
 use crate::options::ServerOptions;
+use crate::response::{PendingResponse, refuse};
 use crate::secure::{Handshakes, PeerIdentity};
 use crate::server::Server;
+use crate::write_batching::Gathered;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -133,20 +133,21 @@ async fn connection(
         return;
     }
     let Some(handshakes) = handshakes else {
-        return converse(server.for_peer(&PeerIdentity(None), place), socket, PeerIdentity(None)).await;
+        return serve_connection(server.for_peer(&PeerIdentity(None), place), socket, PeerIdentity(None))
+            .await;
     };
     let shaken = tokio::select! {
         shaken = handshakes.accept(socket) => shaken,
         () = stopping.raised() => return,
     };
     match shaken {
-        Ok((stream, peer)) => converse(server.for_peer(&peer, place), stream, peer).await,
+        Ok((stream, peer)) => serve_connection(server.for_peer(&peer, place), stream, peer).await,
         Err(error) => tracing::debug!(%error, "refused a connection"),
     }
 }
 
 /// Serves a connection until it ends or the server stops. `server` belongs to this connection.
-async fn converse<S>(server: Arc<Server>, stream: S, peer: PeerIdentity)
+async fn serve_connection<S>(server: Arc<Server>, stream: S, peer: PeerIdentity)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -221,17 +222,17 @@ impl hyper::service::Service<Request<Incoming>> for Front {
                 let path = request.uri().path().trim_start_matches('/');
                 refused_grpc(format!("Quorate does not support {path} yet"))
             }
-            _ => Box::pin(http_api::answer(server, request)),
+            _ => Box::pin(http_api::respond(server, request)),
         })
     }
 }
 
-fn refused_grpc(why: String) -> Answering {
+fn refused_grpc(why: String) -> PendingResponse {
     Box::pin(async move { refuse(&Status::unimplemented(why)) })
 }
 
 /// A response that cannot fail, because errors are responses, too.
-struct Infallibly(Answering);
+struct Infallibly(PendingResponse);
 
 impl Future for Infallibly {
     type Output = Result<Response<Body>, Infallible>;

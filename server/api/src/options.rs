@@ -71,7 +71,7 @@ pub struct ServerOptions {
     pub read_budget_len_bytes: usize,
     /// The memory for all other responses, and as much each for the messages of streams and for large responses of
     /// services.
-    pub answer_budget_len_bytes: usize,
+    pub response_budget_len_bytes: usize,
     /// The memory for requests that do not arrive at once, until they are answered, and as much for requests that are
     /// large when they are decoded. Further ones wait.
     pub request_budget_len_bytes: usize,
@@ -122,7 +122,7 @@ impl Default for ServerOptions {
             max_request_len_bytes: 3 << 19,
             txn_operations_max: 128,
             read_budget_len_bytes: 256 << 20,
-            answer_budget_len_bytes: 64 << 20,
+            response_budget_len_bytes: 64 << 20,
             request_budget_len_bytes: 64 << 20,
             write_budget_len_bytes: 32 << 20,
             connections: Connections::default(),

@@ -284,7 +284,7 @@ mod tests {
     use futures_util::future::{join_all, select_all};
     use std::net::Ipv4Addr;
 
-    const PATIENCE: Duration = Duration::from_secs(600);
+    const TIMEOUT: Duration = Duration::from_secs(600);
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
     const GUESSES: usize = 100;
@@ -292,14 +292,14 @@ mod tests {
     /// With a cache of its own, and the hash of `secret`, which was set elsewhere.
     async fn passwords() -> (Passwords, Bytes) {
         let passwords = Passwords { cache: Arc::new(Cache::new()), ..Passwords::new(4) };
-        let hash = passwords.hash("secret".into(), ELSEWHERE, PATIENCE).await.unwrap();
+        let hash = passwords.hash("secret".into(), ELSEWHERE, TIMEOUT).await.unwrap();
         (passwords, hash)
     }
 
     /// An attempt from here, on a connection with so many failed ones.
     async fn attempt(all: &Passwords, user: String, failed: u64, text: String, hash: Option<&Bytes>) -> bool {
         let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
-        all.matches(claim, text, hash.cloned(), PATIENCE).await.unwrap()
+        all.matches(claim, text, hash.cloned(), TIMEOUT).await.unwrap()
     }
 
     async fn login(passwords: &Passwords, password: &str, hash: &Bytes) -> bool {
@@ -318,10 +318,10 @@ mod tests {
         for (password, expect) in [("secret", true), ("Secret", false), ("", false), ("secret", true)] {
             assert_eq!(login(&passwords, password, &hash).await, expect);
         }
-        let other = passwords.hash("other".into(), HERE, PATIENCE).await.unwrap();
+        let other = passwords.hash("other".into(), HERE, TIMEOUT).await.unwrap();
         assert!(!login(&passwords, "secret", &other).await, "it was right for another hash");
         assert!(!login(&passwords, "secret", &"nonsense".into()).await);
-        assert!(passwords.hash("x".repeat(73), HERE, PATIENCE).await.is_err());
+        assert!(passwords.hash("x".repeat(73), HERE, TIMEOUT).await.is_err());
     }
 
     #[tokio::test]
@@ -336,7 +336,7 @@ mod tests {
         let attempts = AtomicU64::new(0);
         let claim = Claim { user: "ann", address: ELSEWHERE, attempts: &attempts };
         assert!(
-            passwords.matches(claim, "secret".into(), Some(hash), PATIENCE).now_or_never().unwrap().unwrap()
+            passwords.matches(claim, "secret".into(), Some(hash), TIMEOUT).now_or_never().unwrap().unwrap()
         );
         assert_eq!(attempts.into_inner(), 0, "the attempt has succeeded");
     }

@@ -16,13 +16,13 @@ const QUEUE_LEN: usize = 1 << 16;
 /// The approximate maximum number of leases in an entry.
 const ENTRY_LEASES: usize = 4096;
 /// So long, the next entry waits for the one before.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(50);
 
-type Answer = Result<Vec<Option<i64>>, RequestFailure>;
+type Renewed = Result<Vec<Option<i64>>, RequestFailure>;
 
 struct Renewal {
     ids: Vec<LeaseId>,
-    answer: oneshot::Sender<Answer>,
+    response: oneshot::Sender<Renewed>,
 }
 
 /// Sends renewals of a keyspace to their task.
@@ -38,9 +38,9 @@ impl Renewals {
     }
 
     /// Renews leases. Returns the TTL of each in seconds, in order, and `None` for those that do not exist.
-    pub(crate) async fn renew(&self, ids: Vec<LeaseId>) -> Answer {
-        let (answer, answered) = oneshot::channel();
-        self.queue.try_send(Renewal { ids, answer }).map_err(|_| RequestFailure::Overloaded)?;
+    pub(crate) async fn renew(&self, ids: Vec<LeaseId>) -> Renewed {
+        let (response, answered) = oneshot::channel();
+        self.queue.try_send(Renewal { ids, response }).map_err(|_| RequestFailure::Overloaded)?;
         answered.await.unwrap_or(Err(RequestFailure::Stopped))
     }
 }
@@ -56,7 +56,7 @@ async fn gather(keyspace: Keyspace, mut renewals: mpsc::Receiver<Renewal>) {
             gathered.push(next);
         }
         // If it takes longer, it continues in parallel.
-        let _ = tokio::time::timeout(PATIENCE, tokio::spawn(renew(keyspace.clone(), gathered))).await;
+        let _ = tokio::time::timeout(TIMEOUT, tokio::spawn(renew(keyspace.clone(), gathered))).await;
     }
 }
 
@@ -64,18 +64,18 @@ async fn renew(keyspace: Keyspace, gathered: Vec<Renewal>) {
     let ids = gathered.iter().flat_map(|renewal| &renewal.ids).copied().collect();
     // They are of many users, who were all let in: the node asks for them together.
     let renewals = Envelope::by_node(Command::LeaseRenew { ids });
-    let answer = keyspace.execute(renewals, RequestOptions::default()).await;
-    let mut ttls_s = match answer.map(|answer| answer.outcome) {
+    let response = keyspace.execute(renewals, RequestOptions::default()).await;
+    let mut ttls_s = match response.map(|response| response.outcome) {
         Ok(Ok(Outcome::LeaseRenewed { ttls_s })) => Ok(ttls_s.into_iter()),
         Ok(other) => unreachable!("a renewal is never refused and has its own outcome, not {other:?}"),
         Err(error) => Err(error),
     };
     for renewal in gathered {
-        let answer = match &mut ttls_s {
+        let response = match &mut ttls_s {
             Ok(ttls_s) => Ok(ttls_s.take(renewal.ids.len()).collect()),
             Err(error) => Err(*error),
         };
         // The stream that requested it may have ended.
-        let _ = renewal.answer.send(answer);
+        let _ = renewal.response.send(response);
     }
 }

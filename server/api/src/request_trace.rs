@@ -53,11 +53,11 @@ impl Drop for RequestTrace {
     fn drop(&mut self) {
         let (start, end) = (self.started, Instant::now());
         let mut span = self.tracer.span(self.context, self.parent, self.method.path(), start, end);
-        span.answers_call = true;
+        span.responses_call = true;
         span.attributes = vec![
-            ("rpc.system", SpanValue::Text("grpc".to_owned())),
-            ("rpc.service", SpanValue::Text(self.method.service().to_owned())),
-            ("rpc.method", SpanValue::Text(self.method.name().to_owned())),
+            ("rpc.system", SpanValue::String("grpc".to_owned())),
+            ("rpc.service", SpanValue::String(self.method.service().to_owned())),
+            ("rpc.method", SpanValue::String(self.method.name().to_owned())),
             ("rpc.grpc.status_code", SpanValue::Number(self.code as u64)),
         ];
         span.error = (self.code != Code::Ok).then(|| self.code.description().to_owned());

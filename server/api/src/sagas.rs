@@ -1,4 +1,4 @@
-//! The node's own store as the ledger of sagas. Their records are ordinary keys of the default keyspace.
+//! The node's own store as the record store of sagas. Their records are ordinary keys of the default keyspace.
 
 use crate::error;
 use quorate_driver::{Freshness, Handle, Keyspace, RequestOptions};
@@ -6,22 +6,24 @@ use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange, KeyValue,
     Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
 };
-use quorate_ledger::{self as ledger, Commit, Committed, Condition, Entry, Ledger, LedgerError, Write};
 use quorate_node::declaration::DEFAULT_KEYSPACE;
+use quorate_record_store::{
+    self as record_store, Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
+};
 use quorate_types::{Bytes, LeaseId, RequestFailure, Revision};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The sagas of a node.
-pub type Sagas = quorate_saga::driver::Sagas<NodeLedger>;
+pub type Sagas = quorate_saga::driver::Sagas<NodeRecordStore>;
 
 /// Starts the thread that drives a node's sagas. `hosts` are the names of the hosts that sagas may call; `*` means all.
 ///
 /// # Errors
 /// If the operating system has no more threads or files.
 pub fn start_sagas(handle: &Handle, hosts: Vec<String>) -> io::Result<Sagas> {
-    Sagas::start(handle.name().to_owned(), Arc::new(NodeLedger::new(handle)), hosts, handle.data_dir())
+    Sagas::start(handle.name().to_owned(), Arc::new(NodeRecordStore::new(handle)), hosts, handle.data_dir())
 }
 
 /// The same limit as that of clients by default.
@@ -30,33 +32,33 @@ const COMMIT_LEN_MAX_BYTES: usize = 3 << 19;
 const PAGE_LEN_MAX_BYTES: u64 = 4 << 20;
 
 /// See the module.
-pub struct NodeLedger {
+pub struct NodeRecordStore {
     keyspace: Keyspace,
 }
 
-impl NodeLedger {
-    pub(crate) fn new(handle: &Handle) -> NodeLedger {
+impl NodeRecordStore {
+    pub(crate) fn new(handle: &Handle) -> NodeRecordStore {
         let keyspace = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
-        NodeLedger { keyspace }
+        NodeRecordStore { keyspace }
     }
 
     /// Executes a command for the node itself, which needs no permission.
-    async fn execute(&self, command: Command) -> Result<(Revision, Outcome), LedgerError> {
+    async fn execute(&self, command: Command) -> Result<(Revision, Outcome), RecordStoreError> {
         quorate_kv::validate(&command).map_err(refused)?;
         let done = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await;
-        let answer = done.map_err(failure)?;
-        let outcome = answer.outcome.map_err(refused)?;
-        Ok((answer.revision, outcome))
+        let response = done.map_err(failure)?;
+        let outcome = response.outcome.map_err(refused)?;
+        Ok((response.revision, outcome))
     }
 
     async fn range(
         &self,
         mut request: RangeRequest,
-        freshness: ledger::Freshness,
-    ) -> Result<Vec<Entry>, LedgerError> {
+        freshness: record_store::Freshness,
+    ) -> Result<Vec<Entry>, RecordStoreError> {
         let freshness = match freshness {
-            ledger::Freshness::Linearizable => Freshness::Linearizable,
-            ledger::Freshness::Local => Freshness::Local,
+            record_store::Freshness::Linearizable => Freshness::Linearizable,
+            record_store::Freshness::Local => Freshness::Local,
         };
         let view = self.keyspace.view(freshness, RequestOptions::default()).await.map_err(failure)?;
         loop {
@@ -64,25 +66,27 @@ impl NodeLedger {
             match view.range_within(&request, Cost { response_len_bytes, ..Cost::ANY }) {
                 Ok(response) => return Ok(response.kvs.into_iter().filter_map(entry).collect()),
                 Err(ReadError::Refused(Refusal::NotReserved)) => request.limit = (request.limit / 8).max(1),
-                Err(error) => return Err(LedgerError::Refused(error::read(&error).message().to_owned())),
+                Err(error) => {
+                    return Err(RecordStoreError::Refused(error::read(&error).message().to_owned()));
+                }
             }
         }
     }
 }
 
-fn failure(failure: RequestFailure) -> LedgerError {
+fn failure(failure: RequestFailure) -> RecordStoreError {
     match failure.may_be_done() {
-        true => LedgerError::Unknown(failure.to_string()),
-        false => LedgerError::Unavailable(failure.to_string()),
+        true => RecordStoreError::Unknown(failure.to_string()),
+        false => RecordStoreError::Unavailable(failure.to_string()),
     }
 }
 
-fn refused(refusal: Refusal) -> LedgerError {
+fn refused(refusal: Refusal) -> RecordStoreError {
     let text = error::refusal(refusal).message().to_owned();
     match refusal {
         // The next attempt has another lease, there can be space again, and replicas can be repaired.
-        Refusal::LeaseNotFound | Refusal::NoSpace | Refusal::Corrupt => LedgerError::Unavailable(text),
-        _ => LedgerError::Refused(text),
+        Refusal::LeaseNotFound | Refusal::NoSpace | Refusal::Corrupt => RecordStoreError::Unavailable(text),
+        _ => RecordStoreError::Refused(text),
     }
 }
 
@@ -132,14 +136,14 @@ fn conflicts(conditions: &[Condition], responses: &[OperationResponse]) -> Vec<S
     changed.map(|(condition, _)| condition.key.clone()).collect()
 }
 
-impl Ledger for NodeLedger {
+impl RecordStore for NodeRecordStore {
     async fn scan(
         &self,
         prefix: &str,
         after: &str,
         limit: usize,
-        freshness: ledger::Freshness,
-    ) -> Result<Vec<Entry>, LedgerError> {
+        freshness: record_store::Freshness,
+    ) -> Result<Vec<Entry>, RecordStoreError> {
         let mut range = KeyRange::prefix(prefix.as_bytes());
         if !after.is_empty() {
             range.key = [after.as_bytes(), &[0]].concat().into();
@@ -148,12 +152,12 @@ impl Ledger for NodeLedger {
         self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness).await
     }
 
-    async fn get(&self, key: &str) -> Result<Option<Entry>, LedgerError> {
+    async fn get(&self, key: &str) -> Result<Option<Entry>, RecordStoreError> {
         let request = RangeRequest { range: range_of(key), ..RangeRequest::default() };
-        Ok(self.range(request, ledger::Freshness::Linearizable).await?.pop())
+        Ok(self.range(request, record_store::Freshness::Linearizable).await?.pop())
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, LedgerError> {
+    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
         let Commit { conditions, writes } = commit;
         if writes.iter().map(len_bytes).sum::<usize>() > COMMIT_LEN_MAX_BYTES {
             return Err(refused(Refusal::TooLarge));
@@ -175,15 +179,15 @@ impl Ledger for NodeLedger {
         }
     }
 
-    async fn lease(&self, lifetime: Duration) -> Result<i64, LedgerError> {
-        let random = getrandom::u64().map_err(|error| LedgerError::Unavailable(error.to_string()))?;
+    async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError> {
+        let random = getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
         let id = LeaseId(((random >> 1) as i64).max(1));
         let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
         self.execute(Command::LeaseGrant { id, ttl_s }).await?;
         Ok(id.0)
     }
 
-    async fn renew(&self, lease: i64) -> Result<bool, LedgerError> {
+    async fn renew(&self, lease: i64) -> Result<bool, RecordStoreError> {
         let (_, outcome) = self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] }).await?;
         Ok(matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()))
     }

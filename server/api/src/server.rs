@@ -13,7 +13,7 @@ use crate::overviews::Overviews;
 use crate::passwords::{Claim, Passwords};
 use crate::redis::RedisStore;
 use crate::renewals::Renewals;
-use crate::sagas::NodeLedger;
+use crate::sagas::NodeRecordStore;
 use crate::secure::PeerIdentity;
 use crate::slow::SlowLog;
 use quorate_driver::{Handle, Keyspace, RequestOptions};
@@ -43,7 +43,7 @@ pub(crate) struct Server {
     /// Memory for large reads.
     pub(crate) reads: Budget,
     /// Memory for other single responses.
-    pub(crate) answers: Budget,
+    pub(crate) responses: Budget,
     /// Memory for the messages of streams.
     messages: Budget,
     /// Memory for requests that do not arrive at once.
@@ -68,7 +68,7 @@ pub(crate) struct Server {
     pub(crate) snapshots: Arc<Semaphore>,
     /// A permit for each call that may wait for its turn.
     pub(crate) waiting: Arc<Semaphore>,
-    pub(crate) idempotency: Arc<quorate_idempotency::Keys<NodeLedger>>,
+    pub(crate) idempotency: Arc<quorate_idempotency::Keys<NodeRecordStore>>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) overviews: Arc<Overviews>,
     /// The keyspaces with Redis data, if there are any.
@@ -114,12 +114,12 @@ impl Server {
         }
         let default = keyspaces.get(DEFAULT_KEYSPACE).expect("every node has the default keyspace").clone();
         let reads = Budget::new(options.read_budget_len_bytes);
-        let answers = Budget::new(options.answer_budget_len_bytes);
-        let messages = Budget::new(options.answer_budget_len_bytes);
+        let responses = Budget::new(options.response_budget_len_bytes);
+        let messages = Budget::new(options.response_budget_len_bytes);
         let writes = Budget::new(options.write_budget_len_bytes);
         let requests = Requests::new(options.request_budget_len_bytes);
         let decoded = Budget::new(options.request_budget_len_bytes);
-        let records = Budget::new(options.answer_budget_len_bytes);
+        let records = Budget::new(options.response_budget_len_bytes);
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         let stopping = watch::Sender::new(false);
@@ -130,7 +130,7 @@ impl Server {
         let client = clients.of(&PeerIdentity(None), address);
         let tokens = Arc::new(Tokens::new(&options.auth));
         let passwords = Arc::new(Passwords::new(options.auth.bcrypt_cost));
-        let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeLedger::new(&handle))));
+        let idempotency = Arc::new(quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(&handle))));
         let redis = RedisStore::new(&handle, options.auth.bcrypt_cost);
         if let Some(redis) = redis.clone() {
             tasks.spawn(redis.measure_for_caches(options.memory.clone()));
@@ -140,7 +140,7 @@ impl Server {
             options: Arc::new(options),
             counters,
             reads,
-            answers,
+            responses,
             messages,
             requests,
             decoded,
@@ -180,7 +180,7 @@ impl Server {
     pub(crate) fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
         [
             ("reads", self.reads.held_len_bytes()),
-            ("answers", self.answers.held_len_bytes() + self.records.held_len_bytes()),
+            ("answers", self.responses.held_len_bytes() + self.records.held_len_bytes()),
             ("streams", self.messages.held_len_bytes()),
             ("requests", self.requests.held_len_bytes() + self.decoded.held_len_bytes()),
             ("writes", self.writes.held_len_bytes()),

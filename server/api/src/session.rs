@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! base64url( cluster varint | count, (keyspace | kind u8 | seen)* | crc32c of all before u32 LE )
-//! seen  =  position varint, if the kind is 1   or   count, (part | version vector)*, if it is 2
+//! seen  =  position varint, if the kind is 1   or   count, (shard | version vector)*, if it is 2
 //! ```
 
 use base64::Engine;
@@ -72,11 +72,11 @@ impl Seen {
             match reader.u8()? {
                 POSITION => drop(seen.positions.insert(name, LogIndex(reader.varint()?))),
                 UPDATES => {
-                    let part = |reader: &mut Reader| {
+                    let shard = |reader: &mut Reader| {
                         let position = usize::try_from(reader.varint()?).map_err(|_| malformed)?;
                         Ok((position, reader.read()?))
                     };
-                    seen.updates.insert(name, reader.list(part)?.into_iter().collect());
+                    seen.updates.insert(name, reader.list(shard)?.into_iter().collect());
                 }
                 _ => return Err(malformed),
             }
@@ -95,11 +95,11 @@ impl Seen {
             bytes.put_u8(POSITION);
             bytes.put_varint(position.0);
         }
-        for (name, parts) in &self.updates {
+        for (name, shards) in &self.updates {
             bytes.put_bytes(name.as_bytes());
             bytes.put_u8(UPDATES);
-            bytes.put_varint(parts.len() as u64);
-            for (position, version) in parts {
+            bytes.put_varint(shards.len() as u64);
+            for (position, version) in shards {
                 bytes.put_varint(*position as u64);
                 version.encode(&mut bytes);
             }
@@ -147,8 +147,8 @@ impl Seen {
 
 /// Adds what was seen elsewhere.
 pub(crate) fn merge(seen: &mut SeenUpdates, others: &SeenUpdates) {
-    for (part, version) in others {
-        seen.entry(*part).or_default().merge(version);
+    for (shard, version) in others {
+        seen.entry(*shard).or_default().merge(version);
     }
 }
 

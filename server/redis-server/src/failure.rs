@@ -54,7 +54,7 @@ impl fmt::Display for CommandFailure {
             CommandFailure::Failed(RequestFailure::Loading) => {
                 "LOADING this node is new and still copies the data, so nothing was done: use another node"
             }
-            CommandFailure::Failed(RequestFailure::TimedOutUnsent) => {
+            CommandFailure::Failed(RequestFailure::NotApplied) => {
                 "TRYAGAIN the command was not accepted in time, so nothing was done: try again"
             }
             CommandFailure::Failed(RequestFailure::TimedOut) => {

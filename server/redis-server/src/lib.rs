@@ -14,13 +14,13 @@
 
 #![forbid(unsafe_code)]
 
+mod client_memory;
 mod clients;
 mod commands;
 mod config;
 mod connected;
 mod connection;
-mod facts;
-mod held;
+mod info;
 mod listener;
 mod mailbox;
 mod memory;
@@ -40,8 +40,8 @@ mod wire;
 
 pub use commands::sentinel::MASTER_NAME;
 pub use config::Config;
-pub use facts::{Address, DatabaseFacts, Facts, Node, PartFacts, Synced};
 pub use failure::CommandFailure;
+pub use info::{Address, DatabaseInfo, Info, Node, ShardInfo, Synced};
 pub use listener::{ServeError, serve};
 pub use memory::Memory;
 pub use quorate_redis_data::VALUE_LEN_MAX_BYTES;

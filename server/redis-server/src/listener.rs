@@ -113,7 +113,7 @@ fn admit<S: Store>(socket: TcpStream, port: &Arc<Port>, store: &S, threads: &Thr
     let store = store.clone();
     let task = threads.next().spawn(async move {
         let id = state.connected().id;
-        if let Err(error) = converse(socket, store, state).await {
+        if let Err(error) = serve_connection(socket, store, state).await {
             tracing::debug!(client = id, %error, "a connection ended");
         }
     });
@@ -122,7 +122,7 @@ fn admit<S: Store>(socket: TcpStream, port: &Arc<Port>, store: &S, threads: &Thr
 }
 
 /// Serves a client until its connection ends, starting with the TLS handshake.
-async fn converse<S: Store>(
+async fn serve_connection<S: Store>(
     socket: std::net::TcpStream,
     store: S,
     state: ConnectionState,

@@ -3,8 +3,8 @@
 //! A publisher only appends to this queue, so a slow subscriber never delays others. If the queue becomes too long, the
 //! subscriber is disconnected, as in Redis.
 
+use crate::client_memory::Held;
 use crate::connected::Connected;
-use crate::held::Held;
 use crate::monitors::Monitor;
 use crate::port::Port;
 use bytes::Bytes;

@@ -10,7 +10,7 @@
 //! Caches evict keys instead of rejecting writes, also to make room for other keyspaces (see [`CacheBudget`]).
 
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
-use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, PartUsage, ProcessMemory, Reservations};
+use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage};
 use quorate_types::Lock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -127,8 +127,8 @@ impl Memory {
         self.0.due_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Measures again if it is time. Then `parts` returns the size of the data.
-    pub fn look(&self, parts: impl FnOnce() -> Vec<PartUsage>) {
+    /// Measures again if it is time. Then `shards` returns the size of the data.
+    pub fn poll(&self, shards: impl FnOnce() -> Vec<ShardUsage>) {
         let Inner { since, due_ms: due, .. } = &*self.0;
         let now_ms = since.elapsed().as_millis() as u64;
         let due_ms = due.load(Ordering::Relaxed);
@@ -136,7 +136,7 @@ impl Memory {
         let is_mine = now_ms >= due_ms
             && due.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok();
         if is_mine {
-            self.decide(self.measure().unwrap_or(ProcessMemory { max: 0, used: 0 }), &parts());
+            self.decide(self.measure().unwrap_or(ProcessMemory { max: 0, used: 0 }), &shards());
         }
     }
 
@@ -158,14 +158,14 @@ impl Memory {
         done
     }
 
-    fn decide(&self, process: ProcessMemory, parts: &[PartUsage]) {
+    fn decide(&self, process: ProcessMemory, shards: &[ShardUsage]) {
         let ProcessMemory { max, used } = process;
         let (at_limit, budget) = &mut *self.0.at_limit.hold();
-        let evictable = parts.iter().filter(|part| part.cache.is_some_and(|cache| cache.can_evict));
+        let evictable = shards.iter().filter(|shard| shard.cache.is_some_and(|cache| cache.can_evict));
         let usage = Usage {
             resident: used,
-            data: parts.iter().map(|part| part.len_bytes).sum(),
-            evictable: evictable.map(|part| part.len_bytes).sum(),
+            data: shards.iter().map(|shard| shard.len_bytes).sum(),
+            evictable: evictable.map(|shard| shard.len_bytes).sum(),
         };
         let is_full = usage.is_full(max, at_limit);
         if !self.0.is_full.swap(is_full, Ordering::Relaxed) && is_full {
@@ -174,7 +174,7 @@ impl Memory {
                 "the process has reached its memory limit (maxmemory): writes of Redis clients are rejected, except in caches"
             );
         }
-        let share = budget.step(process, parts);
+        let share = budget.step(process, shards);
         self.0.cache_share.store(share.0, Ordering::Relaxed);
         if share < CacheShare::FULL && !self.0.has_shrunk.swap(true, Ordering::Relaxed) {
             tracing::warn!(

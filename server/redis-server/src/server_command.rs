@@ -3,7 +3,7 @@
 //! They have the same columns as the data commands in `quorate-redis-data`. A command with subcommands has an entry,
 //! and each subcommand has one with both names: `client|kill`.
 
-use crate::facts::Facts;
+use crate::info::Info;
 use crate::state::ConnectionState;
 use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;
@@ -69,7 +69,7 @@ pub(crate) enum Run {
     /// Uses only the state of the connection and its port.
     Here(fn(&mut ConnectionState, &[Bytes]) -> Reply),
     /// Also uses the state of the node.
-    Informed(fn(&ConnectionState, &Facts, &[Bytes]) -> Reply),
+    Informed(fn(&ConnectionState, &Info, &[Bytes]) -> Reply),
     /// Uses the subscriptions of the cluster.
     Subscribed(fn(&VisibleTopics<'_>, &[Bytes]) -> Reply),
     /// Subscribes to topics of this kind,

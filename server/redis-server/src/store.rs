@@ -3,11 +3,11 @@
 //! The front end handles connections and the protocol. Data and permissions are behind two small traits, so that the
 //! replicated store and an in-memory store can serve the same clients.
 
-use crate::facts::{Address, Facts};
 use crate::failure::CommandFailure;
+use crate::info::{Address, Info};
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{Broker, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, PartUsage, Request, Response};
+use quorate_redis_data::{Command, Request, Response, ShardUsage};
 use quorate_resp::Reply;
 use std::fs::File;
 use std::net::SocketAddr;
@@ -81,14 +81,14 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The error reply.
     fn dump(&self, database: u16) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
-    /// About how much memory the data needs, for each part of each keyspace.
-    fn usage(&self) -> Vec<PartUsage>;
+    /// About how much memory the data needs, for each shard of each keyspace.
+    fn usage(&self) -> Vec<ShardUsage>;
 
     /// Whether this database evicts keys. Then only its leader decides whether there is memory for a write.
     fn evicts(&self, database: u16) -> bool;
 
     /// The current state of the node, and of the keyspace that contains this database.
-    fn facts(&self, database: u16) -> impl Future<Output = Facts> + Send;
+    fn info(&self, database: u16) -> impl Future<Output = Info> + Send;
 }
 
 /// The session of a connection.

@@ -7,9 +7,9 @@
 //! A client may send many requests before it reads any reply. If the replies then fill the network's buffers, both
 //! sides would wait for each other. So input is read even while output waits.
 //!
-//! **Invariant:** at most [`Room::ahead_len_bytes`] are read ahead, plus one incomplete request.
+//! **Invariant:** at most [`BufferLimits::ahead_len_bytes`] are read ahead, plus one incomplete request.
 
-use crate::held::Held;
+use crate::client_memory::Held;
 use quorate_resp::RequestParser;
 use std::future::poll_fn;
 use std::io;
@@ -28,19 +28,21 @@ const KEPT_LEN_MAX_BYTES: usize = 8 << 10;
 
 /// The memory limits of a client.
 #[derive(Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct BufferLimits {
     /// For requests that are read while the client does not read its replies, or waits for one.
     ahead_len_bytes: usize,
     /// Replies that are collected before they are sent. The last one can exceed it.
     pub(crate) output_len_bytes: usize,
 }
 
-impl Room {
+impl BufferLimits {
     /// After authentication. Some clients send a whole pipeline before they read a reply. All clients share a smaller
     /// limit (see [`Held`]).
-    pub(crate) const AUTHENTICATED: Room = Room { ahead_len_bytes: 1 << 30, output_len_bytes: 256 << 10 };
+    pub(crate) const AUTHENTICATED: BufferLimits =
+        BufferLimits { ahead_len_bytes: 1 << 30, output_len_bytes: 256 << 10 };
     /// Before authentication.
-    pub(crate) const UNAUTHENTICATED: Room = Room { ahead_len_bytes: 16 << 10, output_len_bytes: 16 << 10 };
+    pub(crate) const UNAUTHENTICATED: BufferLimits =
+        BufferLimits { ahead_len_bytes: 16 << 10, output_len_bytes: 16 << 10 };
 }
 
 /// A connection with buffers for both directions.
@@ -54,7 +56,7 @@ pub(crate) struct Wire<T> {
     read_len_bytes: usize,
     /// Whether the client has closed its side.
     has_ended: bool,
-    pub(crate) room: Room,
+    pub(crate) buffer_limits: BufferLimits,
     /// Other memory that the connection uses.
     beside_len_bytes: usize,
     /// The same for its watched keys, and for its subscriptions.
@@ -74,7 +76,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             written: 0,
             read_len_bytes: READ_LEN_MIN_BYTES,
             has_ended: false,
-            room: Room::UNAUTHENTICATED,
+            buffer_limits: BufferLimits::UNAUTHENTICATED,
             beside_len_bytes: 0,
             watched_len_bytes: 0,
             topics_len_bytes: 0,
@@ -142,7 +144,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         let missing = self.input.missing_len_bytes().min(ARGUMENT_ROOM_LEN_BYTES);
         let buffer = self.input.buffer();
         buffer.reserve(missing.max(self.read_len_bytes));
-        let room = buffer.capacity() - buffer.len();
+        let buffer_limits = buffer.capacity() - buffer.len();
         let read = ready!(pin!(self.stream.read_buf(buffer)).poll(context))?;
         self.has_ended = read == 0;
         self.received_len_bytes += read as u64;
@@ -150,7 +152,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             // The next poll happens only after the event loop has run.
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        if read == room {
+        if read == buffer_limits {
             self.read_len_bytes = (self.read_len_bytes * 2).min(READ_LEN_MAX_BYTES);
         }
         Poll::Ready(Ok(!self.has_ended))
@@ -176,7 +178,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
     }
 
     fn poll_ended(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        while self.input.buffer().len() < self.room.ahead_len_bytes {
+        while self.input.buffer().len() < self.buffer_limits.ahead_len_bytes {
             match ready!(self.poll_fill(context)) {
                 Ok(true) => {}
                 Ok(false) => return Poll::Ready(()),

@@ -8,6 +8,7 @@
 pub mod etcd;
 mod limits;
 mod listening;
+pub mod maintenance;
 pub mod metrics_page;
 pub mod node;
 pub mod open_files;
@@ -20,4 +21,3 @@ mod server_tls;
 pub mod serving;
 pub mod sidecar;
 pub mod traces;
-pub mod upkeep;

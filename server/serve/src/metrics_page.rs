@@ -23,12 +23,12 @@ pub async fn serve(
     let listener =
         listener.map_err(|error| Failure::new(format!("cannot listen for metrics on {address}: {error}")))?;
     tokio::spawn(quorate_http::serve(listener, 0, move |request| {
-        std::future::ready(answer(prefix, &metrics, &request).map(Full::new))
+        std::future::ready(respond(prefix, &metrics, &request).map(Full::new))
     }));
     Ok(())
 }
 
-fn answer(prefix: &str, metrics: &impl Fn() -> Vec<Metric>, request: &Request) -> Response {
+fn respond(prefix: &str, metrics: &impl Fn() -> Vec<Metric>, request: &Request) -> Response {
     match request.uri().path() {
         "/metrics" => text(prefix, metrics()).into_response(),
         _ => text_response(StatusCode::NOT_FOUND, "see /metrics\n"),

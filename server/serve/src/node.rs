@@ -2,6 +2,7 @@
 
 use crate::limits::LimitArgs;
 use crate::listening::{Endpoints, ListenArgs, reachable};
+use crate::maintenance::MaintenanceArgs;
 use crate::open_files::OpenFiles;
 use crate::ready::{announce, notify_systemd};
 use crate::redis_port::RedisArgs;
@@ -9,7 +10,6 @@ use crate::server_auth::ServerAuthArgs;
 use crate::server_tls::ServerTlsArgs;
 use crate::serving::{self, Served, StopSignals, with_redis};
 use crate::traces::TraceArgs;
-use crate::upkeep::UpkeepArgs;
 use quorate_api::{ServerOptions, start_sagas};
 use quorate_command::args::{or, parse_file};
 use quorate_command::failure::Failure;
@@ -154,7 +154,7 @@ struct Options {
     saga_hosts: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
-    upkeep: UpkeepArgs,
+    maintenance: MaintenanceArgs,
     #[command(flatten)]
     #[serde(flatten)]
     tls: ServerTlsArgs,
@@ -356,7 +356,7 @@ impl Options {
             storage: self.limits.storage()?,
             timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
             watch_progress_interval: self.limits.watch_progress_interval()?,
-            upkeep: self.upkeep.options()?,
+            maintenance: self.maintenance.options()?,
             accepts_loss,
             script_instructions_max: self.redis.script_instructions_max(),
             ..NodeConfig::default()

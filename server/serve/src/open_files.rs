@@ -45,9 +45,9 @@ impl OpenFiles {
             }
         };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let divided = OpenFiles::divide(limit, nodes, cores, redis_ports);
+        let sharded = OpenFiles::divide(limit, nodes, cores, redis_ports);
         if limit < LOW {
-            let OpenFiles { clients_max, redis_clients_max, .. } = divided;
+            let OpenFiles { clients_max, redis_clients_max, .. } = sharded;
             tracing::warn!(
                 limit,
                 clients_max,
@@ -55,7 +55,7 @@ impl OpenFiles {
                 "the limit on open files is low, so few clients can connect: raise it (ulimit -n, or LimitNOFILE= in a unit file)"
             );
         }
-        divided
+        sharded
     }
 
     fn divide(limit: usize, nodes: usize, cores: usize, redis_ports: usize) -> Self {

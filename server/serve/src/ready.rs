@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// After this time without a leader, the node logs what it waits for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The variable with systemd's socket.
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Waits until there is a leader, then prints `line`.
 pub(crate) async fn announce(mut status: watch::Receiver<ShardStatus>, line: String) {
-    if tokio::time::timeout(PATIENCE, has_leader(&mut status)).await.is_err() {
+    if tokio::time::timeout(TIMEOUT, has_leader(&mut status)).await.is_err() {
         tracing::warn!(
             "there is no leader yet: a majority of the members must be running and able to reach each other"
         );

@@ -12,10 +12,10 @@ use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_http::{Request, json_error};
 use quorate_idempotency::{Keys, api as idempotency};
-use quorate_ledger::Ledger;
-use quorate_limits::driver::{LedgerLimits, api as limits, envoy};
-use quorate_postgres::PostgresLedger;
+use quorate_limits::driver::{RecordStoreLimits, api as limits, envoy};
+use quorate_postgres::PostgresRecordStore;
 use quorate_proto::ratelimit::RateLimitRequest;
+use quorate_record_store::RecordStore;
 use quorate_saga::driver::{Sagas, api as sagas};
 use quorate_types::Bytes;
 use std::convert::Infallible;
@@ -62,7 +62,7 @@ pub struct Args {
 /// Everything that clients can ask for.
 struct Blocks<L> {
     sagas: Sagas<L>,
-    limits: LedgerLimits<L>,
+    limits: RecordStoreLimits<L>,
     keys: Keys<L>,
 }
 
@@ -78,28 +78,30 @@ impl Args {
             return self.serve(self.connection.client()?, &mut signals).await;
         };
         let config = url.parse().map_err(|error| Failure::Usage(format!("the PostgreSQL URL: {error}")))?;
-        let ledger = PostgresLedger::open(config, self.connection.tls.options().unwrap_or_default()).await;
-        self.serve(ledger.map_err(|error| Failure::new(error.to_string()))?, &mut signals).await
+        let record_store =
+            PostgresRecordStore::open(config, self.connection.tls.options().unwrap_or_default()).await;
+        self.serve(record_store.map_err(|error| Failure::new(error.to_string()))?, &mut signals).await
     }
 
-    async fn serve(&self, ledger: impl Ledger, signals: &mut StopSignals) -> Result<(), Failure> {
+    async fn serve(&self, record_store: impl RecordStore, signals: &mut StopSignals) -> Result<(), Failure> {
         let listener = TcpListener::bind(self.listen).await;
         let listener =
             listener.map_err(|error| Failure::new(format!("cannot listen on {}: {error}", self.listen)))?;
         // Two processes must not have the same name.
         let random = getrandom::u64().map_err(|error| Failure::new(error.to_string()))?;
-        let ledger = Arc::new(ledger);
-        let sagas = Sagas::start(format!("sidecar-{random:016x}"), ledger.clone(), self.hosts.clone(), None);
+        let record_store = Arc::new(record_store);
+        let sagas =
+            Sagas::start(format!("sidecar-{random:016x}"), record_store.clone(), self.hosts.clone(), None);
         let blocks = Arc::new(Blocks {
             sagas: sagas.map_err(serving::no_threads)?,
-            limits: LedgerLimits::new(ledger.clone()),
-            keys: Keys::new(ledger),
+            limits: RecordStoreLimits::new(record_store.clone()),
+            keys: Keys::new(record_store),
         });
         println!("Sagas, rate limits and idempotency keys are served at http://{}/v1/.", self.listen);
         println!("Use `quorate saga --endpoints {}` for sagas.", self.listen);
         let served = quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| {
             let blocks = blocks.clone();
-            async move { blocks.answer(&request).await }
+            async move { blocks.respond(&request).await }
         });
         tokio::select! {
             () = served => Ok(()),
@@ -108,20 +110,20 @@ impl Args {
     }
 }
 
-impl<L: Ledger> Blocks<L> {
+impl<L: RecordStore> Blocks<L> {
     /// Answers a call of Envoy's rate limit service, over gRPC.
-    async fn answer_envoy(&self, request: &Request) -> http::Response<Page> {
+    async fn respond_to_envoy(&self, request: &Request) -> http::Response<Page> {
         let body = Some(request.body()).filter(|body| body.len() <= GRPC_LEN_MAX_BYTES);
         let message = body.and_then(|body| body.strip_prefix(&[0])).and_then(|rest| rest.get(4..));
         let request = message.and_then(|message| RateLimitRequest::decode(message).ok());
-        let answer = match request {
-            Some(request) => self.limits.answer_envoy(request).await.map_err(|uncounted| {
+        let reply = match request {
+            Some(request) => self.limits.respond_to_envoy(request).await.map_err(|uncounted| {
                 let status = if uncounted.is_unavailable { GRPC_UNAVAILABLE } else { GRPC_INVALID_ARGUMENT };
                 (status, uncounted.reason)
             }),
             None => Err((GRPC_INVALID_ARGUMENT, "the request is invalid, compressed or too long".to_owned())),
         };
-        let (body, trailers) = match answer {
+        let (body, trailers) = match reply {
             Ok(response) => {
                 let message = response.encode_to_vec();
                 let len =
@@ -136,16 +138,16 @@ impl<L: Ledger> Blocks<L> {
         response
     }
 
-    async fn answer(&self, request: &Request) -> http::Response<Page> {
+    async fn respond(&self, request: &Request) -> http::Response<Page> {
         let path = request.uri().path();
         let response = if path == envoy::PATH {
-            return self.answer_envoy(request).await;
+            return self.respond_to_envoy(request).await;
         } else if path.starts_with(limits::PREFIX) {
-            self.limits.answer(request).await
+            self.limits.respond(request).await
         } else if path.starts_with(idempotency::PREFIX) {
-            idempotency::answer(&self.keys, request, true).await
+            idempotency::respond(&self.keys, request, true).await
         } else if path.starts_with(sagas::PATH) {
-            sagas::answer(&self.sagas, request).await
+            sagas::respond(&self.sagas, request).await
         } else {
             let text = "this sidecar serves /v1/sagas, /v1/limits and /v1/idempotency";
             json_error(StatusCode::NOT_FOUND, text)
@@ -168,12 +170,12 @@ mod tests {
     use super::{BODY_LEN_MAX_BYTES, Blocks};
     use http::Request;
     use quorate_idempotency::Keys;
-    use quorate_ledger::MemoryLedger;
-    use quorate_limits::driver::LedgerLimits;
+    use quorate_limits::driver::RecordStoreLimits;
     use quorate_proto::ratelimit::rate_limit_descriptor::Entry;
     use quorate_proto::ratelimit::rate_limit_response::Code;
     use quorate_proto::ratelimit::rate_limit_service_client::RateLimitServiceClient;
     use quorate_proto::ratelimit::{RateLimitDescriptor, RateLimitRequest};
+    use quorate_record_store::MemoryRecordStore;
     use quorate_saga::driver::Sagas;
     use quorate_types::Bytes;
     use std::sync::Arc;
@@ -184,20 +186,20 @@ mod tests {
 
     #[tokio::test]
     async fn envoy_finds_its_service() {
-        let ledger = Arc::new(MemoryLedger::default());
+        let record_store = Arc::new(MemoryRecordStore::default());
         let blocks = Arc::new(Blocks {
-            sagas: Sagas::start("n1".to_owned(), ledger.clone(), Vec::new(), None).expect("a thread"),
-            limits: LedgerLimits::new(ledger.clone()),
-            keys: Keys::new(ledger),
+            sagas: Sagas::start("n1".to_owned(), record_store.clone(), Vec::new(), None).expect("a thread"),
+            limits: RecordStoreLimits::new(record_store.clone()),
+            keys: Keys::new(record_store),
         });
         let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).expect("valid");
-        let defined = blocks.limits.answer(&define).await;
+        let defined = blocks.limits.respond(&define).await;
         assert_eq!(defined.status(), 200, "{defined:?}");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         tokio::spawn(quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| {
             let blocks = blocks.clone();
-            async move { blocks.answer(&request).await }
+            async move { blocks.respond(&request).await }
         }));
         let mut envoy =
             RateLimitServiceClient::connect(format!("http://{address}")).await.expect("it listens");

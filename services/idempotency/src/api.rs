@@ -4,7 +4,7 @@ use crate::layer::{Problem, key_of};
 use crate::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Response as Saved, Times};
 use http::{Method, StatusCode};
 use quorate_http::{Request, Response, json_error, json_response};
-use quorate_ledger::{Ledger, LedgerError};
+use quorate_record_store::{RecordStore, RecordStoreError};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -42,7 +42,7 @@ struct Finish {
 
 /// Answers a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
-pub async fn answer(keys: &Keys<impl Ledger>, request: &Request, may_read: bool) -> Response {
+pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read: bool) -> Response {
     let (scope, body) = (request.uri().path(), request.body());
     let scope = scope.strip_prefix(PREFIX).unwrap_or_default();
     if scope.is_empty() || scope.contains('/') || scope.len() > KEY_LEN_MAX_BYTES {
@@ -77,7 +77,13 @@ pub async fn answer(keys: &Keys<impl Ledger>, request: &Request, may_read: bool)
     }
 }
 
-async fn begin(keys: &Keys<impl Ledger>, scope: &str, key: &str, begin: &Begin, may_read: bool) -> Response {
+async fn begin(
+    keys: &Keys<impl RecordStore>,
+    scope: &str,
+    key: &str,
+    begin: &Begin,
+    may_read: bool,
+) -> Response {
     match keys.begin_with(begin.times(), scope, key, &begin.fingerprint).await {
         Ok(Begun::Run(attempt)) => {
             json_response(StatusCode::OK, &json!({ "state": "run", "attempt": attempt }))
@@ -95,7 +101,7 @@ async fn begin(keys: &Keys<impl Ledger>, scope: &str, key: &str, begin: &Begin, 
     }
 }
 
-async fn finish(keys: &Keys<impl Ledger>, finish: Finish) -> Response {
+async fn finish(keys: &Keys<impl RecordStore>, finish: Finish) -> Response {
     let Some(response) = finish.response else {
         return match keys.release(&finish.attempt).await {
             Ok(()) => json_response(StatusCode::OK, &json!({ "state": "released" })),
@@ -120,8 +126,8 @@ fn problem(problem: Problem) -> Response {
     json_error(problem.status(), &problem.to_string())
 }
 
-/// The response if the ledger failed.
-pub fn failed(error: &LedgerError) -> Response {
+/// The response if the record store failed.
+pub fn failed(error: &RecordStoreError) -> Response {
     let (status, text) = error.response();
     json_error(StatusCode::from_u16(status).expect("a status"), &text)
 }

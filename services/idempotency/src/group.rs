@@ -2,10 +2,10 @@
 //!
 //! **Problem.** A commit makes every node write, sync and send, whether it changes one key or a hundred. **Idea.**
 //! Requests that arrive during commits share the next one. **Invariant.** Each request gets its own result, as if it
-//! had been committed alone: if its conditions do not hold, or the ledger refuses it, the others are committed without
-//! it.
+//! had been committed alone: if its conditions do not hold, or the record store refuses it, the others are committed
+//! without it.
 
-use quorate_ledger::{Commit, Committed, Condition, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
 use quorate_types::Lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -23,32 +23,32 @@ const LEN_MAX_BYTES: usize = 256 << 10;
 
 struct Waiting {
     commit: Commit,
-    /// The ledger has refused it together with others, so it gets a commit of its own.
+    /// The record store has refused it together with others, so it gets a commit of its own.
     is_alone: bool,
-    reply: oneshot::Sender<Result<Committed, LedgerError>>,
+    reply: oneshot::Sender<Result<Committed, RecordStoreError>>,
 }
 
 /// See the module.
 pub(crate) struct Group<L> {
-    ledger: Arc<L>,
+    record_store: Arc<L>,
     /// Leads to the task that commits. The first request starts it, and so does the next one if its runtime has ended.
     waiting: Mutex<Option<mpsc::Sender<Waiting>>>,
 }
 
-fn unknown() -> LedgerError {
-    LedgerError::Unknown("the process shuts down".to_owned())
+fn unknown() -> RecordStoreError {
+    RecordStoreError::Unknown("the process shuts down".to_owned())
 }
 
-impl<L: Ledger> Group<L> {
-    pub(crate) fn new(ledger: Arc<L>) -> Group<L> {
-        Group { ledger, waiting: Mutex::default() }
+impl<L: RecordStore> Group<L> {
+    pub(crate) fn new(record_store: Arc<L>) -> Group<L> {
+        Group { record_store, waiting: Mutex::default() }
     }
 
-    /// As [`Ledger::commit`]. It continues even if the caller stops waiting.
-    pub(crate) async fn commit(&self, commit: Commit) -> Result<Committed, LedgerError> {
+    /// As [`RecordStore::commit`]. It continues even if the caller stops waiting.
+    pub(crate) async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
         let (reply, result) = oneshot::channel();
         let sent = self.task().send(Waiting { commit, is_alone: false, reply }).await;
-        sent.map_err(|_| LedgerError::Unavailable("the process shuts down".to_owned()))?;
+        sent.map_err(|_| RecordStoreError::Unavailable("the process shuts down".to_owned()))?;
         result.await.map_err(|_| unknown())?
     }
 
@@ -58,14 +58,14 @@ impl<L: Ledger> Group<L> {
             Some(sender) if !sender.is_closed() => sender.clone(),
             _ => {
                 let (sender, receiver) = mpsc::channel(WAITING_MAX);
-                tokio::spawn(run(self.ledger.clone(), receiver));
+                tokio::spawn(run(self.record_store.clone(), receiver));
                 waiting.insert(sender).clone()
             }
         }
     }
 }
 
-async fn run(ledger: Arc<impl Ledger>, mut waiting: mpsc::Receiver<Waiting>) {
+async fn run(record_store: Arc<impl RecordStore>, mut waiting: mpsc::Receiver<Waiting>) {
     let (mut next, mut commits) = (Vec::new(), JoinSet::new());
     // How many requests the newest commit contains, and whether further ones can come.
     let (mut len, mut is_open) = (0, true);
@@ -79,8 +79,8 @@ async fn run(ledger: Arc<impl Ledger>, mut waiting: mpsc::Receiver<Waiting>) {
         while !next.is_empty() && (commits.is_empty() || commits.len() < COMMITS_MAX && next.len() >= len) {
             let (commit, group, later) = merge(std::mem::take(&mut next));
             (next, len) = (later, group.len());
-            let ledger = ledger.clone();
-            commits.spawn(async move { (ledger.commit(commit).await, group) });
+            let record_store = record_store.clone();
+            commits.spawn(async move { (record_store.commit(commit).await, group) });
         }
         tokio::select! {
             Some(done) = commits.join_next() => {
@@ -99,8 +99,8 @@ async fn run(ledger: Arc<impl Ledger>, mut waiting: mpsc::Receiver<Waiting>) {
 }
 
 /// Sends the result of a commit to its requests. Returns those that can be committed without the others.
-fn respond(result: Result<Committed, LedgerError>, mut group: Vec<Waiting>) -> Vec<Waiting> {
-    if matches!(result, Err(LedgerError::Refused(_))) && group.len() > 1 {
+fn respond(result: Result<Committed, RecordStoreError>, mut group: Vec<Waiting>) -> Vec<Waiting> {
+    if matches!(result, Err(RecordStoreError::Refused(_))) && group.len() > 1 {
         group.iter_mut().for_each(|request| request.is_alone = true);
         return group;
     }
@@ -167,7 +167,7 @@ fn key_of(write: &Write) -> &String {
 #[cfg(test)]
 mod tests {
     use super::{Group, Waiting, merge, respond};
-    use quorate_ledger::{Commit, Committed, Condition, LedgerError, MemoryLedger, Write};
+    use quorate_record_store::{Commit, Committed, Condition, MemoryRecordStore, RecordStoreError, Write};
     use quorate_types::Bytes;
     use std::sync::Arc;
     use tokio::sync::oneshot;
@@ -185,8 +185,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_conflict_concerns_only_its_own_request() {
-        let ledger = Arc::new(MemoryLedger::default());
-        let group = Arc::new(Group::new(ledger.clone()));
+        let record_store = Arc::new(MemoryRecordStore::default());
+        let group = Arc::new(Group::new(record_store.clone()));
         assert_eq!(group.commit(create("a")).await, Ok(Committed::At(1)));
         // The first one is committed at once, and the others together.
         let commits = ["b", "a", "c", "c", "d"].map(|key| {
@@ -198,13 +198,13 @@ mod tests {
             created.push(matches!(commit.await.expect("no panic"), Ok(Committed::At(_))));
         }
         assert_eq!(created, [true, false, true, false, true]);
-        assert!(ledger.entry("d").is_some());
+        assert!(record_store.entry("d").is_some());
     }
 
     #[test]
     fn a_refusal_concerns_only_its_own_request() {
         let group: Vec<Waiting> = ["a", "b", "c"].map(create).map(waiting).into();
-        let refused = || Err(LedgerError::Refused("too large".to_owned()));
+        let refused = || Err(RecordStoreError::Refused("too large".to_owned()));
         let mut again = respond(refused(), group);
         for left in (0..3).rev() {
             let (_, alone, later) = merge(again);
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn another_runtime_can_continue() {
-        let group = Group::new(Arc::new(MemoryLedger::default()));
+        let group = Group::new(Arc::new(MemoryRecordStore::default()));
         for key in ["a", "b"] {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
             assert!(matches!(runtime.block_on(group.commit(create(key))), Ok(Committed::At(_))));

@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::leases::Leases;
 use crate::periods::Periods;
 use crate::response::Response;
-use quorate_ledger::{Commit, Committed, Condition, Entry, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, bug};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -27,9 +27,9 @@ const RETENTIONS: usize = 6;
 /// How often to look again if others change the same key.
 const ROUNDS_MAX: u32 = 16;
 
-/// Idempotency keys in a ledger.
+/// Idempotency keys in a record store.
 pub struct Keys<L> {
-    ledger: Arc<L>,
+    record_store: Arc<L>,
     commits: Group<L>,
     times: Times,
     periods: [Periods; ATTEMPTS],
@@ -103,7 +103,7 @@ pub enum Completed {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Record {
     fingerprint: String,
-    /// A random number, by which an attempt recognizes its own record if it got no response from the ledger.
+    /// A random number, by which an attempt recognizes its own record if it got no response from the record store.
     attempt: u64,
     /// The key of its period. Once this key is gone, the attempt's time is over.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -121,18 +121,18 @@ fn escaped(scope: &str) -> String {
     scope.replace('%', "%25").replace('/', "%2F")
 }
 
-fn read(entry: &Entry) -> Result<Record, LedgerError> {
-    let unreadable = |error| LedgerError::Refused(format!("cannot read {}: {error}", entry.key));
+fn read(entry: &Entry) -> Result<Record, RecordStoreError> {
+    let unreadable = |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
     serde_json::from_slice(&entry.value).map_err(unreadable)
 }
 
-impl<L: Ledger> Keys<L> {
+impl<L: RecordStore> Keys<L> {
     #[must_use]
-    pub fn new(ledger: Arc<L>) -> Keys<L> {
-        let commits = Group::new(ledger.clone());
+    pub fn new(record_store: Arc<L>) -> Keys<L> {
+        let commits = Group::new(record_store.clone());
         let periods = std::array::from_fn(|place| Periods::new(ATTEMPT_MIN * (1 << place)));
         let retention = std::array::from_fn(|place| Leases::new(RETENTION_MIN * (1 << place)));
-        Keys { ledger, commits, times: Times::default(), periods, retention }
+        Keys { record_store, commits, times: Times::default(), periods, retention }
     }
 
     /// Changes the times for [`Keys::begin`].
@@ -152,8 +152,8 @@ impl<L: Ledger> Keys<L> {
     /// Decides what to do with a request. `scope` separates callers that must not see each other's responses.
     ///
     /// # Errors
-    /// If the ledger does not respond. Nobody has the right to carry out the request then.
-    pub async fn begin(&self, scope: &str, key: &str, fingerprint: &str) -> Result<Begun, LedgerError> {
+    /// If the record store does not respond. Nobody has the right to carry out the request then.
+    pub async fn begin(&self, scope: &str, key: &str, fingerprint: &str) -> Result<Begun, RecordStoreError> {
         self.begin_with(self.times, scope, key, fingerprint).await
     }
 
@@ -167,11 +167,12 @@ impl<L: Ledger> Keys<L> {
         scope: &str,
         key: &str,
         fingerprint: &str,
-    ) -> Result<Begun, LedgerError> {
+    ) -> Result<Begun, RecordStoreError> {
         // Most keys are new, so the first round does not read.
         let (mut revision, mut is_recovering) = (0, false);
         for _ in 0..ROUNDS_MAX {
-            let attempt = getrandom::u64().map_err(|error| LedgerError::Unavailable(error.to_string()))?;
+            let attempt =
+                getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
             if let Some(epoch) = self.claim(times, scope, key, revision, fingerprint, attempt).await? {
                 let (scope, key) = (scope.to_owned(), key.to_owned());
                 let fingerprint = fingerprint.to_owned();
@@ -185,7 +186,7 @@ impl<L: Ledger> Keys<L> {
                     retention_s,
                 }));
             }
-            let Some(entry) = self.ledger.get(&record_key(scope, key)).await? else {
+            let Some(entry) = self.record_store.get(&record_key(scope, key)).await? else {
                 (revision, is_recovering) = (0, false);
                 continue;
             };
@@ -196,7 +197,7 @@ impl<L: Ledger> Keys<L> {
                 return Ok(Begun::Repeated(response));
             }
             let mut is_running =
-                !record.period.is_empty() && self.ledger.get(&record.period).await?.is_some();
+                !record.period.is_empty() && self.record_store.get(&record.period).await?.is_some();
             bug!(RunningAttemptIgnored, is_running = false);
             if is_running {
                 return Ok(Begun::InProgress);
@@ -215,11 +216,11 @@ impl<L: Ledger> Keys<L> {
         revision: i64,
         fingerprint: &str,
         attempt: u64,
-    ) -> Result<Option<i64>, LedgerError> {
+    ) -> Result<Option<i64>, RecordStoreError> {
         let record_key = record_key(scope, key);
         let periods = &self.periods[place(ATTEMPT_MIN, times.attempt).min(ATTEMPTS - 1)];
-        let retention = self.retention(times.retention).take(&*self.ledger).await?;
-        let period = periods.take(&*self.ledger).await?;
+        let retention = self.retention(times.retention).take(&*self.record_store).await?;
+        let period = periods.take(&*self.record_store).await?;
         let record = Record {
             fingerprint: fingerprint.to_owned(),
             attempt,
@@ -237,8 +238,8 @@ impl<L: Ledger> Keys<L> {
                 }
                 Ok(None)
             }
-            Err(LedgerError::Unknown(_)) => {
-                let entry = self.ledger.get(&record_key).await?;
+            Err(RecordStoreError::Unknown(_)) => {
+                let entry = self.record_store.get(&record_key).await?;
                 let is_own = |entry: &Entry| {
                     bug!(UnknownIsClaimed, return true);
                     read(entry).is_ok_and(|found| found == record)
@@ -252,17 +253,21 @@ impl<L: Ledger> Keys<L> {
     /// Saves the response of an attempt.
     ///
     /// # Errors
-    /// If the ledger does not respond. Then call this again.
-    pub async fn complete(&self, attempt: &Attempt, response: Response) -> Result<Completed, LedgerError> {
+    /// If the record store does not respond. Then call this again.
+    pub async fn complete(
+        &self,
+        attempt: &Attempt,
+        response: Response,
+    ) -> Result<Completed, RecordStoreError> {
         let Attempt { scope, key, fingerprint, retention_s, .. } = attempt;
         let record = Record { response: Some(response), ..Record::ended(fingerprint) };
-        let lease = Some(self.retention(Duration::from_secs(*retention_s)).take(&*self.ledger).await?);
+        let lease = Some(self.retention(Duration::from_secs(*retention_s)).take(&*self.record_store).await?);
         let save = Write::Put { key: record_key(scope, key), value: json(&record), lease };
         if self.finish(attempt, save).await? {
             return Ok(Completed::Saved);
         }
         // If this was called before without a response, it may have succeeded then.
-        let saved = self.ledger.get(&record_key(scope, key)).await?;
+        let saved = self.record_store.get(&record_key(scope, key)).await?;
         let is_own = saved.is_some_and(|entry| read(&entry).is_ok_and(|found| found == record));
         Ok(if is_own { Completed::Saved } else { Completed::Superseded })
     }
@@ -270,9 +275,9 @@ impl<L: Ledger> Keys<L> {
     /// The response to an earlier request, if there is one.
     ///
     /// # Errors
-    /// If the ledger does not respond.
-    pub async fn saved(&self, scope: &str, key: &str) -> Result<Option<Response>, LedgerError> {
-        let entry = self.ledger.get(&record_key(scope, key)).await?;
+    /// If the record store does not respond.
+    pub async fn saved(&self, scope: &str, key: &str) -> Result<Option<Response>, RecordStoreError> {
+        let entry = self.record_store.get(&record_key(scope, key)).await?;
         Ok(entry.map(|entry| read(&entry)).transpose()?.and_then(|record| record.response))
     }
 
@@ -280,12 +285,12 @@ impl<L: Ledger> Keys<L> {
     /// attempt was interrupted.
     ///
     /// # Errors
-    /// If the ledger does not respond. The key is released when the attempt's time is over.
-    pub async fn release(&self, attempt: &Attempt) -> Result<(), LedgerError> {
+    /// If the record store does not respond. The key is released when the attempt's time is over.
+    pub async fn release(&self, attempt: &Attempt) -> Result<(), RecordStoreError> {
         let key = record_key(&attempt.scope, &attempt.key);
         let write = if attempt.is_recovering {
             let retention = self.retention(Duration::from_secs(attempt.retention_s));
-            let lease = Some(retention.take(&*self.ledger).await?);
+            let lease = Some(retention.take(&*self.record_store).await?);
             Write::Put { key, value: json(&Record::ended(&attempt.fingerprint)), lease }
         } else {
             Write::Delete { key }
@@ -293,9 +298,9 @@ impl<L: Ledger> Keys<L> {
         self.finish(attempt, write).await.map(drop)
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, LedgerError> {
+    async fn commit(&self, commit: Commit) -> Result<Committed, RecordStoreError> {
         let committed = self.commits.commit(commit).await;
-        if let Err(LedgerError::Unavailable(_)) = committed {
+        if let Err(RecordStoreError::Unavailable(_)) = committed {
             for periods in &self.periods {
                 periods.forget().await;
             }
@@ -307,7 +312,7 @@ impl<L: Ledger> Keys<L> {
     }
 
     /// Ends an attempt, unless another one has taken its place.
-    async fn finish(&self, attempt: &Attempt, write: Write) -> Result<bool, LedgerError> {
+    async fn finish(&self, attempt: &Attempt, write: Write) -> Result<bool, RecordStoreError> {
         let Attempt { scope, key, epoch, .. } = attempt;
         let mut conditions = vec![Condition { key: record_key(scope, key), revision: *epoch }];
         bug!(LateResponseSaved, conditions.clear());
@@ -323,19 +328,19 @@ impl Record {
 }
 
 #[cfg(test)]
-impl Keys<quorate_ledger::MemoryLedger> {
+impl Keys<quorate_record_store::MemoryRecordStore> {
     /// The time of a running attempt is over.
     pub(crate) fn expire(&self, scope: &str, key: &str) {
-        expire(&self.ledger, scope, key);
+        expire(&self.record_store, scope, key);
     }
 }
 
 /// Ends the period of an attempt.
 #[cfg(test)]
-pub(crate) fn expire(ledger: &quorate_ledger::MemoryLedger, scope: &str, key: &str) {
-    let Some(entry) = ledger.entry(&record_key(scope, key)) else { return };
+pub(crate) fn expire(record_store: &quorate_record_store::MemoryRecordStore, scope: &str, key: &str) {
+    let Some(entry) = record_store.entry(&record_key(scope, key)) else { return };
     let period = read(&entry).expect("a record").period;
-    ledger.lease_of(&period).into_iter().for_each(|lease| ledger.expire(lease));
+    record_store.lease_of(&period).into_iter().for_each(|lease| record_store.expire(lease));
 }
 
 fn json(record: &Record) -> Bytes {
@@ -345,15 +350,15 @@ fn json(record: &Record) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::{Attempt, Begun, Completed, Keys, Response, Times, place};
-    use quorate_ledger::MemoryLedger;
+    use quorate_record_store::MemoryRecordStore;
     use std::sync::Arc;
     use std::time::Duration;
 
-    fn keys() -> Keys<MemoryLedger> {
+    fn keys() -> Keys<MemoryRecordStore> {
         Keys::new(Arc::default())
     }
 
-    async fn run(keys: &Keys<MemoryLedger>, key: &str) -> Attempt {
+    async fn run(keys: &Keys<MemoryRecordStore>, key: &str) -> Attempt {
         match keys.begin("shop", key, "f").await {
             Ok(Begun::Run(attempt)) => attempt,
             other => panic!("{key}: {other:?}"),
@@ -418,7 +423,7 @@ mod tests {
     async fn a_key_is_kept_for_as_long_as_its_service_wants() {
         let keys = keys();
         let week = Times { retention: Duration::from_secs(7 * 86_400), ..Times::default() };
-        let lease = |key: &str| keys.ledger.lease_of(&super::record_key("shop", key));
+        let lease = |key: &str| keys.record_store.lease_of(&super::record_key("shop", key));
         let Ok(Begun::Run(attempt)) = keys.begin_with(week, "shop", "k", "f").await else {
             panic!("it is new")
         };

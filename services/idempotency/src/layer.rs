@@ -2,7 +2,7 @@
 //!
 //! ```
 //! # use quorate_idempotency::{IdempotencyLayer, Keys};
-//! # use quorate_ledger::MemoryLedger;
+//! # use quorate_record_store::MemoryRecordStore;
 //! use http::request::Parts;
 //! use std::sync::Arc;
 //!
@@ -11,7 +11,7 @@
 //!     Some(key) => key.to_owned(),
 //!     None => "anonymous".to_owned(),
 //! };
-//! let layer = IdempotencyLayer::new(Keys::new(Arc::new(MemoryLedger::default())), caller);
+//! let layer = IdempotencyLayer::new(Keys::new(Arc::new(MemoryRecordStore::default())), caller);
 //! ```
 
 use crate::fingerprint;
@@ -21,7 +21,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, response};
 use http_body::Body;
 use http_body_util::{BodyExt, Either, Full, Limited};
-use quorate_ledger::{Ledger, LedgerError};
+use quorate_record_store::{RecordStore, RecordStoreError};
 use quorate_types::Bytes;
 use std::error::Error;
 use std::pin::Pin;
@@ -117,7 +117,7 @@ pub struct IdempotencyLayer<L> {
     caller: Arc<Caller>,
 }
 
-impl<L: Ledger> IdempotencyLayer<L> {
+impl<L: RecordStore> IdempotencyLayer<L> {
     /// `caller` returns who sends a request. Different callers can use equal keys.
     pub fn new(keys: Keys<L>, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
         IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller) }
@@ -151,7 +151,7 @@ type AnyError = Box<dyn Error + Send + Sync>;
 
 impl<L, S, B, R> Service<Request<B>> for Idempotent<L, S>
 where
-    L: Ledger,
+    L: RecordStore,
     S: Service<Request<Passed<B>>, Response = Response<R>> + Clone + Send + 'static,
     S::Future: Send,
     S::Error: Send,
@@ -181,7 +181,7 @@ where
     }
 }
 
-impl<L: Ledger, S> Idempotent<L, S> {
+impl<L: RecordStore, S> Idempotent<L, S> {
     /// Carries out a request, unless that was done before.
     async fn once<B, R>(mut self, request: Request<B>) -> Result<Response<Full<Bytes>>, S::Error>
     where
@@ -201,7 +201,7 @@ impl<L: Ledger, S> Idempotent<L, S> {
         let body = body.to_bytes();
         let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
         let request = fingerprint(&[parts.method.as_str(), target], &body);
-        // Callers may be identified by secrets, which must not be readable in the ledger.
+        // Callers may be identified by secrets, which must not be readable in the record store.
         let scope = fingerprint(&[&(self.caller)(&parts)], b"");
         let attempt = match self.keys.begin(&scope, &key, &request).await {
             Ok(Begun::Run(attempt)) => attempt,
@@ -222,7 +222,7 @@ impl<L: Ledger, S> Idempotent<L, S> {
 }
 
 /// Saves a response. Returns what the client gets.
-async fn finish<L: Ledger>(
+async fn finish<L: RecordStore>(
     keys: &Keys<L>,
     attempt: &Attempt,
     parts: response::Parts,
@@ -241,7 +241,7 @@ async fn finish<L: Ledger>(
         match done {
             Ok(Completed::Saved) => break,
             Ok(Completed::Superseded) => return superseded(keys, attempt).await,
-            Err(error @ LedgerError::Refused(_)) => {
+            Err(error @ RecordStoreError::Refused(_)) => {
                 tracing::warn!(%error, key = attempt.key, "cannot save a response with its body");
                 (saved.body, saved.is_base64) = (String::new(), false);
             }
@@ -253,7 +253,7 @@ async fn finish<L: Ledger>(
 }
 
 /// The response of the attempt that has taken the place of this one.
-async fn superseded<L: Ledger>(keys: &Keys<L>, attempt: &Attempt) -> Response<Full<Bytes>> {
+async fn superseded<L: RecordStore>(keys: &Keys<L>, attempt: &Attempt) -> Response<Full<Bytes>> {
     match keys.saved(&attempt.scope, &attempt.key).await {
         Ok(Some(response)) => repeated(Begun::Repeated(response)),
         Ok(None) => Problem::InProgress.response(),

@@ -1,6 +1,6 @@
 //! Leases that many keys share, so that a key with a limited life costs no write of its own.
 
-use quorate_ledger::{Ledger, LedgerError};
+use quorate_record_store::{RecordStore, RecordStoreError};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Each lease is handed out for this part of its life.
 const PARTS: u32 = 10;
 
-/// Leases for the keys of a ledger.
+/// Leases for the keys of a record store.
 pub struct Leases {
     lifetime: Duration,
     /// The current lease, and when it was created.
@@ -24,20 +24,20 @@ impl Leases {
     /// A lease that lasts for at least the lifetime, and up to a tenth longer.
     ///
     /// # Errors
-    /// If the ledger does not respond.
-    pub async fn take(&self, ledger: &impl Ledger) -> Result<i64, LedgerError> {
+    /// If the record store does not respond.
+    pub async fn take(&self, record_store: &impl RecordStore) -> Result<i64, RecordStoreError> {
         let mut current = self.current.lock().await;
         let share = self.lifetime / PARTS;
         if let Some((_, lease)) = current.filter(|(created, _)| created.elapsed() < share) {
             return Ok(lease);
         }
         let created = Instant::now();
-        let lease = ledger.lease(self.lifetime + share).await?;
+        let lease = record_store.lease(self.lifetime + share).await?;
         *current = Some((created, lease));
         Ok(lease)
     }
 
-    /// The ledger refused a write. Perhaps it no longer has the lease, so the next write gets another one.
+    /// The record store refused a write. Perhaps it no longer has the lease, so the next write gets another one.
     pub async fn forget(&self) {
         *self.current.lock().await = None;
     }

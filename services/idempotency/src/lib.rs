@@ -10,12 +10,12 @@
 //! **Source.** The draft "The Idempotency-Key HTTP Header Field" (draft-ietf-httpapi-idempotency-key-header).
 //!
 //! ```
-//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), quorate_idempotency::LedgerError> {
+//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), quorate_idempotency::RecordStoreError> {
 //! use quorate_idempotency::{Begun, Keys, Response, fingerprint};
-//! use quorate_ledger::MemoryLedger;
+//! use quorate_record_store::MemoryRecordStore;
 //! use std::sync::Arc;
 //!
-//! let keys = Keys::new(Arc::new(MemoryLedger::default()));
+//! let keys = Keys::new(Arc::new(MemoryRecordStore::default()));
 //! let payment = fingerprint(&["POST", "/payments"], br#"{"amount": 30}"#);
 //! let Begun::Run(attempt) = keys.begin("shop-7", "8e03978e", &payment).await? else { panic!("it is new") };
 //! // Charge the card here.
@@ -41,5 +41,5 @@ pub use fingerprint::fingerprint;
 pub use keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Times};
 pub use layer::{IdempotencyLayer, Idempotent, Problem, key_of, optional_key_of};
 pub use leases::Leases;
-pub use quorate_ledger::LedgerError;
+pub use quorate_record_store::RecordStoreError;
 pub use response::{Response, is_kept};

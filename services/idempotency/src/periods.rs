@@ -4,7 +4,7 @@
 //! attempt needs no key of its own.
 
 use crate::leases::Leases;
-use quorate_ledger::{Commit, Committed, Condition, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
 use quorate_types::Bytes;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -24,19 +24,19 @@ impl Periods {
     /// The condition that the period of a new attempt has not ended.
     ///
     /// # Errors
-    /// If the ledger does not respond.
-    pub(crate) async fn take(&self, ledger: &impl Ledger) -> Result<Condition, LedgerError> {
+    /// If the record store does not respond.
+    pub(crate) async fn take(&self, record_store: &impl RecordStore) -> Result<Condition, RecordStoreError> {
         let mut current = self.current.lock().await;
-        let lease = self.leases.take(ledger).await?;
+        let lease = self.leases.take(record_store).await?;
         if let Some((_, condition)) = current.as_ref().filter(|(known, _)| *known == lease) {
             return Ok(condition.clone());
         }
         let key = format!("idempotency/periods/{lease:x}");
         let write = Write::Put { key: key.clone(), value: Bytes::new(), lease: Some(lease) };
         let Committed::At(revision) =
-            ledger.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?
+            record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?
         else {
-            return Err(LedgerError::Refused("a commit without conditions was rejected".to_owned()));
+            return Err(RecordStoreError::Refused("a commit without conditions was rejected".to_owned()));
         };
         let condition = Condition { key, revision };
         *current = Some((lease, condition.clone()));

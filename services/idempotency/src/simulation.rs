@@ -2,7 +2,7 @@
 
 use crate::keys::{self, Keys};
 use crate::{Attempt, Begun, Completed, Response};
-use quorate_ledger::{FaultyLedger, LedgerError};
+use quorate_record_store::{FaultyRecordStore, RecordStoreError};
 use quorate_types::bug::missed;
 use quorate_types::{Bug, Rng};
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ const CLIENTS: u64 = 5;
 const BUGS: [Bug; 3] = [Bug::LateResponseSaved, Bug::RunningAttemptIgnored, Bug::UnknownIsClaimed];
 
 struct World {
-    keys: Keys<FaultyLedger>,
-    ledger: Arc<FaultyLedger>,
+    keys: Keys<FaultyRecordStore>,
+    record_store: Arc<FaultyRecordStore>,
     seen: Mutex<Seen>,
 }
 
@@ -33,7 +33,7 @@ impl World {
 
     /// The time of the running attempt is over. It may not know.
     fn expire(&self) {
-        keys::expire(self.ledger.store(), "shop", "k");
+        keys::expire(self.record_store.store(), "shop", "k");
         self.seen().running = None;
     }
 
@@ -68,8 +68,10 @@ impl World {
         let completed = loop {
             match self.keys.complete(attempt, response.clone()).await {
                 Ok(completed) => break completed,
-                Err(LedgerError::Refused(why)) => panic!("{why}"),
-                Err(LedgerError::Unavailable(_) | LedgerError::Unknown(_)) => tokio::task::yield_now().await,
+                Err(RecordStoreError::Refused(why)) => panic!("{why}"),
+                Err(RecordStoreError::Unavailable(_) | RecordStoreError::Unknown(_)) => {
+                    tokio::task::yield_now().await;
+                }
             }
         };
         let mut seen = self.seen();
@@ -84,8 +86,9 @@ impl World {
 
 fn simulate(seed: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-    let ledger = Arc::new(FaultyLedger::new(seed));
-    let world = Arc::new(World { keys: Keys::new(ledger.clone()), ledger, seen: Mutex::default() });
+    let record_store = Arc::new(FaultyRecordStore::new(seed));
+    let world =
+        Arc::new(World { keys: Keys::new(record_store.clone()), record_store, seen: Mutex::default() });
     runtime.block_on(async {
         let client = |client| {
             let (world, rng) = (world.clone(), Rng::new(seed * CLIENTS + client));

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// For how many keys a node holds tokens. Further requests ask the leader.
 const LOANS_MAX: usize = 50_000;
 /// Tokens that are not spent in this time are lost, so that a node with little traffic holds none back.
-const LIFE: Duration = Duration::from_secs(1);
+const LIFETIME: Duration = Duration::from_secs(1);
 /// A refusal is repeated for this time without asking again.
 const REFUSAL: Duration = Duration::from_millis(50);
 /// A leader that did not respond is not asked for this time, if a rule says what to do without it.
@@ -23,7 +23,7 @@ pub enum Decision {
     },
     Refuse,
     /// Ask the leader for so many tokens, and report its reply with [`Loans::on_reply`].
-    Ask {
+    Query {
         tokens: u32,
     },
 }
@@ -57,7 +57,7 @@ pub struct Loans {
 impl Loans {
     /// Decides about a request that costs `hits` tokens.
     pub fn decide(&mut self, now: Time, key: &str, limit: &Limit, hits: u32) -> Decision {
-        let exactly = Decision::Ask { tokens: hits };
+        let exactly = Decision::Query { tokens: hits };
         if !limit.fast || hits > limit.block() {
             return exactly;
         }
@@ -75,14 +75,14 @@ impl Loans {
         if loan.borrowing_until > now {
             return exactly;
         }
-        loan.borrowing_until = now + LIFE;
-        Decision::Ask { tokens: limit.block() }
+        loan.borrowing_until = now + LIFETIME;
+        Decision::Query { tokens: limit.block() }
     }
 
     /// The state for this key, unless there are too many.
     fn loan(&mut self, now: Time, key: &str) -> Option<&mut Loan> {
         if !self.loans.contains_key(key) {
-            if self.loans.len() >= LOANS_MAX && now.since(self.cleaned_at) >= LIFE {
+            if self.loans.len() >= LOANS_MAX && now.since(self.cleaned_at) >= LIFETIME {
                 self.cleaned_at = now;
                 self.loans.retain(|_, loan| !loan.is_over(now));
             }
@@ -118,7 +118,7 @@ impl Loans {
         }
     }
 
-    /// Handles the leader's reply to [`Decision::Ask`]; `is_admitted` is `None` if there was none. Returns whether to
+    /// Handles the leader's reply to [`Decision::Query`]; `is_admitted` is `None` if there was none. Returns whether to
     /// ask again for exactly `hits`, because fewer tokens than a block are left.
     pub fn on_reply(
         &mut self,
@@ -134,7 +134,7 @@ impl Loans {
         }
         match is_admitted {
             // What is left of the previous block is lost: a node never holds more than one.
-            Some(true) if tokens > hits => (loan.tokens, loan.until) = (tokens - hits, now + LIFE),
+            Some(true) if tokens > hits => (loan.tokens, loan.until) = (tokens - hits, now + LIFETIME),
             Some(false) if tokens > hits => return true,
             Some(false) => loan.refused_until = now + REFUSAL,
             _ => {}
@@ -173,7 +173,7 @@ mod tests {
             let is_admitted = match node.decide(now, "k", limit, 1) {
                 Decision::Admit { .. } => true,
                 Decision::Refuse => false,
-                Decision::Ask { tokens } => {
+                Decision::Query { tokens } => {
                     let mut is_admitted = admit(&mut due, now, limit, tokens);
                     if node.on_reply(now, "k", tokens, 1, Some(is_admitted)) {
                         is_admitted = admit(&mut due, now, limit, 1);
@@ -214,14 +214,14 @@ mod tests {
         let limit = r#"{"unit": "second", "requests_per_unit": 100, "fast": true}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
         let (mut loans, now) = (Loans::default(), Time(1));
-        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Ask { tokens: 2 });
+        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Query { tokens: 2 });
         assert_eq!(
             loans.decide(now, "k", &limit, 1),
-            Decision::Ask { tokens: 1 },
+            Decision::Query { tokens: 1 },
             "another one is borrowing"
         );
         assert!(!loans.on_reply(now, "k", 2, 1, None));
-        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Ask { tokens: 2 });
+        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Query { tokens: 2 });
         assert!(!loans.on_reply(now, "k", 2, 1, Some(true)));
         assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Admit { left: 0 });
     }

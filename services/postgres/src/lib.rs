@@ -25,16 +25,16 @@ mod attempt;
 mod connect;
 mod fence;
 mod keys;
-mod ledger;
 mod operations;
 mod pool;
+mod record_store;
 mod server;
 
 pub use attempt::Attempt;
 pub use connect::{DatabaseError, connect, in_time};
 pub use fence::{FENCE_SQL, fence};
 pub use keys::{IDEMPOTENCY_SQL, begin};
-pub use ledger::{LEDGER_SQL, PostgresLedger};
 pub use operations::{OPERATIONS_SQL, begin_operation};
 pub use pool::{Pool, Pooled};
+pub use record_store::{PostgresRecordStore, RECORD_STORE_SQL};
 pub use server::Server;

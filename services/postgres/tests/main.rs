@@ -1,4 +1,4 @@
 //! All integration tests of this crate. One program is built faster than one for each file.
 
-mod ledger;
 mod once;
+mod record_store;

@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 /// The log is read in steps, so that each one ends soon.
 const STEP_LEN_BYTES: u64 = 64 << 20;
 /// A new slot waits for running transactions, and a large transaction takes long to decode.
-const PATIENCE: &str = "SET statement_timeout = '10min'";
+const RESPONSE_TIMEOUT: &str = "SET statement_timeout = '10min'";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(11 * 60);
 /// The messages around the events of a transaction: relation, begin and commit.
 const FRAME: usize = 3;
@@ -104,7 +104,7 @@ pub(crate) async fn check(
     if !set_up {
         return Ok(Err(Unfit::NoSlot(slot.0.clone())));
     }
-    client.batch_execute(PATIENCE).await?;
+    client.batch_execute(RESPONSE_TIMEOUT).await?;
     let has_publication = "SELECT FROM pg_publication WHERE pubname = $1";
     if client.query_opt(has_publication, &[&slot.0]).await?.is_none() {
         let table = outbox.table_name();
@@ -136,7 +136,7 @@ pub(crate) async fn complete(outbox: &Outbox, slot: &Slot) -> Result<(), Databas
 
 impl Log {
     pub(crate) async fn open(outbox: Arc<Outbox>, slot: &Slot) -> Result<Log, DatabaseError> {
-        outbox.client().batch_execute(PATIENCE).await?;
+        outbox.client().batch_execute(RESPONSE_TIMEOUT).await?;
         // It is there if the last relay died at the wrong moment.
         if exists(&outbox, &slot.unfinished()).await? {
             outbox.client().query_one("SELECT pg_drop_replication_slot($1)", &[&slot.unfinished()]).await?;

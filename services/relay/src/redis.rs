@@ -46,10 +46,10 @@ impl RedisServer {
             let mut command: Vec<&[u8]> = vec![b"AUTH"];
             command.extend(Some(user.as_bytes()).filter(|user| !user.is_empty()));
             command.push(password.as_bytes());
-            accepted(link.ask(&command).await?)?;
+            accepted(link.send_request(&command).await?)?;
         }
         if self.database > 0 {
-            accepted(link.ask(&[b"SELECT", self.database.to_string().as_bytes()]).await?)?;
+            accepted(link.send_request(&[b"SELECT", self.database.to_string().as_bytes()]).await?)?;
         }
         Ok(link)
     }

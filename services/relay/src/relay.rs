@@ -230,7 +230,7 @@ enum Done {
     Exchanged {
         exchange: Exchange,
         /// As many events could be read.
-        room: usize,
+        capacity: usize,
         /// Whether the read left out no aggregate.
         is_whole: bool,
         backlog: Option<Backlog>,
@@ -320,14 +320,14 @@ impl Active {
         }
         let (source, removals) = (self.source.clone(), std::mem::take(&mut self.removals));
         let limit = (READ_LEN_BYTES / self.payload_len_bytes).max(1);
-        let room = if self.is_stopping { 0 } else { self.schedule.room().min(limit) };
+        let capacity = if self.is_stopping { 0 } else { self.schedule.capacity().min(limit) };
         let is_whole = self.schedule.busy().next().is_none();
         let busy = busy_keys(self.schedule.busy());
         self.tasks.spawn(async move {
             let exchange = async {
-                let exchange = source.exchange(removals, &busy, room).await?;
+                let exchange = source.exchange(removals, &busy, capacity).await?;
                 let backlog = if counts { Some(source.backlog().await?) } else { None };
-                Ok(Done::Exchanged { exchange, room, is_whole, backlog })
+                Ok(Done::Exchanged { exchange, capacity, is_whole, backlog })
             };
             exchange.await.unwrap_or_else(Done::Failed)
         });
@@ -341,7 +341,12 @@ impl Active {
                 self.count(&batch[0], &outcome);
                 self.removals.extend(self.schedule.on_outcome(now, &batch, outcome));
             }
-            Done::Exchanged { exchange: Exchange { removed, unsaved, read }, room, is_whole, backlog } => {
+            Done::Exchanged {
+                exchange: Exchange { removed, unsaved, read },
+                capacity,
+                is_whole,
+                backlog,
+            } => {
                 self.is_exchanging = false;
                 let has_freed = self.schedule.on_removed(&removed);
                 self.unsaved.extend(unsaved);
@@ -353,7 +358,7 @@ impl Active {
                     self.metrics.retained_wal_len_bytes.store(retained_wal_len_bytes, Ordering::Relaxed);
                 }
                 self.pause = if read.is_empty() { (self.pause * 2).min(IDLE.1) } else { IDLE.0 };
-                let may_have_more = has_freed || (!read.is_empty() && read.len() == room);
+                let may_have_more = has_freed || (!read.is_empty() && read.len() == capacity);
                 self.next_read = Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
                 let is_empty = is_whole && read.is_empty();
                 let payloads = read.iter().map(|event| event.payload.as_ref().map_or(0, String::len));

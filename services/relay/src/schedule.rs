@@ -158,7 +158,7 @@ impl Schedule {
 
     /// How many more events it takes.
     #[must_use]
-    pub fn room(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         EVENTS_MAX.saturating_sub(self.held)
     }
 

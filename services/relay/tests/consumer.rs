@@ -20,9 +20,9 @@ use tokio::net::TcpListener;
 
 const PLAYERS: usize = 10;
 
-fn ask(connection: &mut Connection, words: &str) -> Reply {
+fn send_request(connection: &mut Connection, words: &str) -> Reply {
     let words: Vec<Bytes> = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    connection.ask(&words)
+    connection.send_request(&words)
 }
 
 /// A consumer that adds scores from a stream.
@@ -53,7 +53,7 @@ async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for score in 0..5000 {
-        ask(&mut connection, &format!("XADD scores * player p{} score {score}", score % PLAYERS));
+        send_request(&mut connection, &format!("XADD scores * player p{} score {score}", score % PLAYERS));
     }
     let metrics = Arc::new(ConsumerMetrics::default());
     for delay_ms in 1..20 {
@@ -68,7 +68,7 @@ async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
     consumer(&redis, None, &metrics).run(pending()).await.unwrap();
     for player in 0..PLAYERS {
         let expect: usize = (0..5000).filter(|score| score % PLAYERS == player).sum();
-        let score = ask(&mut connection, &format!("ZSCORE board p{player}"));
+        let score = send_request(&mut connection, &format!("ZSCORE board p{player}"));
         assert_eq!(score, Reply::Bulk(expect.to_string().into()), "p{player}");
     }
 }
@@ -78,15 +78,15 @@ async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_le
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for entry in ["player ann score 1", "player bob", "player bob score many", "player ann score 2"] {
-        ask(&mut connection, &format!("XADD scores * {entry}"));
+        send_request(&mut connection, &format!("XADD scores * {entry}"));
     }
     let metrics = Arc::new(ConsumerMetrics::default());
     let error = consumer(&redis, None, &metrics).run(pending()).await.unwrap_err();
     assert!(error.contains("\"score\"") && error.contains("--dead-letters"), "{error}");
-    assert_eq!(ask(&mut connection, "ZSCORE board ann"), Reply::text("1"));
+    assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("1"));
     consumer(&redis, Some("dead"), &metrics).run(pending()).await.unwrap();
-    assert_eq!(ask(&mut connection, "ZSCORE board ann"), Reply::text("3"));
-    let Reply::Array(dead) = ask(&mut connection, "LRANGE dead 0 -1") else { panic!("no list") };
+    assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("3"));
+    let Reply::Array(dead) = send_request(&mut connection, "LRANGE dead 0 -1") else { panic!("no list") };
     let [Reply::Bulk(first), Reply::Bulk(second)] = &dead[..] else { panic!("{dead:?}") };
     assert!(
         first.starts_with(b"{\"id\":\"scores/")
@@ -100,7 +100,7 @@ async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_le
 async fn an_invalid_command_makes_no_dead_letters() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
-    ask(&mut connection, "XADD scores * score 1");
+    send_request(&mut connection, "XADD scores * score 1");
     for words in [&["ZINCRBBY", "board"][..], &["ZINCRBY", "board", "{value.score}"]] {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         let action = Action::command(&words).unwrap();
@@ -108,7 +108,7 @@ async fn an_invalid_command_makes_no_dead_letters() {
         let error = consumer.run(pending()).await.unwrap_err();
         assert!(error.contains("Correct the command"), "{error}");
     }
-    assert_eq!(ask(&mut connection, "LLEN dead"), Reply::Integer(0));
+    assert_eq!(send_request(&mut connection, "LLEN dead"), Reply::Integer(0));
 }
 
 /// A service that counts its requests.
@@ -119,7 +119,7 @@ async fn service(requests: Arc<AtomicUsize>) -> String {
         loop {
             let (socket, _) = listener.accept().await.expect("it works");
             let requests = requests.clone();
-            let answer = service_fn(move |request: http::Request<Incoming>| {
+            let response = service_fn(move |request: http::Request<Incoming>| {
                 let requests = requests.clone();
                 async move {
                     request.into_body().collect().await.expect("it works");
@@ -127,7 +127,7 @@ async fn service(requests: Arc<AtomicUsize>) -> String {
                     Ok::<_, Infallible>(Response::new(Full::<Bytes>::default()))
                 }
             });
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), answer));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), response));
         }
     });
     url
@@ -139,7 +139,7 @@ async fn consumers_with_the_same_name_send_each_message_once() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for score in 0..MESSAGES {
-        ask(&mut connection, &format!("XADD scores * score {score}"));
+        send_request(&mut connection, &format!("XADD scores * score {score}"));
     }
     let requests = Arc::new(AtomicUsize::new(0));
     let url = service(requests.clone()).await;

@@ -37,15 +37,15 @@ async fn receiver() -> (String, Received) {
             let (socket, _) = listener.accept().await.unwrap();
             let sender = sender.clone();
             tokio::spawn(async move {
-                let answer = service_fn(|request| answer(&sender, request));
-                http1::Builder::new().serve_connection(TokioIo::new(socket), answer).await
+                let response = service_fn(|request| respond(&sender, request));
+                http1::Builder::new().serve_connection(TokioIo::new(socket), response).await
             });
         }
     });
     (url, received)
 }
 
-async fn answer(
+async fn respond(
     sender: &mpsc::UnboundedSender<(String, String)>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -243,19 +243,22 @@ async fn a_redis_server_gets_lists_and_streams() {
         start_to(&database, target, options()).task.await.unwrap().unwrap();
     }
     let mut connection = redis.connect(Protocol::Resp2);
-    let mut ask = |words: &[&'static str]| {
-        format!("{:?}", connection.ask(&words.iter().map(|word| Bytes::from(*word)).collect::<Vec<_>>()))
+    let mut send_request = |words: &[&'static str]| {
+        format!(
+            "{:?}",
+            connection.send_request(&words.iter().map(|word| Bytes::from(*word)).collect::<Vec<_>>())
+        )
     };
-    let item = ask(&["LPOP", "events.order"]).replace('\\', "");
+    let item = send_request(&["LPOP", "events.order"]).replace('\\', "");
     assert!(
         item.contains(r#""aggregateid":"a""#) && item.contains(r#""payload":{"n": 12345678901234567890}"#),
         "{item}"
     );
     assert!(
-        ask(&["LPOP", "events.order"]).contains("payload")
-            && ask(&["XLEN", "outbox.event.order"]).contains('2')
+        send_request(&["LPOP", "events.order"]).contains("payload")
+            && send_request(&["XLEN", "outbox.event.order"]).contains('2')
     );
-    let entry = ask(&["XRANGE", "outbox.event.order", "-", "+"]);
+    let entry = send_request(&["XRANGE", "outbox.event.order", "-", "+"]);
     assert!(entry.contains("aggregateid") && entry.contains("12345678901234567890"), "{entry}");
 }
 

@@ -14,7 +14,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 /// How often the pause can double.
 const DOUBLINGS_MAX: u32 = 6;
 /// A caller that leaves after this time says as much as a timeout.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about the silence of a host.
 #[derive(Clone, Default, Debug)]
@@ -40,7 +40,7 @@ impl Silence {
 
     pub(crate) fn on_end(&mut self, now: Time, started: Time, outcome: Outcome) {
         let is_silent = match outcome {
-            Outcome::Canceled if now.since(started) < PATIENCE => return,
+            Outcome::Canceled if now.since(started) < TIMEOUT => return,
             Outcome::Canceled | Outcome::TimedOut => true,
             Outcome::Succeeded | Outcome::Failed | Outcome::Unreached | Outcome::Rejected => false,
         };

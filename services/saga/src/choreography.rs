@@ -118,11 +118,11 @@ impl Instance {
     /// Adds an event. Returns false if there is nothing to save, because it is there already or there are too many.
     pub fn add(&mut self, event: Happened) -> bool {
         let is_new = self.events.iter().all(|known| known.id != event.id);
-        let has_room = self.events.len() < EVENTS_MAX && is_valid(&event.name) && is_valid(&event.id);
-        if is_new && has_room {
+        let has_capacity = self.events.len() < EVENTS_MAX && is_valid(&event.name) && is_valid(&event.id);
+        if is_new && has_capacity {
             self.events.push(event);
         }
-        is_new && has_room
+        is_new && has_capacity
     }
 
     /// The events that should come next.

@@ -17,9 +17,9 @@ mod siblings;
 mod tests;
 mod versions;
 
-use crate::answer::{Answer, Meaning, Unknown};
 use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
 use crate::record::{Driver, Saga, Status};
+use crate::response::{CallResult, Meaning, Unknown};
 use crate::step::Operation;
 use focus::Focus;
 use live::{Live, Phase, unix_ms};
@@ -133,9 +133,9 @@ impl Coordinator {
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
             Input::Driven { ids } => self.on_driven(&ids, out),
-            Input::Answered { saga, call, answer } => {
-                let host = self.services.end(now, call, Some(&answer));
-                self.on_answered(now, &saga, call, answer, out);
+            Input::Answered { saga, call, response } => {
+                let host = self.services.end(now, call, Some(&response));
+                self.on_answered(now, &saga, call, response, out);
                 host.into_iter().for_each(|host| self.call_next(now, &host, out));
             }
             Input::Committed { revision } => self.on_committed(now, revision, out),
@@ -267,17 +267,17 @@ impl Coordinator {
         lost.into_iter().for_each(|id| self.load(id, out));
     }
 
-    fn on_answered(&mut self, now: Time, id: &str, call: u64, answer: Answer, out: &mut Vec<Effect>) {
+    fn on_answered(&mut self, now: Time, id: &str, call: u64, response: CallResult, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         if live.phase != Phase::Calling(call) {
-            return live.siblings.on_answered(call, answer);
+            return live.siblings.on_answered(call, response);
         }
         let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
         let at_ms = unix_ms(now);
         let runs_ahead =
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
-        match live.meaning(at, operation, answer) {
+        match live.meaning(at, operation, response) {
             Meaning::Done(result) => live.saga.on_done(&live.definition, at, operation, result, at_ms),
             Meaning::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
             Meaning::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
@@ -430,9 +430,11 @@ impl Coordinator {
         if live.on_time(now) {
             return self.save(now, id, out);
         }
-        if let Some((number, answer)) = live.take_sibling() {
+        if let Some((number, response)) = live.take_sibling() {
             live.phase = Phase::Calling(number);
-            return answer.into_iter().for_each(|answer| self.on_answered(now, id, number, answer, out));
+            return response
+                .into_iter()
+                .for_each(|response| self.on_answered(now, id, number, response, out));
         }
         self.last_call += 1;
         let number = self.last_call;

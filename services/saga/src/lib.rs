@@ -18,7 +18,6 @@
 
 #![forbid(unsafe_code)]
 
-mod answer;
 mod choreography;
 mod coordinator;
 mod definition;
@@ -26,6 +25,7 @@ pub mod driver;
 mod filter;
 mod keys;
 mod record;
+mod response;
 mod signal;
 mod sizes;
 mod step;
@@ -34,7 +34,6 @@ mod timeline;
 #[cfg(test)]
 mod world;
 
-pub use answer::Answer;
 pub use choreography::{Choreography, ChoreographyError, Happened, Instance, Missing};
 pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, SAGAS_MAX, ServiceCall};
 pub use definition::{Definition, DefinitionError, Kind, Step, StepProblem};
@@ -44,6 +43,7 @@ pub use keys::{
     is_valid_id, running_key,
 };
 pub use record::{Driver, Note, Saga, Status};
+pub use response::CallResult;
 pub use signal::{NoSignal, Signal};
 pub use step::{HalfDone, Operation, StepRecord, StepState};
 pub use timeline::Moment;

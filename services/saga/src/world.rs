@@ -1,16 +1,16 @@
-//! A small deterministic world for coordinators: virtual time, one ledger, and three services that keep what they did.
-//! Nodes crash and stall; requests, responses and commits are lost, late or repeated. In the end, everything works
+//! A small deterministic world for coordinators: virtual time, one record store, and three services that keep what they
+//! did. Nodes crash and stall; requests, responses and commits are lost, late or repeated. In the end, everything works
 //! again, and every saga must have happened completely or not at all.
 
 mod services;
 
-use crate::answer::Answer;
 use crate::coordinator::{Coordinator, Effect, Input, Order, Refusal};
 use crate::definition::Definition;
 use crate::keys::{DRIVERS, ENDED, LOCKS, RUNNING, driver_key, ended_key, running_key};
 use crate::record::{Saga, Status};
+use crate::response::CallResult;
 use crate::step::StepState;
-use quorate_ledger::{Commit, Committed, MemoryLedger, Write};
+use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
 use quorate_types::bug::missed;
 use quorate_types::{Bug, Bytes, Rng, Time};
 use serde_json::json;
@@ -99,32 +99,32 @@ enum Event {
     Declare,
     Input {
         node: usize,
-        life: u64,
+        incarnation: u64,
         input: Input,
     },
-    /// A commit reaches the ledger. Only the first result is reported.
+    /// A commit reaches the record store. Only the first result is reported.
     Commit {
         node: usize,
-        life: u64,
+        incarnation: u64,
         commit: Commit,
         is_reported: bool,
     },
     Load {
         node: usize,
-        life: u64,
+        incarnation: u64,
         id: String,
     },
     /// A request reaches its service. Only one copy is answered.
     Request {
         node: usize,
-        life: u64,
+        incarnation: u64,
         call: crate::coordinator::ServiceCall,
-        is_answered: bool,
+        has_response: bool,
     },
     /// A node looks for sagas whose driver has stopped.
     Sweep {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Expire(i64),
     Fault,
@@ -133,7 +133,7 @@ enum Event {
 struct Node {
     coordinator: Coordinator,
     /// Counts its restarts: what belongs to an earlier life is lost.
-    life: u64,
+    incarnation: u64,
     /// It does nothing until then.
     stalled_until: Time,
     lease: i64,
@@ -144,10 +144,10 @@ struct World {
     events: BTreeMap<(Time, u64), Event>,
     sequence: u64,
     rng: Rng,
-    ledger: MemoryLedger,
+    record_store: MemoryRecordStore,
     nodes: Vec<Node>,
     services: Services,
-    /// Whether the ledger refuses some records.
+    /// Whether the record store refuses some records.
     refuses: bool,
     is_parallel: bool,
     /// Sagas of which clients know that they were saved.
@@ -165,7 +165,7 @@ impl World {
             events: BTreeMap::new(),
             sequence: 0,
             rng: Rng::new(seed),
-            ledger: MemoryLedger::default(),
+            record_store: MemoryRecordStore::default(),
             nodes: Vec::new(),
             services: Services::default(),
             refuses: seed.is_multiple_of(4),
@@ -189,12 +189,13 @@ impl World {
     }
 
     /// A node that has just registered as a driver.
-    fn node(&mut self, number: usize, life: u64) -> Node {
+    fn node(&mut self, number: usize, incarnation: u64) -> Node {
         self.sequence += 1;
         let lease = self.sequence as i64;
         let key = driver_key(&number.to_string());
         let write = Write::Put { key, value: Bytes::new(), lease: Some(lease) };
-        let Committed::At(epoch) = self.ledger.apply(Commit { conditions: Vec::new(), writes: vec![write] })
+        let Committed::At(epoch) =
+            self.record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] })
         else {
             unreachable!("a commit without conditions takes effect")
         };
@@ -203,8 +204,8 @@ impl World {
             let definition = Definition::parse(text).expect("valid");
             coordinator.step(self.now, Input::Definition { definition, version: 1 }, &mut Vec::new());
         }
-        self.after(1, Event::Sweep { node: number, life });
-        Node { coordinator, life, stalled_until: self.now, lease }
+        self.after(1, Event::Sweep { node: number, incarnation });
+        Node { coordinator, incarnation, stalled_until: self.now, lease }
     }
 
     fn after(&mut self, ms: u64, event: Event) {
@@ -230,20 +231,20 @@ impl World {
     fn has_ended(&self) -> bool {
         self.now > HEALED
             && self.acknowledged.len() == SAGAS
-            && self.ledger.entries(RUNNING, "", 1).is_empty()
-            && self.ledger.entries(LOCKS, "", 1).is_empty()
+            && self.record_store.entries(RUNNING, "", 1).is_empty()
+            && self.record_store.entries(LOCKS, "", 1).is_empty()
             && self.nodes.iter().all(|node| node.coordinator.is_idle())
     }
 
     fn on_event(&mut self, event: Event) {
         let owner = match &event {
-            Event::Input { node, life, .. }
-            | Event::Load { node, life, .. }
-            | Event::Sweep { node, life } => Some((*node, *life)),
+            Event::Input { node, incarnation, .. }
+            | Event::Load { node, incarnation, .. }
+            | Event::Sweep { node, incarnation } => Some((*node, *incarnation)),
             _ => None,
         };
-        if let Some((node, life)) = owner {
-            if self.nodes[node].life != life {
+        if let Some((node, incarnation)) = owner {
+            if self.nodes[node].incarnation != incarnation {
                 return;
             }
             let stalled = self.nodes[node].stalled_until.since(self.now);
@@ -256,33 +257,39 @@ impl World {
             Event::Cancel => self.on_cancel(),
             Event::Declare => self.on_declare(),
             Event::Input { node, input, .. } => self.step(node, input),
-            Event::Commit { node, life, commit, is_reported } => {
-                let input = match self.ledger.apply(commit) {
+            Event::Commit { node, incarnation, commit, is_reported } => {
+                let input = match self.record_store.apply(commit) {
                     Committed::At(revision) => Input::Committed { revision },
                     Committed::Conflict(keys) => Input::Conflict { keys },
                 };
                 if is_reported {
-                    self.after(1, Event::Input { node, life, input });
+                    self.after(1, Event::Input { node, incarnation, input });
                 }
             }
-            Event::Load { node, life, id } => {
-                let entry =
-                    self.ledger.entry(&running_key(&id)).or_else(|| self.ledger.entry(&ended_key(&id)));
+            Event::Load { node, incarnation, id } => {
+                let entry = self
+                    .record_store
+                    .entry(&running_key(&id))
+                    .or_else(|| self.record_store.entry(&ended_key(&id)));
                 let found = entry.map(|entry| (record(&entry.value), entry.revision));
-                self.after(1, Event::Input { node, life, input: Input::Loaded { id, found } });
+                self.after(1, Event::Input { node, incarnation, input: Input::Loaded { id, found } });
             }
-            Event::Request { node, life, call, is_answered } => {
+            Event::Request { node, incarnation, call, has_response } => {
                 let (saga, number) = (call.saga.clone(), call.number);
-                let answer = self.services.on_request(&self.ledger, &call, &mut self.rng);
-                if is_answered {
+                let response = self.services.on_request(&self.record_store, &call, &mut self.rng);
+                if has_response {
                     self.after(
                         1,
-                        Event::Input { node, life, input: Input::Answered { saga, call: number, answer } },
+                        Event::Input {
+                            node,
+                            incarnation,
+                            input: Input::Answered { saga, call: number, response },
+                        },
                     );
                 }
             }
-            Event::Sweep { node, life } => self.on_sweep(node, life),
-            Event::Expire(lease) => self.ledger.expire(lease),
+            Event::Sweep { node, incarnation } => self.on_sweep(node, incarnation),
+            Event::Expire(lease) => self.record_store.expire(lease),
             Event::Fault => self.on_fault(),
         }
     }
@@ -292,7 +299,7 @@ impl World {
             return;
         }
         let node = self.rng.below(NODES as u64) as usize;
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         let definition = match saga {
             _ if self.is_parallel => "bundle",
             saga if saga.is_multiple_of(3) => "order",
@@ -300,7 +307,7 @@ impl World {
         };
         let (definition, input) = (definition.to_owned(), json!({ "order": saga, "customer": saga % 2 }));
         let input = Input::Start { request: saga as u64, id: Some(id(saga)), definition, input, user: None };
-        self.after(1, Event::Input { node, life, input });
+        self.after(1, Event::Input { node, incarnation, input });
         self.after(3_000, Event::Start(saga));
     }
 
@@ -316,7 +323,7 @@ impl World {
     }
 
     fn any_running(&mut self) -> Option<(Saga, i64)> {
-        let running = self.ledger.entries(RUNNING, "", usize::MAX);
+        let running = self.record_store.entries(RUNNING, "", usize::MAX);
         if running.is_empty() {
             return None;
         }
@@ -326,9 +333,9 @@ impl World {
 
     fn order(&mut self, saga: Saga, revision: i64, order: Order) {
         let node = self.rng.below(NODES as u64) as usize;
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         let input = Input::Operate { request: OPERATOR, saga, revision, order };
-        self.after(1, Event::Input { node, life, input });
+        self.after(1, Event::Input { node, incarnation, input });
     }
 
     /// The operator first makes sure that the service will never carry out the step, and then repeats the order until
@@ -348,14 +355,14 @@ impl World {
 
     fn step(&mut self, node: usize, input: Input) {
         let mut out = Vec::new();
-        let life = self.nodes[node].life;
+        let incarnation = self.nodes[node].incarnation;
         self.nodes[node].coordinator.step(self.now, input, &mut out);
         self.nodes[node].coordinator.check_invariants();
         for effect in out {
             match effect {
-                Effect::Commit(commit) => self.on_commit(node, life, commit),
-                Effect::Call(call) => self.on_call(node, life, call),
-                Effect::Load { id } => self.after(2, Event::Load { node, life, id }),
+                Effect::Commit(commit) => self.on_commit(node, incarnation, commit),
+                Effect::Call(call) => self.on_call(node, incarnation, call),
+                Effect::Load { id } => self.after(2, Event::Load { node, incarnation, id }),
                 Effect::Saved { request: OPERATOR, .. } => {}
                 Effect::Saved { request, refusal: None | Some(Refusal::Exists), .. } => {
                     self.acknowledged.insert(request as usize);
@@ -370,55 +377,55 @@ impl World {
         }
         if let Some(deadline) = self.nodes[node].coordinator.next_deadline() {
             let pause = deadline.since(self.now).as_millis() as u64 + 1;
-            self.after(pause, Event::Input { node, life, input: Input::Tick });
+            self.after(pause, Event::Input { node, incarnation, input: Input::Tick });
         }
     }
 
-    fn on_commit(&mut self, node: usize, life: u64, commit: Commit) {
+    fn on_commit(&mut self, node: usize, incarnation: u64, commit: Commit) {
         let pause = self.rng.between(1, 20);
         if self.refuses && self.fails(20) {
             let input = Input::CommitRefused { why: "a test".to_owned() };
-            return self.after(pause, Event::Input { node, life, input });
+            return self.after(pause, Event::Input { node, incarnation, input });
         }
         if self.fails(12) {
-            return self.after(pause, Event::Input { node, life, input: Input::NotCommitted });
+            return self.after(pause, Event::Input { node, incarnation, input: Input::NotCommitted });
         }
         let is_reported = !self.fails(12);
         if !is_reported {
-            self.after(30, Event::Input { node, life, input: Input::CommitUnknown });
+            self.after(30, Event::Input { node, incarnation, input: Input::CommitUnknown });
         }
         // One without a result may take effect long afterwards.
         let late = if is_reported || self.rng.chance(1, 2) { 0 } else { 500 };
-        self.after(pause + late, Event::Commit { node, life, commit, is_reported });
+        self.after(pause + late, Event::Commit { node, incarnation, commit, is_reported });
     }
 
-    fn on_call(&mut self, node: usize, life: u64, call: crate::coordinator::ServiceCall) {
-        let answer = |answer| Input::Answered { saga: call.saga.clone(), call: call.number, answer };
+    fn on_call(&mut self, node: usize, incarnation: u64, call: crate::coordinator::ServiceCall) {
+        let respond = |response| Input::Answered { saga: call.saga.clone(), call: call.number, response };
         if self.fails(6) {
-            let input = answer(Answer::Unreached("refused".to_owned()));
-            return self.after(1, Event::Input { node, life, input });
+            let input = respond(CallResult::Unreached("refused".to_owned()));
+            return self.after(1, Event::Input { node, incarnation, input });
         }
-        let is_answered = !self.fails(4);
-        if !is_answered {
-            let input = answer(Answer::Lost("timeout".to_owned()));
-            self.after(call.timeout.as_millis() as u64, Event::Input { node, life, input });
+        let has_response = !self.fails(4);
+        if !has_response {
+            let input = respond(CallResult::Lost("timeout".to_owned()));
+            self.after(call.timeout.as_millis() as u64, Event::Input { node, incarnation, input });
         }
         if self.fails(8) {
             let late = self.rng.below(5_000);
-            self.after(late, Event::Request { node, life, call: call.clone(), is_answered: false });
+            self.after(late, Event::Request { node, incarnation, call: call.clone(), has_response: false });
         }
-        if is_answered || self.rng.chance(1, 2) {
+        if has_response || self.rng.chance(1, 2) {
             let pause = self.rng.between(1, 50);
-            self.after(pause, Event::Request { node, life, call, is_answered });
+            self.after(pause, Event::Request { node, incarnation, call, has_response });
         }
     }
 
-    fn on_sweep(&mut self, node: usize, life: u64) {
-        self.after(500, Event::Sweep { node, life });
-        let running = self.ledger.entries(RUNNING, "", usize::MAX);
+    fn on_sweep(&mut self, node: usize, incarnation: u64) {
+        self.after(500, Event::Sweep { node, incarnation });
+        let running = self.record_store.entries(RUNNING, "", usize::MAX);
         let drivers: Vec<i64> =
-            self.ledger.entries(DRIVERS, "", usize::MAX).iter().map(|entry| entry.revision).collect();
-        let own = self.ledger.entry(&driver_key(&node.to_string())).map_or(0, |entry| entry.revision);
+            self.record_store.entries(DRIVERS, "", usize::MAX).iter().map(|entry| entry.revision).collect();
+        let own = self.record_store.entry(&driver_key(&node.to_string())).map_or(0, |entry| entry.revision);
         let is_driven = |saga: &Saga| saga.driver().is_some_and(|driver| driver.epoch == own);
         let sagas = running.iter().map(|entry| record(&entry.value));
         let ids = sagas.filter(is_driven).map(|saga| saga.id).collect();
@@ -430,8 +437,8 @@ impl World {
             }
         }
         // A node that lost its lease registers again, and forgets what it was doing.
-        if self.ledger.entry(&driver_key(&node.to_string())).is_none() {
-            self.nodes[node] = self.node(node, life + 1);
+        if self.record_store.entry(&driver_key(&node.to_string())).is_none() {
+            self.nodes[node] = self.node(node, incarnation + 1);
         }
     }
 
@@ -444,8 +451,8 @@ impl World {
         let lease = self.nodes[node].lease;
         self.after(LEASE.as_millis() as u64, Event::Expire(lease));
         if self.rng.chance(1, 2) {
-            let life = self.nodes[node].life + 1;
-            self.nodes[node] = self.node(node, life);
+            let incarnation = self.nodes[node].incarnation + 1;
+            self.nodes[node] = self.node(node, incarnation);
         } else {
             let stalled = Duration::from_millis(self.rng.between(1_000, 6_000));
             self.nodes[node].stalled_until = self.now + stalled;
@@ -456,8 +463,12 @@ impl World {
 
     /// Compares the records with what the services did.
     fn check(&mut self) {
-        assert!(self.has_ended(), "not everything has ended: {:?}", self.ledger.entries(RUNNING, "", 9));
-        let ended = self.ledger.entries(ENDED, "", usize::MAX);
+        assert!(
+            self.has_ended(),
+            "not everything has ended: {:?}",
+            self.record_store.entries(RUNNING, "", 9)
+        );
+        let ended = self.record_store.entries(ENDED, "", usize::MAX);
         assert_eq!(ended.len(), SAGAS, "every saga has ended once");
         for entry in ended {
             let saga = record(&entry.value);

@@ -8,8 +8,8 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use quorate_ledger::{Ledger, MemoryLedger};
-use quorate_postgres::PostgresLedger;
+use quorate_postgres::PostgresRecordStore;
+use quorate_record_store::{MemoryRecordStore, RecordStore};
 use quorate_saga::driver::{Page, SagaError, Sagas, api};
 use quorate_saga::{Definition, Filter, Order, Refusal, Saga, Status};
 use quorate_tls::TlsOptions;
@@ -35,15 +35,15 @@ async fn service() -> (SocketAddr, Calls) {
             let (socket, _) = listener.accept().await.unwrap();
             let seen = seen.clone();
             tokio::spawn(async move {
-                let answer = service_fn(|request| answer(&seen, request));
-                http1::Builder::new().serve_connection(TokioIo::new(socket), answer).await
+                let response = service_fn(|request| respond(&seen, request));
+                http1::Builder::new().serve_connection(TokioIo::new(socket), response).await
             });
         }
     });
     (address, calls)
 }
 
-async fn answer(calls: &Calls, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn respond(calls: &Calls, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     let operation = request.headers()["saga-operation"].to_str().unwrap();
     calls.lock().unwrap().push(format!("{operation} {}", request.uri()));
     let mut response = Response::new(Full::new(Bytes::from(r#"{"id": 7}"#)));
@@ -57,7 +57,7 @@ async fn answer(calls: &Calls, request: Request<Incoming>) -> Result<Response<Fu
     Ok(response)
 }
 
-async fn sagas<L: Ledger>(ledger: L, address: SocketAddr, flight: &str) -> Sagas<L> {
+async fn sagas<L: RecordStore>(record_store: L, address: SocketAddr, flight: &str) -> Sagas<L> {
     let definition = format!(
         r#"
         [saga]
@@ -73,7 +73,8 @@ async fn sagas<L: Ledger>(ledger: L, address: SocketAddr, flight: &str) -> Sagas
         refusals = ["full"]
         "#
     );
-    let sagas = Sagas::start("n1".to_owned(), Arc::new(ledger), vec!["127.0.0.1".to_owned()], None).unwrap();
+    let sagas =
+        Sagas::start("n1".to_owned(), Arc::new(record_store), vec!["127.0.0.1".to_owned()], None).unwrap();
     let definition = Definition::parse(&definition).unwrap();
     assert_eq!(sagas.define(&definition).await.unwrap(), 1);
     assert_eq!(sagas.define(&definition).await.unwrap(), 1, "it has not changed");
@@ -82,19 +83,20 @@ async fn sagas<L: Ledger>(ledger: L, address: SocketAddr, flight: &str) -> Sagas
 
 #[tokio::test]
 async fn a_saga_that_is_started_twice_runs_once() {
-    runs_once(MemoryLedger::default()).await;
+    runs_once(MemoryRecordStore::default()).await;
 }
 
 #[tokio::test]
 async fn sagas_can_be_stored_in_postgresql() {
     let Some(database) = quorate_processes::postgres_database() else { return };
-    let ledger = PostgresLedger::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap();
-    runs_once(ledger).await;
+    let record_store =
+        PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap();
+    runs_once(record_store).await;
 }
 
-async fn runs_once(ledger: impl Ledger) {
+async fn runs_once(record_store: impl RecordStore) {
     let (address, calls) = service().await;
-    let sagas = sagas(ledger, address, "flights").await;
+    let sagas = sagas(record_store, address, "flights").await;
     let (id, input) = (Some("t1".to_owned()), json!({ "city": "Oslo" }));
     for _ in 0..2 {
         let started = sagas.begin("trip", id.clone(), input.clone(), WAIT).await.unwrap();
@@ -112,7 +114,7 @@ async fn runs_once(ledger: impl Ledger) {
 #[tokio::test]
 async fn a_refused_step_undoes_the_earlier_ones() {
     let (address, calls) = service().await;
-    let sagas = sagas(MemoryLedger::default(), address, "full").await;
+    let sagas = sagas(MemoryRecordStore::default(), address, "full").await;
     let started = sagas.begin("trip", None, json!({ "city": "Oslo" }), WAIT).await.unwrap();
     let saga = started.saga.unwrap();
     assert_eq!(saga.reason.as_deref(), Some("flight refused: no seat is left (HTTP status 409)"));
@@ -127,7 +129,7 @@ async fn a_refused_step_undoes_the_earlier_ones() {
     }
 }
 
-async fn list(sagas: &Sagas<impl Ledger>, filter: &Filter) -> Vec<Saga> {
+async fn list(sagas: &Sagas<impl RecordStore>, filter: &Filter) -> Vec<Saga> {
     let page = Page { after: String::new(), limit: 10 };
     sagas.list(filter, &page, |saga| saga).await.unwrap().items
 }
@@ -135,15 +137,15 @@ async fn list(sagas: &Sagas<impl Ledger>, filter: &Filter) -> Vec<Saga> {
 #[tokio::test]
 async fn many_sagas_are_found_and_changed_in_pages() {
     let (address, _) = service().await;
-    let sagas = sagas(MemoryLedger::default(), address, "broken").await;
+    let sagas = sagas(MemoryRecordStore::default(), address, "broken").await;
     for number in 0..25 {
         let id = Some(format!("t{number:02}"));
         sagas.begin("trip", id, json!({ "city": "Oslo" }), None).await.unwrap();
     }
-    let ask = async |method: &str, query: &str, body: &'static str| {
+    let send_request = async |method: &str, query: &str, body: &'static str| {
         let uri = format!("/v1/sagas?{query}");
         let request = Request::builder().method(method).uri(uri).body(Bytes::from(body)).unwrap();
-        let response = api::answer(&sagas, &request).await;
+        let response = api::respond(&sagas, &request).await;
         let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
         assert_eq!(response.status(), 200, "{body}");
         body
@@ -153,7 +155,7 @@ async fn many_sagas_are_found_and_changed_in_pages() {
     while summary["count"] != 25 {
         // The service runs on this thread, too.
         tokio::time::sleep(Duration::from_millis(10)).await;
-        summary = ask("GET", &format!("count&{stuck}"), "").await;
+        summary = send_request("GET", &format!("count&{stuck}"), "").await;
     }
     let group = json!({
         "count": 25, "definition": "trip", "status": "running", "step": "flight", "because": "flight: HTTP status 400",
@@ -162,16 +164,16 @@ async fn many_sagas_are_found_and_changed_in_pages() {
     let (mut after, mut pages) = (String::new(), Vec::new());
     while pages.len() < 3 {
         let query = format!("operation=done&{stuck}&limit=10&after={after}");
-        let page = ask("POST", &query, r#"{"step": "flight", "reason": "booked by phone"}"#).await;
+        let page = send_request("POST", &query, r#"{"step": "flight", "reason": "booked by phone"}"#).await;
         assert_eq!(page["refused"], json!([]));
         pages.push(page["changed"].as_u64().unwrap());
         after = page["next"].as_str().unwrap_or_default().to_owned();
     }
     assert_eq!((pages, after.as_str()), (vec![10, 10, 5], ""));
-    assert_eq!(ask("GET", "status=completed&count", "").await["count"], 25);
+    assert_eq!(send_request("GET", "status=completed&count", "").await["count"], 25);
     let mut ids = Vec::new();
     for _ in 0..3 {
-        let page = ask("GET", &format!("limit=10&after={after}"), "").await;
+        let page = send_request("GET", &format!("limit=10&after={after}"), "").await;
         ids.extend(page["sagas"].as_array().unwrap().iter().map(|saga| saga["id"].to_string()));
         after = page["next"].as_str().unwrap_or_default().to_owned();
     }
@@ -181,10 +183,10 @@ async fn many_sagas_are_found_and_changed_in_pages() {
 #[tokio::test]
 async fn an_event_that_arrives_twice_starts_one_saga() {
     let (address, calls) = service().await;
-    let sagas = sagas(MemoryLedger::default(), address, "flights").await;
+    let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
     let start = async |key: &str, query: &str, input: &str| {
         let request = Request::post(format!("/v1/sagas/trip?{query}")).header("idempotency-key", key);
-        let response = api::answer(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
+        let response = api::respond(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
         let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
         (response.status().as_u16(), body["id"].as_str().unwrap_or_default().to_owned())
     };
@@ -206,16 +208,16 @@ async fn an_event_that_arrives_twice_starts_one_saga() {
 #[tokio::test]
 async fn parameters_are_decoded_and_checked() {
     let (address, _) = service().await;
-    let sagas = sagas(MemoryLedger::default(), address, "flights").await;
-    let ask = async |method: &str, url: &str| {
+    let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
+    let send_request = async |method: &str, url: &str| {
         let request = Request::builder().method(method).uri(url).body(r#"{"city": "Oslo"}"#.into()).unwrap();
-        let response = api::answer(&sagas, &request).await;
+        let response = api::respond(&sagas, &request).await;
         (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned())
     };
-    let (status, saga) = ask("POST", "/v1/sagas/trip?id=trip%3A1&wait=30").await;
+    let (status, saga) = send_request("POST", "/v1/sagas/trip?id=trip%3A1&wait=30").await;
     assert!(status == 200 && saga.contains(r#""id":"trip:1""#), "{saga}");
-    assert_eq!(ask("GET", "/v1/sagas/trip%3A1").await.0, 200);
-    let (status, error) = ask("GET", "/v1/sagas?state=running").await;
+    assert_eq!(send_request("GET", "/v1/sagas/trip%3A1").await.0, 200);
+    let (status, error) = send_request("GET", "/v1/sagas?state=running").await;
     assert!(
         status == 400 && error.contains("unknown parameter `state`; there are: definition, step, status"),
         "{error}"

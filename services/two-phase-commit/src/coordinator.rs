@@ -32,7 +32,7 @@ pub enum Input {
     Loaded(Result<Option<(Record, i64)>, ()>),
     Prepared {
         number: usize,
-        answer: Prepared,
+        response: Prepared,
     },
     /// A database has carried out the decision, or (if not `is_certain`) may still have to.
     Finished {
@@ -92,7 +92,7 @@ pub struct Coordinator {
     record: Record,
     revision: i64,
     phase: Phase,
-    answers: Vec<Option<Prepared>>,
+    responses: Vec<Option<Prepared>>,
     /// Whether each database has certainly finished.
     finished: Vec<Option<bool>>,
     attempts: u32,
@@ -108,7 +108,7 @@ impl Coordinator {
             record,
             revision: 0,
             phase: Phase::Opening,
-            answers: vec![None; count],
+            responses: vec![None; count],
             finished: vec![None; count],
             attempts: 0,
         };
@@ -128,7 +128,9 @@ impl Coordinator {
                 self.end(Outcome::Aborted, out);
             }
             (Phase::Preparing, Input::Saved(revision)) => self.revision = revision,
-            (Phase::Preparing, Input::Prepared { number, answer }) => self.on_prepared(number, answer, out),
+            (Phase::Preparing, Input::Prepared { number, response }) => {
+                self.on_prepared(number, response, out);
+            }
             (Phase::Deciding(decision), Input::Saved(revision)) => {
                 self.revision = revision;
                 self.finish(decision, out);
@@ -149,19 +151,19 @@ impl Coordinator {
 
     fn prepare(&mut self, out: &mut Vec<Effect>) {
         self.phase = Phase::Preparing;
-        out.extend((0..self.answers.len()).map(|number| Effect::Prepare { number }));
+        out.extend((0..self.responses.len()).map(|number| Effect::Prepare { number }));
     }
 
-    fn on_prepared(&mut self, number: usize, answer: Prepared, out: &mut Vec<Effect>) {
-        self.answers[number] = Some(answer);
-        if self.answers.contains(&None) {
+    fn on_prepared(&mut self, number: usize, response: Prepared, out: &mut Vec<Effect>) {
+        self.responses[number] = Some(response);
+        if self.responses.contains(&None) {
             return;
         }
-        let agrees = |answer: &Option<Prepared>| {
-            bug!(SilenceIsAgreement, return *answer != Some(Prepared::No));
-            *answer == Some(Prepared::Yes)
+        let agrees = |response: &Option<Prepared>| {
+            bug!(SilenceIsAgreement, return *response != Some(Prepared::No));
+            *response == Some(Prepared::Yes)
         };
-        let decision = if self.answers.iter().all(agrees) { Decision::Commit } else { Decision::Abort };
+        let decision = if self.responses.iter().all(agrees) { Decision::Commit } else { Decision::Abort };
         self.record.decision = Some(decision);
         self.phase = Phase::Deciding(decision);
         out.push(self.save());
@@ -202,8 +204,8 @@ impl Coordinator {
 
     fn finish(&mut self, decision: Decision, out: &mut Vec<Effect>) {
         self.phase = Phase::Finishing(decision);
-        for (number, answer) in self.answers.iter().enumerate() {
-            if *answer == Some(Prepared::No) {
+        for (number, response) in self.responses.iter().enumerate() {
+            if *response == Some(Prepared::No) {
                 self.finished[number] = Some(true);
             } else {
                 out.push(Effect::Finish { number, decision });

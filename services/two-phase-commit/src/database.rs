@@ -93,10 +93,10 @@ impl<'a> Participant<'a> {
 
     /// Ends the transaction, and returns the answer with the reason of a failure.
     pub(crate) async fn prepare(&self, branch: &Branch) -> (Prepared, Option<String>) {
-        let (answer, reason) = self.try_prepare(branch).await;
+        let (response, reason) = self.try_prepare(branch).await;
         // Otherwise, there may still be a transaction to roll back.
-        self.is_open.store(answer != Prepared::Yes, Ordering::Relaxed);
-        (answer, reason)
+        self.is_open.store(response != Prepared::Yes, Ordering::Relaxed);
+        (response, reason)
     }
 
     async fn try_prepare(&self, branch: &Branch) -> (Prepared, Option<String>) {
@@ -104,7 +104,7 @@ impl<'a> Participant<'a> {
         // fails.
         let prepare = format!("{IS_OPEN}; PREPARE TRANSACTION '{}'", branch.name());
         match timeout(TIMEOUT, self.client.simple_query(&prepare)).await {
-            Ok(Ok(answer)) if first_column(&answer) == Some("open") => (Prepared::Yes, None),
+            Ok(Ok(response)) if first_column(&response) == Some("open") => (Prepared::Yes, None),
             // Another transaction was prepared, with what came after the end of this one.
             Ok(Ok(_)) => (Prepared::Unknown, Some(ENDED_EARLY.to_owned())),
             Ok(Err(error)) if error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => {
@@ -141,8 +141,8 @@ impl Drop for Participant<'_> {
     }
 }
 
-fn first_column(answer: &[SimpleQueryMessage]) -> Option<&str> {
-    answer.iter().find_map(|message| match message {
+fn first_column(response: &[SimpleQueryMessage]) -> Option<&str> {
+    response.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.get(0),
         _ => None,
     })

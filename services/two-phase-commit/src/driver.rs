@@ -6,7 +6,7 @@ use crate::record::{Branch, Record, forget, record_key, save};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use quorate_ledger::{Commit, Committed, Ledger, LedgerError};
+use quorate_record_store::{Commit, Committed, RecordStore, RecordStoreError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -29,7 +29,7 @@ pub struct Ended {
 ///
 /// # Panics
 /// If there is no participant.
-pub async fn commit<L: Ledger>(ledger: &Arc<L>, participants: Vec<Participant<'_>>) -> Ended {
+pub async fn commit<L: RecordStore>(record_store: &Arc<L>, participants: Vec<Participant<'_>>) -> Ended {
     assert!(!participants.is_empty(), "a transaction needs a database");
     let id = match getrandom::u64() {
         Ok(random) => format!("{random:016x}"),
@@ -48,11 +48,11 @@ pub async fn commit<L: Ledger>(ledger: &Arc<L>, participants: Vec<Participant<'_
             match effect {
                 Effect::End(ended) => outcome = ended,
                 Effect::Forget { revision } => {
-                    let (ledger, forget) = (ledger.clone(), forget(&id, revision));
+                    let (record_store, forget) = (record_store.clone(), forget(&id, revision));
                     // If this fails, a sweeper deletes the record.
-                    tokio::spawn(async move { drop(ledger.commit(forget).await) });
+                    tokio::spawn(async move { drop(record_store.commit(forget).await) });
                 }
-                effect => running.push(Box::pin(carry_out(&**ledger, &id, &participants, effect))),
+                effect => running.push(Box::pin(carry_out(&**record_store, &id, &participants, effect))),
             }
         }
         let Some((input, why)) = running.next().await else { break };
@@ -65,25 +65,25 @@ pub async fn commit<L: Ledger>(ledger: &Arc<L>, participants: Vec<Participant<'_
 
 /// Returns the coordinator's next input, and the reason if something has failed.
 async fn carry_out(
-    ledger: &impl Ledger,
+    record_store: &impl RecordStore,
     id: &str,
     participants: &[Participant<'_>],
     effect: Effect,
 ) -> (Input, Option<String>) {
     let branch = |number| Branch { id: id.to_owned(), number };
     match effect {
-        Effect::Save { record, revision } => write(ledger, save(id, &record, revision)).await,
+        Effect::Save { record, revision } => write(record_store, save(id, &record, revision)).await,
         Effect::Load => {
             sleep(PAUSE).await;
-            let found = ledger.get(&record_key(id)).await;
+            let found = record_store.get(&record_key(id)).await;
             let read = found
                 .map(|entry| entry.and_then(|entry| Some((Record::parse(&entry.value)?, entry.revision))));
             (Input::Loaded(read.map_err(drop)), None)
         }
         Effect::Prepare { number } => {
-            let (answer, reason) = participants[number].prepare(&branch(number)).await;
+            let (response, reason) = participants[number].prepare(&branch(number)).await;
             let name = &participants[number].database().name;
-            (Input::Prepared { number, answer }, reason.map(|reason| format!("{name}: {reason}")))
+            (Input::Prepared { number, response }, reason.map(|reason| format!("{name}: {reason}")))
         }
         Effect::Finish { number, decision } => {
             let is_certain = participants[number].finish(&branch(number), decision).await;
@@ -93,13 +93,13 @@ async fn carry_out(
     }
 }
 
-async fn write(ledger: &impl Ledger, commit: Commit) -> (Input, Option<String>) {
-    match ledger.commit(commit).await {
+async fn write(record_store: &impl RecordStore, commit: Commit) -> (Input, Option<String>) {
+    match record_store.commit(commit).await {
         Ok(Committed::At(revision)) => (Input::Saved(revision), None),
         Ok(Committed::Conflict(_)) => (Input::Conflict, None),
-        Err(LedgerError::Unknown(why)) => (Input::SaveUnknown, Some(why)),
-        Err(error @ LedgerError::Refused(_)) => (Input::Refused, Some(error.to_string())),
-        Err(LedgerError::Unavailable(why)) => {
+        Err(RecordStoreError::Unknown(why)) => (Input::SaveUnknown, Some(why)),
+        Err(error @ RecordStoreError::Refused(_)) => (Input::Refused, Some(error.to_string())),
+        Err(RecordStoreError::Unavailable(why)) => {
             sleep(PAUSE).await;
             (Input::NotSaved, Some(why))
         }

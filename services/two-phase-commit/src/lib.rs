@@ -11,7 +11,7 @@
 //!
 //! ```no_run
 //! # async fn transfer(
-//! #     store: &std::sync::Arc<impl quorate_ledger::Ledger>,
+//! #     store: &std::sync::Arc<impl quorate_record_store::Record store>,
 //! #     mut bank: tokio_postgres::Client,
 //! #     mut shop: tokio_postgres::Client,
 //! # ) -> Result<(), Box<dyn std::error::Error>> {

@@ -5,7 +5,7 @@
 //! quorate:ID:0           in the first database: the name of its prepared transaction
 //! ```
 
-use quorate_ledger::{Commit, Condition, Write};
+use quorate_record_store::{Commit, Condition, Write};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of all records.

@@ -6,14 +6,14 @@
 use crate::coordinator::{Coordinator, Effect, Input, Outcome, Prepared};
 use crate::record::{Branch, Database, Decision, RECORDS, Record, forget, record_key, save};
 use crate::sweep::{Action, Snapshot, Sweeper};
-use quorate_ledger::{Commit, Committed, MemoryLedger};
+use quorate_record_store::{Commit, Committed, MemoryRecordStore};
 use quorate_types::{Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const DATABASES: usize = 3;
 const SWEEPERS: usize = 2;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// From here on, nothing fails.
 const HEALED: Time = Time::from_millis(60_000);
 const END: Time = Time::from_millis(8_000_000);
@@ -33,12 +33,12 @@ enum Event {
     Load(usize),
     Prepare {
         branch: Branch,
-        is_answered: bool,
+        has_response: bool,
     },
     Finish {
         branch: Branch,
         decision: Decision,
-        is_answered: bool,
+        has_response: bool,
     },
     /// A sweeper reads the records,
     ReadRecords(usize),
@@ -58,7 +58,7 @@ struct World {
     events: BTreeMap<(Time, u64), Event>,
     sequence: u64,
     rng: Rng,
-    ledger: MemoryLedger,
+    record_store: MemoryRecordStore,
     coordinators: BTreeMap<usize, Coordinator>,
     sweepers: Vec<Sweeper>,
     databases: Vec<Postgres>,
@@ -122,9 +122,9 @@ impl World {
             events: BTreeMap::new(),
             sequence: 0,
             rng: Rng::new(seed),
-            ledger: MemoryLedger::default(),
+            record_store: MemoryRecordStore::default(),
             coordinators: BTreeMap::new(),
-            sweepers: (0..SWEEPERS).map(|_| Sweeper::new(PATIENCE)).collect(),
+            sweepers: (0..SWEEPERS).map(|_| Sweeper::new(TIMEOUT)).collect(),
             databases: (0..DATABASES).map(|_| Postgres::default()).collect(),
             outcomes: BTreeMap::new(),
             has_faults: true,
@@ -164,7 +164,7 @@ impl World {
     fn has_ended(&self) -> bool {
         self.now > HEALED
             && self.coordinators.is_empty()
-            && self.ledger.entries(RECORDS, "", 1).is_empty()
+            && self.record_store.entries(RECORDS, "", 1).is_empty()
             && self.databases.iter().all(|database| database.prepared.is_empty())
     }
 
@@ -188,7 +188,7 @@ impl World {
                 }
             }
             Event::Save { number, record, revision, is_reported } => {
-                let input = match self.ledger.apply(save(&id(number), &record, revision)) {
+                let input = match self.record_store.apply(save(&id(number), &record, revision)) {
                     Committed::At(revision) => Input::Saved(revision),
                     Committed::Conflict(_) => Input::Conflict,
                 };
@@ -197,16 +197,18 @@ impl World {
                 }
             }
             Event::Load(number) => {
-                let entry = self.ledger.entry(&record_key(&id(number)));
+                let entry = self.record_store.entry(&record_key(&id(number)));
                 let found = entry.map(|entry| (Record::parse(&entry.value).expect("valid"), entry.revision));
                 self.after(1, Event::Input { number, input: Input::Loaded(Ok(found)) });
             }
-            Event::Prepare { branch, is_answered } => self.on_prepare(branch, is_answered),
-            Event::Finish { branch, decision, is_answered } => self.on_finish(&branch, decision, is_answered),
+            Event::Prepare { branch, has_response } => self.on_prepare(branch, has_response),
+            Event::Finish { branch, decision, has_response } => {
+                self.on_finish(&branch, decision, has_response);
+            }
             Event::ReadRecords(sweeper) => {
                 let is_hidden = self.hidden_until.is_some_and(|until| self.now < until);
                 let entries =
-                    if is_hidden { Vec::new() } else { self.ledger.entries(RECORDS, "", usize::MAX) };
+                    if is_hidden { Vec::new() } else { self.record_store.entries(RECORDS, "", usize::MAX) };
                 let read = entries.iter().map(|entry| {
                     let record = Record::parse(&entry.value).expect("valid");
                     (entry.key[RECORDS.len()..].to_owned(), (record, entry.revision))
@@ -216,7 +218,7 @@ impl World {
                 self.after(delay, Event::ReadDatabases(sweeper, records));
             }
             Event::ReadDatabases(sweeper, records) => self.on_sweep(sweeper, records),
-            Event::Write(commit) => drop(self.ledger.apply(commit)),
+            Event::Write(commit) => drop(self.record_store.apply(commit)),
         }
     }
 
@@ -243,25 +245,25 @@ impl World {
                 }
                 Effect::Load => self.after(delay, Event::Load(number)),
                 Effect::Prepare { number: database } => {
-                    let is_answered = !self.fails(10);
+                    let has_response = !self.fails(10);
                     let branch = Branch { id: id(number), number: database };
-                    if !is_answered {
-                        let input = Input::Prepared { number: database, answer: Prepared::Unknown };
+                    if !has_response {
+                        let input = Input::Prepared { number: database, response: Prepared::Unknown };
                         self.after(100, Event::Input { number, input });
                     }
-                    if is_answered || self.rng.chance(1, 2) {
-                        self.after(delay, Event::Prepare { branch, is_answered });
+                    if has_response || self.rng.chance(1, 2) {
+                        self.after(delay, Event::Prepare { branch, has_response });
                     }
                 }
                 Effect::Finish { number: database, decision } => {
-                    let is_answered = !self.fails(6);
+                    let has_response = !self.fails(6);
                     let branch = Branch { id: id(number), number: database };
-                    if !is_answered {
+                    if !has_response {
                         let input = Input::Finished { number: database, is_certain: false };
                         self.after(100, Event::Input { number, input });
                     }
-                    if is_answered || self.rng.chance(1, 2) {
-                        self.after(delay, Event::Finish { branch, decision, is_answered });
+                    if has_response || self.rng.chance(1, 2) {
+                        self.after(delay, Event::Finish { branch, decision, has_response });
                     }
                 }
                 Effect::Forget { revision } => {
@@ -275,20 +277,20 @@ impl World {
         }
     }
 
-    fn on_prepare(&mut self, branch: Branch, is_answered: bool) {
+    fn on_prepare(&mut self, branch: Branch, has_response: bool) {
         // For example, because a constraint does not hold.
-        let answer = if self.fails(12) { Prepared::No } else { Prepared::Yes };
+        let response = if self.fails(12) { Prepared::No } else { Prepared::Yes };
         let (transaction, database) = (number(&branch.id), branch.number);
-        if answer == Prepared::Yes {
+        if response == Prepared::Yes {
             self.databases[database].prepared.insert(branch, self.now);
         }
-        if is_answered {
-            let input = Input::Prepared { number: database, answer };
+        if has_response {
+            let input = Input::Prepared { number: database, response };
             self.after(1, Event::Input { number: transaction, input });
         }
     }
 
-    fn on_finish(&mut self, branch: &Branch, decision: Decision, is_answered: bool) {
+    fn on_finish(&mut self, branch: &Branch, decision: Decision, has_response: bool) {
         let database = &mut self.databases[branch.number];
         let prepared = database.prepared.remove(branch);
         if let Some(since) = prepared {
@@ -297,7 +299,7 @@ impl World {
                 database.committed.insert(branch.clone());
             }
         }
-        if is_answered {
+        if has_response {
             let is_certain = prepared.is_some() || decision == Decision::Commit;
             let input = Input::Finished { number: branch.number, is_certain };
             self.after(1, Event::Input { number: number(&branch.id), input });
@@ -318,7 +320,7 @@ impl World {
             let event = match action {
                 Action::Abort { id, record, revision } => Event::Write(save(&id, &record, revision)),
                 Action::Finish { branch, decision, .. } => {
-                    Event::Finish { branch, decision, is_answered: false }
+                    Event::Finish { branch, decision, has_response: false }
                 }
                 Action::Forget { id, revision } => Event::Write(forget(&id, revision)),
                 Action::Report { .. } => continue,

@@ -37,7 +37,7 @@ pub enum Action {
 /// Finishes what coordinators have left behind. Several sweepers can run at once.
 #[derive(Debug)]
 pub struct Sweeper {
-    patience: Duration,
+    timeout: Duration,
     /// When this sweeper first saw a record at this revision.
     seen: BTreeMap<String, (i64, Time)>,
 }
@@ -45,8 +45,8 @@ pub struct Sweeper {
 impl Sweeper {
     /// A coordinator that has not decided after this time is lost. Too short a time only aborts slow transactions.
     #[must_use]
-    pub fn new(patience: Duration) -> Sweeper {
-        Sweeper { patience, seen: BTreeMap::new() }
+    pub fn new(timeout: Duration) -> Sweeper {
+        Sweeper { timeout, seen: BTreeMap::new() }
     }
 
     /// What to do now.
@@ -54,7 +54,7 @@ impl Sweeper {
         let mut actions = Vec::new();
         let mut overdue = BTreeSet::new();
         for (database, branches) in &snapshot.databases {
-            for (branch, _) in branches.iter().filter(|(_, age)| *age >= self.patience) {
+            for (branch, _) in branches.iter().filter(|(_, age)| *age >= self.timeout) {
                 let (database, branch) = (database.clone(), branch.clone());
                 match snapshot.records.get(&branch.id).map(|(record, _)| record.decision) {
                     None => actions.push(Action::Report { database, branch }),
@@ -77,7 +77,7 @@ impl Sweeper {
             }
             let unchanged = now.since(seen.1);
             let (id, revision) = (id.clone(), *revision);
-            let is_overdue = overdue.contains(&id) || unchanged >= self.patience;
+            let is_overdue = overdue.contains(&id) || unchanged >= self.timeout;
             match record.decision {
                 None if is_overdue => {
                     let record = Record { decision: Some(Decision::Abort), ..record.clone() };

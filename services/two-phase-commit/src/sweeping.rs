@@ -5,8 +5,8 @@ use crate::database::{InDoubt, TIMEOUT, finish, identify, in_doubt};
 use crate::record::{Branch, Database, Decision, RECORDS, Record, forget, save};
 use crate::sweep::{Action, Snapshot, Sweeper};
 use futures_util::future::join_all;
-use quorate_ledger::{Committed, Freshness, Ledger, LedgerError};
 use quorate_postgres::{DatabaseError, connect, in_time};
+use quorate_record_store::{Committed, Freshness, RecordStore, RecordStoreError};
 use quorate_tls::TlsOptions;
 use quorate_types::Time;
 use std::collections::BTreeMap;
@@ -40,11 +40,11 @@ impl Connections {
     ///
     /// # Errors
     /// If the store does not respond.
-    pub async fn read(&mut self, ledger: &impl Ledger) -> Result<Findings, LedgerError> {
+    pub async fn read(&mut self, record_store: &impl RecordStore) -> Result<Findings, RecordStoreError> {
         let mut records = BTreeMap::new();
         let mut after = String::new();
         loop {
-            let page = ledger.scan(RECORDS, &after, PAGE_LEN, Freshness::Linearizable).await?;
+            let page = record_store.scan(RECORDS, &after, PAGE_LEN, Freshness::Linearizable).await?;
             let Some(last) = page.last() else { break };
             after.clone_from(&last.key);
             for entry in page {
@@ -116,28 +116,28 @@ pub enum Event {
 
 /// Finishes transactions whose coordinator was lost. Several processes can do this at once.
 pub struct Sweeping<L> {
-    ledger: L,
+    record_store: L,
     connections: Connections,
     sweeper: Sweeper,
     started: Instant,
 }
 
-impl<L: Ledger> Sweeping<L> {
-    /// Transactions that have no decision after `patience` are aborted.
+impl<L: RecordStore> Sweeping<L> {
+    /// Transactions that have no decision after `timeout` are aborted.
     #[must_use]
-    pub fn new(ledger: L, connections: Connections, patience: Duration) -> Sweeping<L> {
-        Sweeping { ledger, connections, sweeper: Sweeper::new(patience), started: Instant::now() }
+    pub fn new(record_store: L, connections: Connections, timeout: Duration) -> Sweeping<L> {
+        Sweeping { record_store, connections, sweeper: Sweeper::new(timeout), started: Instant::now() }
     }
 
     /// Finishes what can be finished now.
     ///
     /// # Errors
     /// If the store does not respond.
-    pub async fn sweep(&mut self) -> Result<Vec<Event>, LedgerError> {
+    pub async fn sweep(&mut self) -> Result<Vec<Event>, RecordStoreError> {
         let mut events = Vec::new();
         // A transaction that was aborted in the first pass is rolled back in the second one.
         for _ in 0..2 {
-            let findings = self.connections.read(&self.ledger).await?;
+            let findings = self.connections.read(&self.record_store).await?;
             let failures = findings.databases.iter().filter_map(|database| database.as_ref().err());
             let failures: Vec<Event> = failures.map(|error| Event::Failed(error.to_string())).collect();
             let now = Time::default() + self.started.elapsed();
@@ -146,7 +146,9 @@ impl<L: Ledger> Sweeping<L> {
             for action in actions {
                 match self.carry_out(action).await {
                     // It holds up no other transaction.
-                    Err(error @ LedgerError::Refused(_)) => events.push(Event::Failed(error.to_string())),
+                    Err(error @ RecordStoreError::Refused(_)) => {
+                        events.push(Event::Failed(error.to_string()));
+                    }
                     event => events.extend(event?),
                 }
             }
@@ -158,14 +160,14 @@ impl<L: Ledger> Sweeping<L> {
         Ok(events)
     }
 
-    async fn carry_out(&mut self, action: Action) -> Result<Option<Event>, LedgerError> {
+    async fn carry_out(&mut self, action: Action) -> Result<Option<Event>, RecordStoreError> {
         Ok(match action {
             Action::Abort { id, record, revision } => {
-                let saved = self.ledger.commit(save(&id, &record, revision)).await?;
+                let saved = self.record_store.commit(save(&id, &record, revision)).await?;
                 matches!(saved, Committed::At(_)).then_some(Event::Aborted { id })
             }
             Action::Forget { id, revision } => {
-                self.ledger.commit(forget(&id, revision)).await?;
+                self.record_store.commit(forget(&id, revision)).await?;
                 None
             }
             Action::Report { database, branch } => Some(Event::NoRecord { database, branch }),

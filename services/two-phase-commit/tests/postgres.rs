@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the functions here are parts of tests")]
 
-use quorate_ledger::{Commit, Committed, Condition, Ledger, MemoryLedger, Write};
+use quorate_record_store::{Commit, Committed, Condition, MemoryRecordStore, RecordStore, Write};
 use quorate_tls::TlsOptions;
 use quorate_two_phase_commit::{
     Connections, Database, Decision, Event, Outcome, Participant, RECORDS, Record, Sweeping, commit,
@@ -42,7 +42,7 @@ async fn balance(client: &Client) -> i32 {
 async fn both_databases_commit_or_none() {
     let Some([from, to]) = databases().await else { return };
     let (mut from, mut to) = (connect(&from).await, connect(&to).await);
-    let store = Arc::new(MemoryLedger::default());
+    let store = Arc::new(MemoryRecordStore::default());
 
     let participants =
         vec![Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
@@ -88,7 +88,7 @@ async fn statements_cannot_end_the_transaction() {
         assert_eq!(balance(&from).await, 50, "{statements}");
     }
 
-    let store = Arc::new(MemoryLedger::default());
+    let store = Arc::new(MemoryRecordStore::default());
     let begun = [Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
     let several = "CREATE TABLE note (text text); INSERT INTO note VALUES ('it''s $1; COMMIT')";
     begun[0].batch_execute(several).await.unwrap();
@@ -114,7 +114,7 @@ async fn statements_cannot_end_the_transaction() {
     assert!(left.is_empty(), "a prepared transaction would keep its locks");
 }
 
-async fn put(store: &MemoryLedger, id: &str, databases: &[Database], decision: Option<Decision>) {
+async fn put(store: &MemoryRecordStore, id: &str, databases: &[Database], decision: Option<Decision>) {
     let record = Record { databases: databases.to_vec(), decision };
     let key = format!("{RECORDS}{id}");
     let value = serde_json::to_vec(&record).unwrap().into();
@@ -129,7 +129,7 @@ async fn a_sweeper_does_what_the_record_says() {
     let Some([url, _]) = databases().await else { return };
     let client = connect(&url).await;
     client.batch_execute("INSERT INTO account VALUES ('bob', 0), ('eve', 0)").await.unwrap();
-    let store = MemoryLedger::default();
+    let store = MemoryRecordStore::default();
     let mut connections = Connections::new(vec![url.parse().unwrap()], TlsOptions::default());
     let (database, in_doubt) = connections.read(&store).await.unwrap().databases.pop().unwrap().unwrap();
     assert!(in_doubt.is_empty());

@@ -56,9 +56,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 pub(crate) fn words() -> Vec<String> {
     let text = repository::redis_commands("").concat().join(" ");
-    let is_keyword = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_keyword = |arg: &&str| arg.bytes().all(|byte| byte.is_ascii_uppercase());
     let more = "inf -inf nan ( [ * + - $ > ~ = i64 u63 #1 km GET SET INCRBY OVERFLOW SAT FAIL BIT BYTE AND NOT BY \
                 ALPHA STORE STOREDIST FROMMEMBER FROMLONLAT BYRADIUS BYBOX ANY WITHDIST WITHHASH IDX MINMATCHLEN";
-    let words = text.split(' ').filter(is_keyword).chain(NUMBERS.split(' ')).chain(more.split(' '));
-    words.collect::<BTreeSet<&str>>().iter().map(|word| format!(" {word} ")).collect()
+    let args = text.split(' ').filter(is_keyword).chain(NUMBERS.split(' ')).chain(more.split(' '));
+    args.collect::<BTreeSet<&str>>().iter().map(|arg| format!(" {arg} ")).collect()
 }

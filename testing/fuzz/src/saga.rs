@@ -3,7 +3,7 @@
 //! Zeros separate the definition, the input of the saga, and the responses of its services: a status, then JSON.
 
 use crate::repository::{self, NUMBERS};
-use quorate_saga::{Answer, Choreography, Coordinator, Definition, Effect, Filter, Input, Saga};
+use quorate_saga::{CallResult, Choreography, Coordinator, Definition, Effect, Filter, Input, Saga};
 use quorate_types::Time;
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -20,16 +20,16 @@ pub(crate) fn run(input: &[u8]) {
     let saved = serde_json::to_string(&definition).expect("a definition can be saved");
     Definition::parse(&saved).expect("a saved definition can be read");
     let input = serde_json::from_str(parts.next().unwrap_or_default()).unwrap_or_default();
-    drive(definition, input, parts.map(answer));
+    drive(definition, input, parts.map(respond));
 }
 
-fn answer(text: &str) -> Answer {
+fn respond(text: &str) -> CallResult {
     let (status, body) = text.split_once(' ').unwrap_or_default();
-    let Ok(status) = status.parse() else { return Answer::Lost(text.to_owned()) };
-    Answer::Response { status, retry_after: None, body: serde_json::from_str(body).unwrap_or_default() }
+    let Ok(status) = status.parse() else { return CallResult::Lost(text.to_owned()) };
+    CallResult::Response { status, retry_after: None, body: serde_json::from_str(body).unwrap_or_default() }
 }
 
-fn drive(definition: Definition, input: Value, mut answers: impl Iterator<Item = Answer>) {
+fn drive(definition: Definition, input: Value, mut responses: impl Iterator<Item = CallResult>) {
     let (mut coordinator, mut now) = (Coordinator::new("node".to_owned(), 1, 1), Time::from_millis(1 << 40));
     let start =
         Input::Start { request: 1, id: None, user: None, definition: definition.name().to_owned(), input };
@@ -51,8 +51,8 @@ fn drive(definition: Definition, input: Value, mut answers: impl Iterator<Item =
             match effect {
                 Effect::Commit(_) => inputs.push_back(Input::Committed { revision }),
                 Effect::Call(call) => {
-                    let answer = answers.next().unwrap_or_else(|| answer("200 {}"));
-                    inputs.push_back(Input::Answered { saga: call.saga, call: call.number, answer });
+                    let response = responses.next().unwrap_or_else(|| respond("200 {}"));
+                    inputs.push_back(Input::Answered { saga: call.saga, call: call.number, response });
                 }
                 Effect::Ended(saga) => check_record(&saga),
                 _ => {}

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Declares database 0 of Redis clients as a linearizable keyspace whose parts are on three nodes each.
-pub const WITH_PARTS: &str = "[[keyspace]]\nname = \"divided\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 0\nreplicas = 3\n";
+/// Declares database 0 of Redis clients as a linearizable keyspace whose shards are on three nodes each.
+pub const WITH_SHARDS: &str = "[[keyspace]]\nname = \"sharded\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 0\nreplicas = 3\n";
 
 /// How to start the process of a node.
 pub struct Launcher {

@@ -218,7 +218,7 @@ impl Servers {
         let begun = Instant::now();
         let mut waiting: Vec<_> = self.nodes.iter().map(|node| &node.client_address).collect();
         while begun.elapsed() < within {
-            waiting.retain(|address| !answers(quorate, address));
+            waiting.retain(|address| !responds(quorate, address));
             if waiting.is_empty() {
                 return Ok(());
             }
@@ -235,7 +235,7 @@ impl Node {
 }
 
 /// Whether a linearizable read from this server succeeds.
-fn answers(quorate: &Path, address: &str) -> bool {
+fn responds(quorate: &Path, address: &str) -> bool {
     let read = Command::new(quorate)
         .args(["kv", "get", "is-anybody-there", "--timeout", "1s", "--endpoints", address])
         .stderr(Stdio::null())

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const SCRIPT: &str = include_str!("pubsub.txt");
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server has to forget the subscriptions of a closed connection.
 const CLOSING: Duration = Duration::from_millis(100);
 
@@ -76,7 +76,7 @@ impl<'a> Clients<'a> {
 fn until_unsubscribed(server: SocketAddr) {
     let mut stream = connect(server, Protocol::Resp2);
     let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
+    while begun.elapsed() < TIMEOUT {
         stream.write_all(b"PUBSUB CHANNELS\r\nPUBSUB NUMPAT\r\n").unwrap();
         if until_marked(&mut stream, "counted").0.starts_with("*0\r\n:0\r\n") {
             return;
@@ -88,7 +88,7 @@ fn until_unsubscribed(server: SocketAddr) {
 fn connect(server: SocketAddr, protocol: Protocol) -> TcpStream {
     let mut stream = TcpStream::connect(server).unwrap();
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     if protocol == Protocol::Resp3 {
         stream.write_all(b"HELLO 3\r\n").unwrap();
         until_marked(&mut stream, "ready");
@@ -99,12 +99,12 @@ fn connect(server: SocketAddr, protocol: Protocol) -> TcpStream {
 /// Everything up to the answer to a PING with this text, and whether the connection is still open.
 fn until_marked(stream: &mut TcpStream, mark: &str) -> (String, bool) {
     let _ = stream.write_all(format!("PING {mark}\r\n").as_bytes());
-    let (mut received, mut piece) = (Vec::new(), [0; 4096]);
+    let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
     let end = format!("{mark}\r\n");
     while !received.ends_with(end.as_bytes()) {
-        match stream.read(&mut piece) {
+        match stream.read(&mut chunk) {
             Ok(0) => return (String::from_utf8_lossy(&received).into_owned(), false),
-            Ok(len) => received.extend_from_slice(&piece[..len]),
+            Ok(len) => received.extend_from_slice(&chunk[..len]),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {
                 return (String::from_utf8_lossy(&received).into_owned(), false);
             }

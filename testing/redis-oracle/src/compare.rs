@@ -66,8 +66,8 @@ pub fn reason(command: &str) -> Option<&'static str> {
     FREE.iter().find(|(free, ..)| *free == command).map(|(.., why)| *why)
 }
 
-pub struct Answers<'a> {
-    pub words: &'a [Bytes],
+pub struct Responses<'a> {
+    pub args: &'a [Bytes],
     pub theirs: &'a [u8],
     pub ours: &'a [u8],
     /// As it was when the command was evaluated, or since then.
@@ -81,28 +81,28 @@ fn parsed(bytes: &[u8]) -> Reply {
     parser.next_reply().unwrap().unwrap()
 }
 
-pub fn compare(answers: &Answers<'_>) -> Result<(), String> {
+pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
     // The reader of `theirs` keeps the value of a double, not its digits.
-    if answers.theirs == answers.ours || parsed(answers.theirs) == parsed(answers.ours) {
+    if responses.theirs == responses.ours || parsed(responses.theirs) == parsed(responses.ours) {
         return Ok(());
     }
-    let mut name = String::from_utf8_lossy(&answers.words[0]).to_lowercase();
-    if name == "object" && answers.words.len() > 1 {
-        name = format!("{name} {}", String::from_utf8_lossy(&answers.words[1]).to_lowercase());
+    let mut name = String::from_utf8_lossy(&responses.args[0]).to_lowercase();
+    if name == "object" && responses.args.len() > 1 {
+        name = format!("{name} {}", String::from_utf8_lossy(&responses.args[1]).to_lowercase());
     }
     let Some((_, freedom, why)) = FREE.iter().find(|(free, ..)| *free == name) else {
         return Err("the bytes differ".to_owned());
     };
-    let (theirs, ours) = (parsed(answers.theirs), parsed(answers.ours));
+    let (theirs, ours) = (parsed(responses.theirs), parsed(responses.ours));
     let is_same = match freedom {
         Freedom::Order => sorted(&theirs) == sorted(&ours),
-        Freedom::OrderIfLarge => is_large(answers) && sorted(&theirs) == sorted(&ours),
+        Freedom::OrderIfLarge => is_large(responses) && sorted(&theirs) == sorted(&ours),
         Freedom::Choice => {
-            shape(&theirs) == shape(&ours) && bulks(&theirs).iter().all(|one| is_member(answers, one))
+            shape(&theirs) == shape(&ours) && bulks(&theirs).iter().all(|one| is_member(responses, one))
         }
         Freedom::AnyKey => {
             let Reply::Bulk(key) = &theirs else { return Err("no key was drawn".to_owned()) };
-            answers.dataset.keys(0, answers.now).any(|one| one == key) && shape(&theirs) == shape(&ours)
+            responses.dataset.keys(0, responses.now).any(|one| one == key) && shape(&theirs) == shape(&ours)
         }
         Freedom::Number => matches!((&theirs, &ours), (Reply::Integer(_), Reply::Integer(_))),
         Freedom::More => {
@@ -119,30 +119,30 @@ pub fn compare(answers: &Answers<'_>) -> Result<(), String> {
     if is_same { Ok(()) } else { Err(format!("the answers differ in more than may be ({why})")) }
 }
 
-fn ask(answers: &Answers<'_>, words: &[&[u8]]) -> Reply {
-    let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-    let command = Command::parse(words, 0).unwrap();
-    match answers.dataset.clone().evaluate(answers.now, 0, &command).outcome {
+fn send_request(responses: &Responses<'_>, args: &[&[u8]]) -> Reply {
+    let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+    let command = Command::parse(args, 0).unwrap();
+    match responses.dataset.clone().evaluate(responses.now, 0, &command).outcome {
         Outcome::Reply(reply) => reply,
         Outcome::WouldBlock { .. } => panic!("looking does not wait"),
     }
 }
 
 /// Whether the key's value has left its small representation.
-fn is_large(answers: &Answers<'_>) -> bool {
-    let encoding = ask(answers, &[b"OBJECT", b"ENCODING", &answers.words[1]]);
+fn is_large(responses: &Responses<'_>) -> bool {
+    let encoding = send_request(responses, &[b"OBJECT", b"ENCODING", &responses.args[1]]);
     ["hashtable", "skiplist"].map(Reply::text).contains(&encoding)
 }
 
 /// Whether the key holds `member`, as a member, a score, a field or a field's value.
-fn is_member(answers: &Answers<'_>, member: &Bytes) -> bool {
-    let key = &answers.words[1];
-    let all = match ask(answers, &[b"TYPE", key]) {
-        Reply::Status(kind) if &kind[..] == b"set" => ask(answers, &[b"SMEMBERS", key]),
+fn is_member(responses: &Responses<'_>, member: &Bytes) -> bool {
+    let key = &responses.args[1];
+    let all = match send_request(responses, &[b"TYPE", key]) {
+        Reply::Status(kind) if &kind[..] == b"set" => send_request(responses, &[b"SMEMBERS", key]),
         Reply::Status(kind) if &kind[..] == b"zset" => {
-            ask(answers, &[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])
+            send_request(responses, &[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])
         }
-        _ => ask(answers, &[b"HGETALL", key]),
+        _ => send_request(responses, &[b"HGETALL", key]),
     };
     let mut written = Vec::new();
     all.write(Protocol::Resp2, &mut written);

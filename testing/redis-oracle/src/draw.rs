@@ -166,13 +166,13 @@ pub fn sequence(seed: u64) -> Vec<Step> {
         });
     }
     for key in KEYS {
-        steps.extend(LOOKS.map(|look| Step::One(words(&look.replace('K', key)))));
+        steps.extend(LOOKS.map(|look| Step::One(args(&look.replace('K', key)))));
     }
     steps
 }
 
-fn words(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+fn args(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
 /// Whether Redis refuses to queue this command because of its subcommand.
@@ -221,7 +221,7 @@ impl Draw {
         }
         let script = self.pick(&SCRIPTS);
         ["EVAL", script, "0"]
-            .map(|word| Bytes::from_static(word.as_bytes()))
+            .map(|arg| Bytes::from_static(arg.as_bytes()))
             .into_iter()
             .chain(command)
             .collect()
@@ -251,10 +251,10 @@ impl Draw {
         let all: Vec<&str> = from.split(['|', '\n']).collect();
         let template = self.pick(&all).to_owned();
         let mut arguments = Vec::new();
-        for word in template.split(' ') {
-            let (hole, repeats) = match word.strip_suffix('*') {
+        for arg in template.split(' ') {
+            let (hole, repeats) = match arg.strip_suffix('*') {
                 Some(hole) => (hole, self.rng.between(1, 4)),
-                None => (word, 1),
+                None => (arg, 1),
             };
             for _ in 0..repeats {
                 let holes = match hole {
@@ -344,7 +344,7 @@ impl Draw {
                 .to_owned(),
             "X" => self.number(),
             "V" => self.value(),
-            word => word.to_owned(),
+            arg => arg.to_owned(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A Redis and a dataset that are told the same, and what the dataset's replica makes of the log. Beside them may stand
 //! an endpoint that is told the same, too.
 
-use crate::compare::{Answers, compare};
+use crate::compare::{Responses, compare};
 use crate::draw::Step;
 use crate::server::Connection;
 use bytes::Bytes;
@@ -30,16 +30,16 @@ fn now() -> UnixMs {
     UnixMs(i64::try_from(since.as_millis()).unwrap())
 }
 
-fn shown(words: &[Bytes]) -> String {
-    let words = words.iter().map(|word| {
-        let text = String::from_utf8_lossy(&word[..word.len().min(80)]).into_owned();
+fn shown(args: &[Bytes]) -> String {
+    let args = args.iter().map(|arg| {
+        let text = String::from_utf8_lossy(&arg[..arg.len().min(80)]).into_owned();
         if text.is_empty() { "\"\"".to_owned() } else { text.escape_debug().to_string() }
     });
-    words.take(12).collect::<Vec<_>>().join(" ")
+    args.take(12).collect::<Vec<_>>().join(" ")
 }
 
 fn is_spop(step: &Step) -> bool {
-    matches!(step, Step::One(words) if words[0].eq_ignore_ascii_case(b"SPOP"))
+    matches!(step, Step::One(args) if args[0].eq_ignore_ascii_case(b"SPOP"))
 }
 
 /// What an answer to `SPOP` took.
@@ -55,7 +55,7 @@ impl<'a> Pair<'a> {
     /// Empties the Redis at the other end of `connection`.
     #[must_use]
     pub fn new(connection: &'a mut Connection, protocol: Protocol) -> Pair<'a> {
-        assert_eq!(connection.ask(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
+        assert_eq!(connection.send_request(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
         let (dataset, replica) = (Dataset::new(16), Dataset::new(16));
         Pair { connection, endpoint: None, free: Vec::new(), protocol, dataset, replica, history: Vec::new() }
     }
@@ -63,7 +63,7 @@ impl<'a> Pair<'a> {
     /// Has this endpoint tell the same; it is emptied, too.
     #[must_use]
     pub fn beside(mut self, endpoint: &'a mut Connection) -> Pair<'a> {
-        assert_eq!(endpoint.ask(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
+        assert_eq!(endpoint.send_request(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
         self.endpoint = Some(endpoint);
         self
     }
@@ -75,11 +75,11 @@ impl<'a> Pair<'a> {
     /// The first difference that may not be, with all that went before.
     pub fn run(mut self, steps: &[Step]) -> Result<Vec<String>, String> {
         // What is drawn by chance is made the same before anything else is asked.
-        for piece in steps.split_inclusive(is_spop) {
-            self.send(piece);
-            for step in piece {
+        for chunk in steps.split_inclusive(is_spop) {
+            self.send(chunk);
+            for step in chunk {
                 match step {
-                    Step::One(words) => self.one(words)?,
+                    Step::One(args) => self.one(args)?,
                     Step::Together(commands) => self.together(commands)?,
                 }
             }
@@ -97,10 +97,10 @@ impl<'a> Pair<'a> {
         let mut requests: Vec<&[Bytes]> = Vec::new();
         for step in steps {
             match step {
-                Step::One(words) => requests.push(words),
+                Step::One(args) => requests.push(args),
                 Step::Together(commands) => {
                     requests.push(&multi);
-                    requests.extend(commands.iter().map(|words| &words[..]));
+                    requests.extend(commands.iter().map(|args| &args[..]));
                     requests.push(&exec);
                 }
             }
@@ -111,23 +111,23 @@ impl<'a> Pair<'a> {
         }
     }
 
-    fn one(&mut self, words: &[Bytes]) -> Result<(), String> {
-        self.history.push(shown(words));
+    fn one(&mut self, args: &[Bytes]) -> Result<(), String> {
+        self.history.push(shown(args));
         let theirs = self.connection.receive();
         let endpoint = self.endpoint.as_mut().map(|endpoint| endpoint.receive());
-        let command = match Command::parse(words.to_vec(), 0) {
+        let command = match Command::parse(args.to_vec(), 0) {
             Ok(command) => command,
-            Err(refusal) => return self.compare_all(words, &theirs, &refusal, endpoint.as_ref()),
+            Err(refusal) => return self.compare_all(args, &theirs, &refusal, endpoint.as_ref()),
         };
         let is_spop = command.spec().name == "spop" && !theirs.is_error();
         let ours =
             if is_spop { self.dataset.clone().evaluate(now(), 7, &command) } else { self.evaluate(&command) };
-        let Outcome::Reply(ours) = ours.outcome else { return Err(format!("{} waits", shown(words))) };
-        self.compare_all(words, &theirs, &ours, endpoint.as_ref())?;
+        let Outcome::Reply(ours) = ours.outcome else { return Err(format!("{} waits", shown(args))) };
+        self.compare_all(args, &theirs, &ours, endpoint.as_ref())?;
         if is_spop {
-            self.pop_the_same(words, &theirs);
+            self.pop_the_same(args, &theirs);
             if let Some(endpoint) = endpoint {
-                self.put_right(words, members(&endpoint), members(&theirs));
+                self.put_right(args, members(&endpoint), members(&theirs));
             }
         }
         Ok(())
@@ -140,22 +140,22 @@ impl<'a> Pair<'a> {
     }
 
     /// What Redis took by chance is taken from the dataset, too.
-    fn pop_the_same(&mut self, words: &[Bytes], theirs: &Reply) {
+    fn pop_the_same(&mut self, args: &[Bytes], theirs: &Reply) {
         let members = members(theirs);
         if !members.is_empty() {
-            let words = [Bytes::from_static(b"SREM"), words[1].clone()].into_iter().chain(members);
-            let command = Command::parse(words.collect(), 0).unwrap();
+            let args = [Bytes::from_static(b"SREM"), args[1].clone()].into_iter().chain(members);
+            let command = Command::parse(args.collect(), 0).unwrap();
             self.evaluate(&command);
         }
     }
 
     /// Gives back to the endpoint's set what it took by chance, and takes what Redis took.
-    fn put_right(&mut self, words: &[Bytes], taken: Vec<Bytes>, instead: Vec<Bytes>) {
+    fn put_right(&mut self, args: &[Bytes], taken: Vec<Bytes>, instead: Vec<Bytes>) {
         let Some(endpoint) = self.endpoint.as_mut().filter(|_| taken != instead) else { return };
         for (name, members) in [("SADD", taken), ("SREM", instead)] {
-            let request = [Bytes::from_static(name.as_bytes()), words[1].clone()].into_iter().chain(members);
-            let answer = endpoint.ask(&request.collect::<Vec<_>>());
-            assert!(matches!(answer, Reply::Integer(_)), "{answer:?}");
+            let request = [Bytes::from_static(name.as_bytes()), args[1].clone()].into_iter().chain(members);
+            let response = endpoint.send_request(&request.collect::<Vec<_>>());
+            assert!(matches!(response, Reply::Integer(_)), "{response:?}");
         }
     }
 
@@ -176,7 +176,7 @@ impl<'a> Pair<'a> {
         if endpoint.as_ref().is_some_and(|endpoint| endpoint.len() != theirs.len()) {
             return Err("EXEC gave another number of answers".to_owned());
         }
-        let parsed = commands.iter().map(|words| Command::parse(words.clone(), 0).unwrap()).collect();
+        let parsed = commands.iter().map(|args| Command::parse(args.clone(), 0).unwrap()).collect();
         let transaction = Transaction { watched: Vec::new(), commands: parsed };
         let before = self.dataset.clone();
         let evaluated = self.dataset.evaluate_transaction(now(), 7, &transaction);
@@ -184,10 +184,10 @@ impl<'a> Pair<'a> {
         let Outcome::Reply(Reply::Array(ours)) = evaluated.outcome else { return Err("no array".to_owned()) };
         assert_eq!(theirs.len(), ours.len());
         let after = std::mem::replace(&mut self.dataset, before);
-        for (at, ((words, theirs), ours)) in commands.iter().zip(&theirs).zip(ours).enumerate() {
-            self.history.push(format!("  {}", shown(words)));
-            self.compare_all(words, theirs, &ours, endpoint.as_ref().map(|endpoint| &endpoint[at]))?;
-            self.dataset.evaluate(now(), 7, &Command::parse(words.clone(), 0).unwrap());
+        for (at, ((args, theirs), ours)) in commands.iter().zip(&theirs).zip(ours).enumerate() {
+            self.history.push(format!("  {}", shown(args)));
+            self.compare_all(args, theirs, &ours, endpoint.as_ref().map(|endpoint| &endpoint[at]))?;
+            self.dataset.evaluate(now(), 7, &Command::parse(args.clone(), 0).unwrap());
         }
         self.dataset = after;
         Ok(())
@@ -206,29 +206,29 @@ impl<'a> Pair<'a> {
     /// The dataset with Redis, and the endpoint with both: what Redis leaves open must also be possible.
     fn compare_all(
         &mut self,
-        words: &[Bytes],
+        args: &[Bytes],
         theirs: &Reply,
         ours: &Reply,
         endpoint: Option<&Reply>,
     ) -> Result<(), String> {
-        self.compare(words, theirs, ours)?;
+        self.compare(args, theirs, ours)?;
         let Some(endpoint) = endpoint else { return Ok(()) };
         if endpoint != theirs {
-            self.compare(words, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"))?;
-            self.compare(words, endpoint, ours)
+            self.compare(args, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"))?;
+            self.compare(args, endpoint, ours)
                 .map_err(|why| format!("the endpoint cannot answer so: {why}"))?;
-            self.free.push(String::from_utf8_lossy(&words[0]).to_lowercase());
+            self.free.push(String::from_utf8_lossy(&args[0]).to_lowercase());
         }
         Ok(())
     }
 
-    fn compare(&self, words: &[Bytes], theirs: &Reply, ours: &Reply) -> Result<(), String> {
+    fn compare(&self, args: &[Bytes], theirs: &Reply, ours: &Reply) -> Result<(), String> {
         let (mut their_bytes, mut our_bytes) = (Vec::new(), Vec::new());
         theirs.write(self.protocol, &mut their_bytes);
         ours.write(self.protocol, &mut our_bytes);
-        let answers =
-            Answers { words, theirs: &their_bytes, ours: &our_bytes, dataset: &self.dataset, now: now() };
-        compare(&answers).map_err(|why| {
+        let responses =
+            Responses { args, theirs: &their_bytes, ours: &our_bytes, dataset: &self.dataset, now: now() };
+        compare(&responses).map_err(|why| {
             let text = |bytes: &[u8]| {
                 String::from_utf8_lossy(&bytes[..bytes.len().min(600)]).escape_debug().to_string()
             };

@@ -38,8 +38,8 @@ pub fn compare(
             (Connection::open(redis, protocol), Connection::open(endpoint, protocol));
         for line in block.lines().filter(|line| !line.starts_with('#')) {
             let (line, reason) = line.split_once(" | ").map_or((line, None), |(line, why)| (line, Some(why)));
-            let words = split_inline(line.as_bytes()).unwrap();
-            let (theirs, ours) = (theirs.ask(&words), ours.ask(&words));
+            let args = split_inline(line.as_bytes()).unwrap();
+            let (theirs, ours) = (theirs.send_request(&args), ours.send_request(&args));
             let is_same_kind = std::mem::discriminant(&theirs) == std::mem::discriminant(&ours);
             match reason {
                 _ if theirs == ours => {}

@@ -103,7 +103,7 @@ impl Connection {
         let parser = ReplyParser::new(ReplyLimits::default());
         let mut connection = Connection { stream, parser };
         if protocol == Protocol::Resp3 {
-            let hello = connection.ask(&[Bytes::from_static(b"HELLO"), Bytes::from_static(b"3")]);
+            let hello = connection.send_request(&[Bytes::from_static(b"HELLO"), Bytes::from_static(b"3")]);
             assert!(matches!(hello, Reply::Map(_)), "{hello:?}");
         }
         connection
@@ -120,19 +120,19 @@ impl Connection {
 
     /// Waits for the next answer.
     pub fn receive(&mut self) -> Reply {
-        let mut piece = [0; 64 * 1024];
+        let mut chunk = [0; 64 * 1024];
         loop {
             if let Some(reply) = self.parser.next_reply().unwrap() {
                 return reply;
             }
-            let len = self.stream.read(&mut piece).unwrap();
+            let len = self.stream.read(&mut chunk).unwrap();
             assert!(len > 0, "the server closed the connection");
-            self.parser.feed(&piece[..len]);
+            self.parser.feed(&chunk[..len]);
         }
     }
 
     /// Sends a request and waits for its answer.
-    pub fn ask(&mut self, request: &[Bytes]) -> Reply {
+    pub fn send_request(&mut self, request: &[Bytes]) -> Reply {
         self.send(&[request]);
         self.receive()
     }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How often to look at the process's memory.
-const MEMORY_LOOK_INTERVAL_MS: u64 = 20;
+const MEMORY_POLL_INTERVAL_MS: u64 = 20;
 /// How much a process that is already over its limit may grow during a phase. The allocator returns memory of earlier
 /// phases late.
 const RETAINED_SLACK_BYTES: u64 = 64 << 20;
@@ -34,7 +34,7 @@ pub struct Meter {
     memory_bytes: u64,
     /// When the current phase must end, in milliseconds from the start.
     phase_end_ms: AtomicU64,
-    memory_look_ms: AtomicU64,
+    memory_poll_ms: AtomicU64,
     /// Memory of the process when the phase began. It may include memory that earlier phases have released.
     phase_memory_bytes: AtomicU64,
     phase: Mutex<String>,
@@ -44,7 +44,7 @@ impl Meter {
     /// Starts the clock.
     pub fn start(time: Duration, memory_bytes: u64) -> Self {
         let [phase_end_ms, end_ms] = [u64::MAX, millis(time)].map(AtomicU64::new);
-        let [memory_look_ms, phase_memory_bytes] = [const { AtomicU64::new(0) }; 2];
+        let [memory_poll_ms, phase_memory_bytes] = [const { AtomicU64::new(0) }; 2];
         let phase = Mutex::new(String::new());
         Meter {
             started: Instant::now(),
@@ -53,7 +53,7 @@ impl Meter {
             settled: OnceLock::new(),
             memory_bytes,
             phase_end_ms,
-            memory_look_ms,
+            memory_poll_ms,
             phase_memory_bytes,
             phase,
         }
@@ -72,10 +72,10 @@ impl Meter {
 
     /// Whether the process exceeds its memory limit. It looks only now and then, because that costs a system call.
     fn is_over_memory(&self, now_ms: u64, limit_bytes: u64) -> bool {
-        if now_ms < self.memory_look_ms.load(Ordering::Relaxed) {
+        if now_ms < self.memory_poll_ms.load(Ordering::Relaxed) {
             return false;
         }
-        self.memory_look_ms.store(now_ms + MEMORY_LOOK_INTERVAL_MS, Ordering::Relaxed);
+        self.memory_poll_ms.store(now_ms + MEMORY_POLL_INTERVAL_MS, Ordering::Relaxed);
         resident_bytes().is_some_and(|bytes| bytes > limit_bytes)
     }
 }

@@ -63,20 +63,20 @@ pub async fn receive(address: SocketAddr, time: Option<Duration>) -> Result<Span
 async fn collect(listener: TcpListener, spans: Shared) {
     let grpc =
         TraceServiceServer::new(Collector(spans.clone())).max_decoding_message_size(BODY_LEN_MAX_BYTES);
-    let room = Arc::new(Semaphore::new(REQUESTS_MAX));
-    let answer = move |request: Request| {
-        let (mut grpc, spans, room) = (grpc.clone(), spans.clone(), room.clone());
+    let capacity = Arc::new(Semaphore::new(REQUESTS_MAX));
+    let respond = move |request: Request| {
+        let (mut grpc, spans, capacity) = (grpc.clone(), spans.clone(), capacity.clone());
         async move {
-            let _room = room.acquire().await;
+            let _permit = capacity.acquire().await;
             let kind = request.headers().get(header::CONTENT_TYPE);
             if !kind.is_some_and(|kind| kind.as_bytes().starts_with(GRPC.as_bytes())) {
-                return answer(&spans, &request).map(|body| Body::new(Full::new(body)));
+                return respond(&spans, &request).map(|body| Body::new(Full::new(body)));
             }
             let Ok(response) = grpc.call(request.map(Full::new)).await;
             response
         }
     };
-    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, answer).await;
+    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, respond).await;
 }
 
 /// Receives OTLP over gRPC.
@@ -94,7 +94,7 @@ impl TraceService for Collector {
     }
 }
 
-fn answer(spans: &Shared, request: &Request) -> Response {
+fn respond(spans: &Shared, request: &Request) -> Response {
     let refused = |status, text: &str| json_response(status, &json!({ "message": text }));
     if request.method() != Method::POST || !["/v1/traces", "/api/v2/spans"].contains(&request.uri().path()) {
         return refused(StatusCode::NOT_FOUND, "send OTLP to /v1/traces, or Zipkin's JSON to /api/v2/spans");

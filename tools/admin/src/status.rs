@@ -59,20 +59,20 @@ impl Args {
 
 /// The nodes at the endpoints, and all other members.
 pub(super) async fn nodes(connection: &ConnectionArgs) -> Vec<Node> {
-    let ask = |endpoint: String| async {
+    let send_request = |endpoint: String| async {
         let status = status_of(connection, &endpoint).await;
         (endpoint, status)
     };
     let endpoints = connection.endpoints();
     let mut queried: BTreeSet<String> =
         endpoints.iter().map(|endpoint| address(endpoint).to_owned()).collect();
-    let mut waiting: FuturesUnordered<_> = endpoints.into_iter().map(ask).collect();
+    let mut waiting: FuturesUnordered<_> = endpoints.into_iter().map(send_request).collect();
     let mut nodes = Vec::new();
     while let Some(node) = waiting.next().await {
         nodes.push(node);
         for endpoint in members(&nodes).iter().filter_map(endpoint_of) {
             if queried.insert(address(endpoint).to_owned()) {
-                waiting.push(ask(endpoint.to_owned()));
+                waiting.push(send_request(endpoint.to_owned()));
             }
         }
     }
@@ -316,7 +316,7 @@ fn newest_commit(keyspace: &Value, nodes: &[Node]) -> u64 {
 }
 
 /// How many updates of a keyspace without a leader are on other nodes, but not among `updates`. In a divided keyspace,
-/// writers are named `PART/WRITER`, and other nodes also have parts that this one does not keep.
+/// writers are named `SHARD/WRITER`, and other nodes also have shards that this one does not keep.
 fn missing_updates(keyspace: &Value, updates: &Map<String, Value>, nodes: &[Node]) -> u64 {
     let mut newest = BTreeMap::new();
     for (writer, sequence) in
@@ -325,9 +325,9 @@ fn missing_updates(keyspace: &Value, updates: &Map<String, Value>, nodes: &[Node
         let newest = newest.entry(writer).or_default();
         *newest = sequence.as_u64().max(Some(*newest)).unwrap_or_default();
     }
-    let part = |writer: &str| writer.split_once('/').map(|(part, _)| part.to_owned());
-    let parts: BTreeSet<Option<String>> = updates.keys().map(|writer| part(writer)).collect();
-    newest.retain(|writer, _| parts.contains(&part(writer)));
+    let shard = |writer: &str| writer.split_once('/').map(|(shard, _)| shard.to_owned());
+    let shards: BTreeSet<Option<String>> = updates.keys().map(|writer| shard(writer)).collect();
+    newest.retain(|writer, _| shards.contains(&shard(writer)));
     let here = |writer| updates.get(writer).and_then(Value::as_u64).unwrap_or_default();
     newest.into_iter().map(|(writer, newest): (_, u64)| newest.saturating_sub(here(writer))).sum()
 }
@@ -399,7 +399,7 @@ fn placements(nodes: &[Node]) -> Vec<String> {
     let keyspaces = status.and_then(|status| status["keyspaces"].as_array());
     let lines = |keyspace: &Value| {
         let (placement, name) = (&keyspace["placement"], text(&keyspace["name"]));
-        // Leaders know what happens to their own parts, and without leaders, all nodes know the same.
+        // Leaders know what happens to their own shards, and without leaders, all nodes know the same.
         let moving = |report: &Value| report["placement"]["moving"].as_u64();
         let moving = match placement["leaders"].is_object() {
             true => reports(&keyspace["name"], nodes).filter_map(moving).sum(),
@@ -407,14 +407,14 @@ fn placements(nodes: &[Node]) -> Vec<String> {
         };
         let without_leader = placement["without_leader"].as_u64().unwrap_or_default();
         let line = |(field, title, count, what): (&str, &str, u64, &str)| {
-            let parts =
-                placement[field].as_object()?.iter().map(|(member, parts)| format!("{member} {parts}"));
+            let shards =
+                placement[field].as_object()?.iter().map(|(member, shards)| format!("{member} {shards}"));
             let exceptions = if count > 0 { format!("; {count} {what}") } else { String::new() };
-            Some(format!("{title} {name}: {}{exceptions}", parts.collect::<Vec<_>>().join(", ")))
+            Some(format!("{title} {name}: {}{exceptions}", shards.collect::<Vec<_>>().join(", ")))
         };
         [
-            ("leaders", "leaders of the parts of", without_leader, "have no leader"),
-            ("parts", "parts of", moving, "are moving"),
+            ("leaders", "leaders of the shards of", without_leader, "have no leader"),
+            ("shards", "shards of", moving, "are moving"),
         ]
         .into_iter()
         .filter_map(line)
@@ -528,22 +528,22 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_each_member_are_listed() {
-        let placement = json!({ "parts": { "n1": 19, "n2": 13 }, "moving": 2 });
+    fn the_shards_of_each_member_are_listed() {
+        let placement = json!({ "shards": { "n1": 19, "n2": 13 }, "moving": 2 });
         let keyspaces = json!([{ "name": "default" }, { "name": "visits", "placement": placement }]);
         let nodes =
             [("a".to_owned(), Err("gone".to_owned())), responding("b", json!({ "keyspaces": keyspaces }))];
-        assert_eq!(placements(&nodes), ["parts of visits: n1 19, n2 13; 2 are moving"]);
+        assert_eq!(placements(&nodes), ["shards of visits: n1 19, n2 13; 2 are moving"]);
         let placement = json!({ "leaders": { "n1": 2, "n2": 1 }, "without_leader": 1 });
         let players = json!({ "keyspaces": [{ "name": "players", "placement": placement }] });
-        let expect = "leaders of the parts of players: n1 2, n2 1; 1 have no leader";
+        let expect = "leaders of the shards of players: n1 2, n2 1; 1 have no leader";
         assert_eq!(placements(&[responding("a", players)]), [expect]);
-        // Each leader knows which of its parts are moving.
+        // Each leader knows which of its shards are moving.
         let node = |moving: u64| {
-            let placement = json!({ "leaders": { "n1": 3 }, "parts": { "n1": 9 }, "moving": moving });
+            let placement = json!({ "leaders": { "n1": 3 }, "shards": { "n1": 9 }, "moving": moving });
             responding("a", json!({ "keyspaces": [{ "name": "players", "placement": placement }] }))
         };
-        let expect = ["leaders of the parts of players: n1 3", "parts of players: n1 9; 3 are moving"];
+        let expect = ["leaders of the shards of players: n1 3", "shards of players: n1 9; 3 are moving"];
         assert_eq!(placements(&[node(1), node(2)]), expect);
     }
 
@@ -584,7 +584,7 @@ mod tests {
         };
         let nodes = [node("a", json!({ "a.1": 10, "b.1": 2 })), node("b", json!({ "a.1": 4, "b.1": 8 }))];
         assert_eq!(lags(&nodes), ["6", "6"]);
-        // Each node keeps some parts.
+        // Each node keeps some shards.
         let nodes = [node("a", json!({ "0/a.1": 3 })), node("b", json!({ "0/b.1": 2, "1/b.1": 9 }))];
         assert_eq!(lags(&nodes), ["2", "3"]);
     }

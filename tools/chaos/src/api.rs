@@ -73,7 +73,7 @@ impl Proxies {
     }
 
     /// Handles a request with a JSON body.
-    pub(crate) async fn answer(&self, request: &Request) -> Result<Response> {
+    pub(crate) async fn respond(&self, request: &Request) -> Result<Response> {
         let (method, body) = (request.method(), request.body());
         let parts = request.uri().path().split('/').filter(|part| !part.is_empty());
         let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
@@ -307,25 +307,25 @@ mod tests {
     #[tokio::test]
     async fn null_keeps_the_default_of_every_field() {
         let proxies = Proxies::new(1);
-        let ask = async |path: &str, body: Value| -> Value {
+        let send_request = async |path: &str, body: Value| -> Value {
             let request = Request::post(path).body(body.to_string().into()).expect("valid");
-            let response = proxies.answer(&request).await.expect("no error");
+            let response = proxies.respond(&request).await.expect("no error");
             serde_json::from_slice(response.body()).expect("JSON")
         };
         let proxy = json!({ "name": "a", "upstream": "127.0.0.1:1", "listen": null, "enabled": null, "toxics": null });
-        let created = ask("/proxies", proxy.clone()).await;
+        let created = send_request("/proxies", proxy.clone()).await;
         assert_eq!(created["enabled"], true);
         let toxic = json!({
             "type": "latency", "name": null, "stream": null, "toxicity": null, "contains": null,
             "start_after": null, "duration": null, "attributes": { "latency": 5, "jitter": null },
         });
-        let toxic = ask("/proxies/a/toxics", toxic).await;
+        let toxic = send_request("/proxies/a/toxics", toxic).await;
         assert_eq!((&toxic["name"], &toxic["toxicity"]), (&json!("latency_downstream"), &json!(1.0)));
         let change = json!({ "toxicity": null, "attributes": { "latency": null, "jitter": 2 } });
-        let changed = ask("/proxies/a/toxics/latency_downstream", change).await;
+        let changed = send_request("/proxies/a/toxics/latency_downstream", change).await;
         assert_eq!(changed["attributes"], json!({ "latency": 5, "jitter": 2 }));
         let change = json!({ "enabled": null, "listen": null, "upstream": null });
-        assert_eq!(ask("/proxies/a", change).await["enabled"], true);
-        assert_eq!(ask("/populate", json!([proxy])).await["proxies"][0]["name"], "a");
+        assert_eq!(send_request("/proxies/a", change).await["enabled"], true);
+        assert_eq!(send_request("/populate", json!([proxy])).await["proxies"][0]["name"], "a");
     }
 }

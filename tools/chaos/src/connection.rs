@@ -95,7 +95,7 @@ async fn flow(
         }
         let next = link.next_deadline().map(|at| start + Duration::from_nanos(at.0));
         is_changed = tokio::select! {
-            read = from.read(&mut buffer), if !has_ended && link.has_room() => {
+            read = from.read(&mut buffer), if !has_ended && link.has_capacity() => {
                 match read {
                     Ok(0) => {
                         has_ended = true;

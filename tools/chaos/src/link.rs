@@ -96,7 +96,7 @@ impl Link {
     }
 
     /// Whether the link takes more input now.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let delays = |stage: &Stage| stage.acts && matches!(stage.toxic.kind, Kind::Latency { .. });
         let max = if self.stages.iter().any(delays) { DELAYED_LEN_BYTES } else { BUFFERED_LEN_BYTES };
         self.waiting_len_bytes < max

@@ -31,8 +31,8 @@ impl Chaos {
 
     /// Answers a request to the API. The caller must refuse those of web pages: a page in a browser must not change
     /// proxies on the machine of its reader.
-    pub async fn answer(&self, request: &Request) -> Response {
-        self.0.answer(request).await.unwrap_or_else(|error| {
+    pub async fn respond(&self, request: &Request) -> Response {
+        self.0.respond(request).await.unwrap_or_else(|error| {
             let body = json!({ "error": error.to_string(), "status": error.status().as_u16() });
             response(error.status(), TEXT, body.to_string())
         })

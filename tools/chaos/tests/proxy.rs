@@ -27,7 +27,7 @@ async fn call(api: &Chaos, request: &str, body: Value) -> (u16, Value) {
     let (method, path) = request.split_once(' ').expect("a method and a path");
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let request = Request::builder().method(method).uri(path).body(body.into());
-    let response = api.answer(&request.expect("valid")).await;
+    let response = api.respond(&request.expect("valid")).await;
     let status = response.status().as_u16();
     (status, serde_json::from_slice(response.body()).unwrap_or_default())
 }

@@ -73,9 +73,9 @@ impl<'a> Index<'a> {
     }
 
     fn grow(&mut self) -> Result<(), Exhausted> {
-        let room = SMALLEST.max(self.slots.len() * 2);
-        self.held.grow(bytes(room))?;
-        let old = std::mem::replace(&mut self.slots, vec![(0, VACANT); room]);
+        let capacity = SMALLEST.max(self.slots.len() * 2);
+        self.held.grow(bytes(capacity))?;
+        let old = std::mem::replace(&mut self.slots, vec![(0, VACANT); capacity]);
         for (hash, number) in old.iter().filter(|(_, number)| *number != VACANT) {
             put(&mut self.slots, *hash, *number);
         }

@@ -33,7 +33,7 @@ const NOT_SHARED: [&str; 6] =
 
 /// Answers a request from `client`. Errors are responses, too. Also returns the entry in the access log, which is
 /// written at the end of the response.
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     client: &Client,
     request: Box<Request<Body>>,
 ) -> (Response<Body>, Option<Box<Entry>>) {
@@ -97,7 +97,7 @@ async fn receive(client: &Client, route: &Arc<Route>, mut request: Box<Request<B
         return proxy.forward(route, request, origin).await;
     }
     let guarded = Guarded { proxy: proxy.clone(), route: route.clone(), client: origin.clone() };
-    Box::pin(guarded.answer(*request)).await
+    Box::pin(guarded.respond(*request)).await
 }
 
 /// A request's way through the gateway, as a service behind the layer for idempotency keys.
@@ -110,7 +110,7 @@ struct Guarded {
 
 impl Guarded {
     /// Answers a request.
-    async fn answer(self, request: Request<Body>) -> Response<Body> {
+    async fn respond(self, request: Request<Body>) -> Response<Body> {
         let is_once = [Method::POST, Method::PATCH].contains(request.method());
         let once = self.route.once.clone().filter(|_| is_once);
         let is_required = self.route.config.idempotency.as_ref().is_some_and(|config| config.required);

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, UPGRADE};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use quorate_http::HttpError;
-use quorate_resilience::driver::{Options, Repeat, Unanswered};
+use quorate_resilience::driver::{NoResponse, Options, Repeat};
 use quorate_resilience::{Outcome, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +99,7 @@ impl Proxy {
         is_grpc: bool,
     ) -> Result<Response<Body>, Explanation> {
         let (mut request, is_upload) = (Some(request), options.upload.is_some());
-        let answer = route.upstream.caller.call(options, |attempt| {
+        let reply = route.upstream.caller.call(options, |attempt| {
             let copy = request.as_deref().filter(|_| attempt.may_repeat).and_then(copy);
             let mut request = copy.or_else(|| request.take()).expect("only this attempt uses the request");
             // An upload has as much time as it needs, unless the client says otherwise.
@@ -113,7 +113,7 @@ impl Proxy {
                 (response, outcome)
             }
         });
-        explain(route, answer.await)
+        explain(route, reply.await)
     }
 }
 
@@ -180,10 +180,10 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
 /// If there is none.
 fn explain(
     route: &Route,
-    answer: Result<Result<Response<Body>, HttpError>, Unanswered>,
+    response: Result<Result<Response<Body>, HttpError>, NoResponse>,
 ) -> Result<Response<Body>, Explanation> {
-    let unanswered = match answer {
-        Ok(Ok(answer)) => return Ok(answer),
+    let unanswered = match response {
+        Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => {
             tracing::debug!(upstream = route.config.upstream, ?error, "an upstream did not answer");
             let text = "the service cannot be reached, or closed the connection";
@@ -192,11 +192,11 @@ fn explain(
         Err(unanswered) => unanswered,
     };
     let (status, retry_after) = match unanswered {
-        Unanswered::TimedOut | Unanswered::Refused(Refusal::DeadlineExceeded) => {
+        NoResponse::TimedOut | NoResponse::Refused(Refusal::DeadlineExceeded) => {
             (StatusCode::GATEWAY_TIMEOUT, None)
         }
-        Unanswered::Refused(Refusal::Overloaded) => (StatusCode::SERVICE_UNAVAILABLE, Some(Duration::ZERO)),
-        Unanswered::Refused(Refusal::BreakerOpen { retry_after }) => {
+        NoResponse::Refused(Refusal::Overloaded) => (StatusCode::SERVICE_UNAVAILABLE, Some(Duration::ZERO)),
+        NoResponse::Refused(Refusal::BreakerOpen { retry_after }) => {
             (StatusCode::SERVICE_UNAVAILABLE, Some(retry_after))
         }
     };

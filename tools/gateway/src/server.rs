@@ -133,7 +133,7 @@ impl Gateway {
         if let Some(admin) = admin {
             let proxy = proxy.clone();
             others.spawn(serve_pages(admin, 0, move |request| {
-                ready(admin::answer(&proxy.table(), &request).map(Full::new))
+                ready(admin::respond(&proxy.table(), &request).map(Full::new))
             }));
         }
         let (stopping, stop) = watch::channel(false);
@@ -157,14 +157,14 @@ impl Gateway {
 }
 
 async fn serve(socket: TcpStream, client: Client, tls: Option<Acceptor>, stop: watch::Receiver<bool>) {
-    let Some(tls) = tls else { return converse(socket, client, stop).await };
+    let Some(tls) = tls else { return serve_connection(socket, client, stop).await };
     match tls.accept(socket, HANDSHAKE_TIMEOUT).await {
-        Ok(accepted) => converse(accepted.stream, client, stop).await,
+        Ok(accepted) => serve_connection(accepted.stream, client, stop).await,
         Err(error) => tracing::debug!(%error, "refused a connection"),
     }
 }
 
-async fn converse<S>(stream: S, client: Client, mut stop: watch::Receiver<bool>)
+async fn serve_connection<S>(stream: S, client: Client, mut stop: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -174,7 +174,7 @@ where
         // Boxed, because it is moved from function to function.
         let (client, request) = (sender.clone(), Box::new(request.map(Body::streamed)));
         async move {
-            let (mut response, entry) = guards::answer(&client, request).await;
+            let (mut response, entry) = guards::respond(&client, request).await;
             if let Some(tunnel) = response.extensions_mut().remove() {
                 // A connection changes its protocol only once.
                 drop(client.tunnel.set(tunnel));
@@ -251,7 +251,7 @@ impl Future for HeadDeadline {
 
 #[cfg(test)]
 mod tests {
-    use super::{Client, converse};
+    use super::{Client, serve_connection};
     use crate::config::Config;
     use crate::headers::Origin;
     use crate::place::ConnectionSlot;
@@ -279,7 +279,7 @@ mod tests {
         let (near, far) = duplex(1 << 16);
         let served = async move {
             let (_running, stop) = watch::channel(false);
-            converse(far, client, stop).await;
+            serve_connection(far, client, stop).await;
         };
         (TokioIo::new(near), tokio::spawn(served))
     }

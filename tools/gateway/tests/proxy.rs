@@ -20,13 +20,13 @@ async fn echo() -> SocketAddr {
     let address = listener.local_addr().expect("it listens");
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(answer(socket));
+            tokio::spawn(respond(socket));
         }
     });
     address
 }
 
-async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
     let service = service_fn(async |request: Request<Incoming>| {
         let (parts, body) = request.into_parts();
         // Without all of the request, there is no response.
@@ -151,8 +151,9 @@ async fn websocket_bytes_pass_in_both_directions() {
         let mut head = vec![0; 4096];
         let len = socket.read(&mut head).await.expect("a request");
         assert!(String::from_utf8_lossy(&head[..len]).contains("upgrade: websocket"));
-        let answer = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
-        socket.write_all(answer).await.expect("open");
+        let response =
+            b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+        socket.write_all(response).await.expect("open");
         let (mut from, mut to) = socket.split();
         tokio::io::copy(&mut from, &mut to).await.expect("open");
     });
@@ -183,8 +184,8 @@ async fn a_websocket_keeps_the_place_of_its_connection() {
     tunnel.write_all(request.as_bytes()).await.expect("open");
     let (mut upstream, _) = listener.accept().await.expect("the gateway connects");
     head(&mut upstream).await;
-    let answer = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
-    upstream.write_all(answer).await.expect("open");
+    let response = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    upstream.write_all(response).await.expect("open");
     assert!(head(&mut tunnel).await.starts_with("HTTP/1.1 101"));
     let mut other = tokio::spawn(async move { send(clients, "GET /a", "").await });
     assert!(tokio::time::timeout(Duration::from_millis(50), &mut other).await.is_err());
@@ -246,7 +247,7 @@ async fn upstreams_can_use_tls() {
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             if let Ok(accepted) = acceptor.accept(socket, Duration::from_secs(5)).await {
-                tokio::spawn(answer(accepted.stream));
+                tokio::spawn(respond(accepted.stream));
             }
         }
     });
@@ -299,8 +300,8 @@ async fn equal_requests_are_sent_once() {
             head.contains("host: localhost\r\n") && head.contains("request-timeout-ms: 90000\r\n"),
             "{head}"
         );
-        let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
-        socket.write_all(answer).await.expect("open");
+        let reply = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
+        socket.write_all(reply).await.expect("open");
     }
     let (one, other, third) = requests.await.expect("no panic");
     assert!([one, other, third].iter().all(|response| response.ends_with("hi")));
@@ -326,8 +327,8 @@ async fn connections_to_upstreams_are_used_again() {
             let (mut socket, _) = listener.accept().await.expect("the gateway connects");
             for _ in 0..requests {
                 head(&mut socket).await;
-                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
-                socket.write_all(answer).await.expect("open");
+                let reply = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
+                socket.write_all(reply).await.expect("open");
             }
         }
     };
@@ -416,9 +417,9 @@ async fn every_request_is_read_by_the_same_rules() {
         for _ in 0..2 {
             let (mut socket, _) = listener.accept().await.expect("the gateway connects");
             head(&mut socket).await;
-            let answer =
+            let reply =
                 b"HTTP/1.1 200 OK\r\ntransfer-encoding: identity\r\ncontent-length: 2\r\n\r\nhi, and more";
-            socket.write_all(answer).await.expect("open");
+            socket.write_all(reply).await.expect("open");
             // The connection stays open, but is not used again.
             drop(socket.read_to_end(&mut Vec::new()).await);
         }
@@ -501,7 +502,7 @@ async fn a_post_that_a_reused_connection_loses_is_not_sent_again() {
         assert!(head(&mut socket).await.starts_with("POST /a "));
         drop(socket);
         // A repeated request would succeed.
-        answer(listener.accept().await.expect("open").0).await;
+        respond(listener.accept().await.expect("open").0).await;
     });
     assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 200"));
     let response = send(clients, "POST /a", "").await;

@@ -10,7 +10,7 @@
 
 use crate::outcome::{Counts, Outcome};
 use crate::violation::Violation;
-use quorate_types::{Lock, Mark};
+use quorate_types::{CoveragePoint, Lock};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -165,7 +165,7 @@ impl Summary {
 
     /// The marks in these lists that no run has reached, in order.
     #[must_use]
-    pub fn never_reached(&self, listed: &[&[Mark]]) -> Vec<&'static str> {
+    pub fn never_reached(&self, listed: &[&[CoveragePoint]]) -> Vec<&'static str> {
         let names = listed.iter().flat_map(|marks| marks.iter().map(|mark| mark.0));
         names.filter(|name| !self.marks.contains_key(name)).collect()
     }

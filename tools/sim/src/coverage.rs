@@ -1,18 +1,18 @@
 //! The rare situations that a campaign must reach.
 
-use quorate_types::Mark;
+use quorate_types::CoveragePoint;
 
 /// The marks of all crates that the simulator runs, and its own.
-pub const MARKS: [&[Mark]; 9] = [
-    quorate_consensus::raft::MARKS,
-    quorate_leaderless::MARKS,
-    quorate_node::MARKS,
-    quorate_redis_data::MARKS,
-    quorate_kv::MARKS,
-    quorate_membership::MARKS,
-    quorate_storage::MARKS,
-    crate::world::marks::MARKS,
-    crate::client::MARKS,
+pub const COVERAGE_POINTS: [&[CoveragePoint]; 9] = [
+    quorate_consensus::raft::COVERAGE_POINTS,
+    quorate_leaderless::COVERAGE_POINTS,
+    quorate_node::COVERAGE_POINTS,
+    quorate_redis_data::COVERAGE_POINTS,
+    quorate_kv::COVERAGE_POINTS,
+    quorate_membership::COVERAGE_POINTS,
+    quorate_storage::COVERAGE_POINTS,
+    crate::world::coverage_points::COVERAGE_POINTS,
+    crate::client::COVERAGE_POINTS,
 ];
 
 /// Marks that simulated nodes cannot reach, or only in much longer runs. No campaign requires them.
@@ -55,31 +55,33 @@ pub const RARE: [&str; 23] = [
     "node: the cancellation of a Redis request arrived before the request",
     "node: a follower renewed a blocking Redis command",
     "node: clients stopped waiting at the leader because their node did not respond",
-    "node: a transaction across parts was committed",
-    "node: a transaction across parts began again because a key was locked",
-    "node: keys in several parts were read at one moment",
-    "node: a part asked what became of a transaction that it had promised",
-    "node: a backup read the rows of a part as they were at its cut",
-    "node: a part had continued before the others reached the moment of a backup",
+    "node: a transaction across shards was committed",
+    "node: a transaction across shards began again because a key was locked",
+    "node: keys in several shards were read at one moment",
+    "node: a shard asked what became of a transaction that it had promised",
+    "node: a backup read the rows of a shard as they were at its cut",
+    "node: a shard had continued before the others reached the moment of a backup",
     "wal: recovery cut off a torn tail",
     "members: a learner was removed",
 ];
 
 #[cfg(test)]
 mod tests {
-    use super::{BEYOND, MARKS, RARE};
+    use super::{BEYOND, COVERAGE_POINTS, RARE};
     use std::collections::BTreeSet;
 
     #[test]
     fn no_two_marks_have_the_same_name() {
-        let names: Vec<&str> = MARKS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
+        let names: Vec<&str> =
+            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(names.len() > 100);
     }
 
     #[test]
     fn all_exceptions_exist() {
-        let names: BTreeSet<&str> = MARKS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
+        let names: BTreeSet<&str> =
+            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
         let excused = BEYOND.iter().chain(&RARE);
         assert!(excused.clone().all(|name| names.contains(name)));
         assert_eq!(excused.collect::<BTreeSet<_>>().len(), BEYOND.len() + RARE.len());

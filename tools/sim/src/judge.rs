@@ -4,7 +4,7 @@
 //! `quorate-check` counts its own steps and bytes and stops at a limit; it reads no clock. A history that it cannot
 //! decide is inconclusive, not correct.
 
-use crate::client::Promise;
+use crate::client::Guarantee;
 use quorate_check::explain;
 use quorate_check::history::History;
 use quorate_check::judge::{self, Allowance, Settings, Share};
@@ -37,7 +37,7 @@ impl Allowance for Steps {
 /// # Panics
 /// If a history contains an operation that its model does not support. Clients never record one.
 #[must_use]
-pub fn judge(histories: &[(Promise, History)]) -> Judged {
+pub fn judge(histories: &[(Guarantee, History)]) -> Judged {
     let mut judged = Judged::default();
     for (promise, history) in histories {
         let level = promise.level();

@@ -47,7 +47,7 @@ pub mod trace;
 pub mod violation;
 mod world;
 
-pub use coverage::{BEYOND, MARKS, RARE};
+pub use coverage::{BEYOND, COVERAGE_POINTS, RARE};
 pub use outcome::{Counts, Outcome};
 pub use run::run;
 pub use scenario::Scenario;

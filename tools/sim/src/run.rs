@@ -5,7 +5,7 @@ use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
 use crate::world::World;
-use quorate_types::{Bug, bug, mark};
+use quorate_types::{Bug, bug, coverage_point};
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
@@ -46,7 +46,7 @@ pub fn can_run(scenario: &Scenario) -> bool {
 pub fn run(scenario: &Scenario, keep_events: bool) -> Outcome {
     assert!(can_run(scenario), "callers check `can_run` first");
     catch_messages();
-    mark::take_reached();
+    coverage_point::take_reached();
     bug::inject(scenario.bug.as_deref().and_then(Bug::named));
     let outcome = match scenario.protocol {
         Some(protocol) => {
@@ -86,7 +86,7 @@ fn conclude(world: World, violation: Option<Violation>) -> Outcome {
         violation,
         inconclusive: None,
         counts,
-        marks: mark::take_reached(),
+        marks: coverage_point::take_reached(),
         trace,
         histories: Vec::new(),
     };

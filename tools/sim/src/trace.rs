@@ -121,8 +121,8 @@ struct Digest(u64);
 
 impl Hasher for Digest {
     fn write(&mut self, bytes: &[u8]) {
-        for piece in bytes.chunks(size_of::<u64>()) {
-            let word = piece.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+        for chunk in bytes.chunks(size_of::<u64>()) {
+            let word = chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
             self.write_u64(word);
         }
     }
@@ -170,7 +170,7 @@ impl Trace {
         self.count += 1;
         event.at.hash(&mut self.digest);
         event.actor.hash(&mut self.digest);
-        event.what.hash_facts(&mut self.digest);
+        event.what.hash_info(&mut self.digest);
         if let Some(events) = &mut self.events {
             events.push(event);
         }
@@ -206,7 +206,7 @@ impl Trace {
 
 impl EventKind {
     /// Hashes everything except texts.
-    fn hash_facts(&self, to: &mut impl Hasher) {
+    fn hash_info(&self, to: &mut impl Hasher) {
         std::mem::discriminant(self).hash(to);
         match self {
             EventKind::Sent { message, to: node, kind, term, .. } => (message, node, kind, term).hash(to),

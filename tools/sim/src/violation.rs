@@ -37,7 +37,7 @@ quorate_types::named! {
         /// A request is applied at most once, and never if the client was told that it failed.
         ExactlyOnce = "a request is applied at most once, and not at all if it was rejected",
         /// A response contains the log index, revision and result of its request.
-        TrueAnswers = "a response matches what happened",
+        TrueResponses = "a response matches what happened",
         /// A linearizable read returns everything that was acknowledged before the read started.
         FreshReads = "a linearizable read returns everything that was acknowledged before it started",
         /// Leaderless replicas with the same updates show the same data. In the end all replicas have all updates.

@@ -1,7 +1,7 @@
 //! Checks that the same scenario gives the same run, byte for byte. Each test run uses new seeds. A failure prints its
 //! seed.
 
-use quorate_sim::draw::{Wishes, draw};
+use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::run;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,7 +13,7 @@ fn runs_are_deterministic() {
     let first =
         std::env::var("SIM_SEED").map_or(now as u64 >> 8, |seed| seed.parse().expect("SIM_SEED is a number"));
     for seed in first..first + SEEDS {
-        let scenario = draw(seed, &Wishes::default());
+        let scenario = draw(seed, &DrawOptions::default());
         let [one, two] = [0, 1].map(|_| run(&scenario, true));
         let rerun = format!("SIM_SEED={seed} cargo test -p quorate-sim --test all determinism");
         assert_eq!(one.violation, None, "seed {seed} violates an invariant: quorate sim --seed {seed}");

@@ -1,7 +1,7 @@
 //! Compares the even placement of the product with consistent hashing.
 //!
-//! With consistent hashing, each node has many points on a ring of hashes, and each part of the data has one. The
-//! nearest nodes clockwise keep the part, but nodes in a region without a copy come first. Little data moves when a
+//! With consistent hashing, each node has many points on a ring of hashes, and each shard of the data has one. The
+//! nearest nodes clockwise keep the shard, but nodes in a region without a copy come first. Little data moves when a
 //! node joins, but the fullest node has much more than the average.
 //!
 //! Source: DeCandia et al.: "Dynamo" (2007), §4.2 and §6.2, strategy 2.
@@ -29,7 +29,7 @@ struct Ring<'a> {
 }
 
 impl<'a> Ring<'a> {
-    /// Costs a hash per point. So one ring should serve all parts.
+    /// Costs a hash per point. So one ring should serve all shards.
     fn new(members: &'a [RingMember]) -> Self {
         let points = |member: &RingMember| {
             let numbers = 0..POINTS * u64::from(member.weight.max(1));
@@ -40,9 +40,9 @@ impl<'a> Ring<'a> {
         Ring { members: members.iter().map(|member| (member, points(member))).collect() }
     }
 
-    /// The nodes that keep `part`, nearest first: `copies` of them, or all if there are fewer.
-    fn replicas(&self, part: u64, copies: usize) -> Vec<NodeId> {
-        let start = hash(0, part);
+    /// The nodes that keep `shard`, nearest first: `copies` of them, or all if there are fewer.
+    fn replicas(&self, shard: u64, copies: usize) -> Vec<NodeId> {
+        let start = hash(0, shard);
         let distance = |points: &[u64]| {
             let next = points.get(points.partition_point(|point| *point < start)).or(points.first());
             next.map(|point| point.wrapping_sub(start))
@@ -60,14 +60,14 @@ impl<'a> Ring<'a> {
     }
 }
 
-/// A point on the ring. Owner 0 is for parts of the data, because no node has this id.
+/// A point on the ring. Owner 0 is for shards of the data, because no node has this id.
 fn hash(owner: u64, number: u64) -> u64 {
     let mut hash = StateHash::default();
-    hash.add_piece(&[owner.to_le_bytes(), number.to_le_bytes()].concat());
+    hash.add_item(&[owner.to_le_bytes(), number.to_le_bytes()].concat());
     hash.0 as u64
 }
 
-const PARTS: u64 = 256;
+const SHARDS: u64 = 256;
 const COPIES: usize = 3;
 
 fn members(count: u64, regions: u64) -> Vec<RingMember> {
@@ -75,8 +75,8 @@ fn members(count: u64, regions: u64) -> Vec<RingMember> {
     (1..=count).map(member).collect()
 }
 
-fn replicas(part: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
-    Ring::new(members).replicas(part, copies)
+fn replicas(shard: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
+    Ring::new(members).replicas(shard, copies)
 }
 
 #[test]
@@ -84,13 +84,13 @@ fn a_node_takes_its_share_and_nothing_moves_between_others() {
     for (count, regions) in (4..12).flat_map(|count| [(count, 1), (count, 2), (count, 5)]) {
         let (before, after) = (members(count - 1, regions), members(count, regions));
         let mut taken = 0;
-        for part in 0..PARTS {
-            let old: BTreeSet<NodeId> = replicas(part, &before, COPIES).into_iter().collect();
-            let new: BTreeSet<NodeId> = replicas(part, &after, COPIES).into_iter().collect();
+        for shard in 0..SHARDS {
+            let old: BTreeSet<NodeId> = replicas(shard, &before, COPIES).into_iter().collect();
+            let new: BTreeSet<NodeId> = replicas(shard, &after, COPIES).into_iter().collect();
             assert!(new.difference(&old).all(|node| *node == NodeId(count)), "only the new node takes data");
             taken += u64::from(new.contains(&NodeId(count)));
         }
-        let fair = PARTS * COPIES as u64 / count;
+        let fair = SHARDS * COPIES as u64 / count;
         let is_fair = taken > fair * 2 / 3 && taken < fair * 3 / 2;
         assert!(is_fair || regions > 1, "node {count} takes {taken}, fair is {fair}");
     }
@@ -101,19 +101,20 @@ fn a_heavier_node_keeps_more() {
     let mut members = members(8, 1);
     members[0].weight = 3;
     let mut copies = BTreeMap::new();
-    for part in 0..PARTS {
-        replicas(part, &members, 1).into_iter().for_each(|node| *copies.entry(node).or_insert(0) += 1);
+    for shard in 0..SHARDS {
+        replicas(shard, &members, 1).into_iter().for_each(|node| *copies.entry(node).or_insert(0) += 1);
     }
-    let (heavy, others) = (copies[&NodeId(1)], PARTS - copies[&NodeId(1)]);
+    let (heavy, others) = (copies[&NodeId(1)], SHARDS - copies[&NodeId(1)]);
     assert!(heavy * 7 > others * 2, "a node of weight 3 keeps {heavy}, seven others keep {others}");
 }
 
 #[test]
 fn each_region_has_a_copy_first() {
     let members = members(9, 3);
-    for part in 0..PARTS {
-        let regions: BTreeSet<u64> = replicas(part, &members, COPIES).iter().map(|node| node.0 % 3).collect();
-        assert_eq!(regions.len(), 3, "part {part}");
+    for shard in 0..SHARDS {
+        let regions: BTreeSet<u64> =
+            replicas(shard, &members, COPIES).iter().map(|node| node.0 % 3).collect();
+        assert_eq!(regions.len(), 3, "shard {shard}");
     }
     assert_eq!(replicas(1, &members, 20).len(), 9, "fewer nodes than copies");
     assert_eq!(replicas(1, &[], COPIES), []);
@@ -123,15 +124,15 @@ fn each_region_has_a_copy_first() {
 fn the_fullest_node_of_a_ring_has_more_than_with_the_even_placement() {
     for count in [8, 20, 60] {
         let member = |id: u64| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
-        let groups = (256..256 + PARTS as u32).map(GroupId).collect();
+        let groups = (256..256 + SHARDS as u32).map(GroupId).collect();
         let nodes = (1..=count).map(NodeId).collect();
         let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(COPIES as u8) };
         let list = Members::of((1..=count).map(member), 1).apply(&start).expect("allowed");
         let even = fullest(list.replicas.values().flat_map(|placement| placement.target.iter().copied()));
         let members = members(count, 1);
         let ring = Ring::new(&members);
-        let hashed = fullest((0..PARTS).flat_map(|part| ring.replicas(part, COPIES)));
-        assert_eq!(even, (PARTS * COPIES as u64).div_ceil(count), "{count} nodes");
+        let hashed = fullest((0..SHARDS).flat_map(|shard| ring.replicas(shard, COPIES)));
+        assert_eq!(even, (SHARDS * COPIES as u64).div_ceil(count), "{count} nodes");
         assert!(hashed > even + even / 20, "{count} nodes: {hashed} on a ring, {even} when placed evenly");
     }
 }

@@ -10,7 +10,7 @@
 
 #![cfg(feature = "injected-bugs")]
 
-use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::shrink::{self, Options};
 use quorate_sim::{Invariant, run};
@@ -28,7 +28,7 @@ struct Hunt {
     numbered: bool,
     redis: bool,
     leaderless: bool,
-    divided: bool,
+    sharded: bool,
     faults: &'static [FaultClass],
     workloads: &'static [Workload],
 }
@@ -42,7 +42,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         numbered: false,
         redis: false,
         leaderless: false,
-        divided: false,
+        sharded: false,
         faults: &[],
         workloads: &[],
     }
@@ -53,8 +53,8 @@ const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
 }
 
 /// In keyspaces with several leaders.
-const fn across_parts(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { divided: true, workloads: &[Workload::Transactions, Workload::Transfers], ..on_redis(bug, seeds) }
+const fn cross_shard(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { sharded: true, workloads: &[Workload::Transactions, Workload::Transfers], ..on_redis(bug, seeds) }
 }
 
 /// In leaderless keyspaces.
@@ -64,7 +64,7 @@ const fn on_replicas(bug: Bug, seeds: u64) -> Hunt {
 
 /// In leaderless keyspaces whose data moves to new members.
 const fn on_moving_replicas(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { divided: true, nodes: Some(3), new_members: 2, ..on_replicas(bug, seeds) }
+    Hunt { sharded: true, nodes: Some(3), new_members: 2, ..on_replicas(bug, seeds) }
 }
 
 /// Most membership changes do no harm even with a bug. A partition must occur at the right moment.
@@ -74,7 +74,7 @@ const fn with_new_members(bug: Bug, seeds: u64, nodes: u64) -> Hunt {
 
 /// In groups that only three of the nodes keep.
 const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { divided: true, nodes: Some(5), new_members: 2, ..on_redis(bug, seeds) }
+    Hunt { sharded: true, nodes: Some(5), new_members: 2, ..on_redis(bug, seeds) }
 }
 
 const fn with_numbers(bug: Bug, seeds: u64) -> Hunt {
@@ -153,30 +153,30 @@ const HUNTS: &[Hunt] = &[
     on_redis(Bug::FollowerReadTooEarly, 100),
     on_redis(Bug::RowsAheadOfLog, 20),
     on_redis(Bug::StalenessUnderestimated, 1600),
-    across_parts(Bug::LocksIgnored, 200),
-    Hunt { workloads: &[W::Deletes], ..across_parts(Bug::FollowerIgnoresLocks, 400) },
-    across_parts(Bug::ReadKeysUnlocked, 200),
-    across_parts(Bug::DecisionAnnouncedEarly, 400),
-    Hunt { faults: SLOW, ..across_parts(Bug::DecisionForgottenEarly, 1600) },
-    Hunt { faults: SLOW, ..across_parts(Bug::UndecidedIsAborted, 1600) },
-    across_parts(Bug::PromiseNeverAsked, 200),
-    across_parts(Bug::ReadOnce, 200),
-    across_parts(Bug::ChangesUnwatched, 400),
-    across_parts(Bug::UndeclaredUnwatched, 800),
-    across_parts(Bug::FlushUnlocked, 200),
-    across_parts(Bug::LocksNotLoaded, 100),
-    across_parts(Bug::DecisionsNotLoaded, 100),
-    across_parts(Bug::PromiseSentEarly, 800),
-    across_parts(Bug::WatchedKeysUnlocked, 800),
-    across_parts(Bug::AbortAfterDecision, 100),
-    across_parts(Bug::LocksInAnyOrder, 200),
-    across_parts(Bug::FinishUnconfirmed, 100),
-    across_parts(Bug::PromiseInMemory, 100),
-    across_parts(Bug::DecisionInMemory, 100),
-    across_parts(Bug::FinishInMemory, 100),
-    across_parts(Bug::NewTermInMemory, 100),
-    across_parts(Bug::BackupUnconfirmed, 100),
-    across_parts(Bug::BackupIgnoresPromises, 100),
+    cross_shard(Bug::LocksIgnored, 200),
+    Hunt { workloads: &[W::Deletes], ..cross_shard(Bug::FollowerIgnoresLocks, 400) },
+    cross_shard(Bug::ReadKeysUnlocked, 200),
+    cross_shard(Bug::DecisionAnnouncedEarly, 400),
+    Hunt { faults: SLOW, ..cross_shard(Bug::DecisionForgottenEarly, 1600) },
+    Hunt { faults: SLOW, ..cross_shard(Bug::UndecidedIsAborted, 1600) },
+    cross_shard(Bug::PrepareNeverResolved, 200),
+    cross_shard(Bug::ReadOnce, 200),
+    cross_shard(Bug::ChangesUnwatched, 400),
+    cross_shard(Bug::UndeclaredUnwatched, 800),
+    cross_shard(Bug::FlushUnlocked, 200),
+    cross_shard(Bug::LocksNotLoaded, 100),
+    cross_shard(Bug::DecisionsNotLoaded, 100),
+    cross_shard(Bug::VoteSentEarly, 800),
+    cross_shard(Bug::WatchedKeysUnlocked, 800),
+    cross_shard(Bug::AbortAfterDecision, 100),
+    cross_shard(Bug::LocksInAnyOrder, 200),
+    cross_shard(Bug::FinishUnconfirmed, 100),
+    cross_shard(Bug::PrepareInMemory, 100),
+    cross_shard(Bug::DecisionInMemory, 100),
+    cross_shard(Bug::FinishInMemory, 100),
+    cross_shard(Bug::NewTermInMemory, 100),
+    cross_shard(Bug::BackupUnconfirmed, 100),
+    cross_shard(Bug::BackupIgnoresPrepared, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
     on_placed_groups(Bug::EntriesWithoutData, 400),
     on_replicas(Bug::SequenceReused, 100),
@@ -192,12 +192,12 @@ const HUNTS: &[Hunt] = &[
     on_replicas(Bug::ShareAddedTwice, 20),
     on_replicas(Bug::ShareOutlivesSet, 100),
     on_replicas(Bug::TimeBehindSeen, 200),
-    on_replicas(Bug::AnswerBeforeDurable, 20),
+    on_replicas(Bug::ResponseBeforeDurable, 20),
     on_replicas(Bug::RowsServedHalf, 50),
     on_replicas(Bug::TokenIgnored, 20),
-    Hunt { workloads: &[W::Pipelines], ..on_replicas(Bug::DeltaInParts, 20) },
+    Hunt { workloads: &[W::Pipelines], ..on_replicas(Bug::DeltaInChunks, 20) },
     on_replicas(Bug::OwnClockTrusted, 50),
-    Hunt { divided: true, faults: &[F::Clog], ..on_replicas(Bug::LateRequestExecuted, 400) },
+    Hunt { sharded: true, faults: &[F::Clog], ..on_replicas(Bug::LateRequestExecuted, 400) },
     on_moving_replicas(Bug::LeftDataKept, 200),
 ];
 
@@ -301,33 +301,33 @@ fn known_seed(bug: Bug) -> Option<u64> {
     line.map(|seed| seed.parse().expect("a seed"))
 }
 
-fn wishes(hunt: &Hunt) -> Wishes {
+fn options(hunt: &Hunt) -> DrawOptions {
     let (new_members, numbered) = (Some(hunt.new_members), Some(hunt.numbered));
     let (nodes, exchange, redis) = (hunt.nodes, Some(hunt.new_members > 0), Some(hunt.redis));
     let (learners, leaderless) = (Some(false), Some(hunt.leaderless));
-    let mut wishes = Wishes {
+    let mut options = DrawOptions {
         nodes,
         new_members,
         exchange,
         numbered,
         redis,
         leaderless,
-        divided: Some(hunt.divided),
+        sharded: Some(hunt.sharded),
         learners,
-        ..Wishes::default()
+        ..DrawOptions::default()
     };
     if !hunt.faults.is_empty() {
-        wishes.faults = hunt.faults.iter().copied().collect();
+        options.faults = hunt.faults.iter().copied().collect();
     }
     if !hunt.workloads.is_empty() {
-        wishes.workloads = hunt.workloads.iter().copied().collect();
+        options.workloads = hunt.workloads.iter().copied().collect();
     }
-    wishes
+    options
 }
 
 /// The scenario of `seed` with the bug, and the violated invariant, if there is a violation.
 fn broken_by(hunt: &Hunt, seed: u64) -> Option<(Scenario, Invariant)> {
-    let mut scenario = draw(seed, &wishes(hunt));
+    let mut scenario = draw(seed, &options(hunt));
     scenario.bug = Some(hunt.bug.name().to_owned());
     let violation = run(&scenario, false).violation?;
     Some((scenario, violation.invariant))

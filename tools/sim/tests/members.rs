@@ -5,8 +5,8 @@ use quorate_consensus::raft::{
 };
 use quorate_kv::{Command, Envelope, Kv};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Answer, Group, Node, Shard};
-use quorate_sim::draw::{Wishes, draw};
+use quorate_node::{Group, Node, Shard, WriteResult};
+use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::oracle::Oracle;
 use quorate_sim::scenario::{
     ApiCall, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Target,
@@ -143,7 +143,7 @@ fn a_promoted_learner_can_replace_all_initial_members() {
 /// others. A new voter would have become the whole cluster. With a learner, there was no voter at all.
 #[test]
 fn found_by_seed_143_no_member_is_added_before_the_initial_members_are_recorded() {
-    let scenario = draw(143, &Wishes { new_members: Some(3), learners: Some(true), ..of_that_time(3) });
+    let scenario = draw(143, &DrawOptions { new_members: Some(3), learners: Some(true), ..of_that_time(3) });
     assert_eq!(run(&scenario, false).violation, None);
 }
 
@@ -195,7 +195,12 @@ fn check_answered(on: &[u64], expect: Option<Invariant>) {
     oracle.on_apply(Time(0), one, &entry);
     let applied = kv().apply(entry.index, entry.term, Some(&envelope)).expect("memory");
     let (outcome, revision) = (applied.outcome, applied.revision);
-    oracle.on_answered(Time(1), one, 7, &Answer { outcome, revision, term: entry.term, index: entry.index });
+    oracle.on_answered(
+        Time(1),
+        one,
+        7,
+        &WriteResult { outcome, revision, term: entry.term, index: entry.index },
+    );
     assert_eq!(oracle.violation().map(|violation| violation.invariant), expect, "{on:?}");
 }
 
@@ -208,10 +213,10 @@ fn a_joint_configuration_needs_both_quorums_on_disk() {
 }
 
 /// The wishes that match the random choices at the time when a seed was found.
-fn of_that_time(new_members: u64) -> Wishes {
+fn of_that_time(new_members: u64) -> DrawOptions {
     let (new_members, none) = (Some(new_members), Some(false));
-    let wishes = Wishes { redis: none, leaderless: none, numbered: none, ..Wishes::default() };
-    Wishes { new_members, learners: none, exchange: none, ..wishes }
+    let options = DrawOptions { redis: none, leaderless: none, numbered: none, ..DrawOptions::default() };
+    DrawOptions { new_members, learners: none, exchange: none, ..options }
 }
 
 /// The groups of the member list and of the Redis data change their members at different times. With these seeds, a
@@ -220,8 +225,8 @@ fn of_that_time(new_members: u64) -> Wishes {
 fn found_by_five_seeds_a_removed_member_stays_until_no_group_needs_it() {
     for seed in [508, 986, 2296, 2542, 23_025] {
         let (redis, leaderless) = (Some(true), Some(false));
-        let wishes = Wishes { new_members: Some(2), redis, leaderless, ..Wishes::default() };
-        assert_eq!(run(&draw(seed, &wishes), false).violation, None, "seed {seed}");
+        let options = DrawOptions { new_members: Some(2), redis, leaderless, ..DrawOptions::default() };
+        assert_eq!(run(&draw(seed, &options), false).violation, None, "seed {seed}");
     }
 }
 

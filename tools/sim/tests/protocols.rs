@@ -5,7 +5,7 @@
 //! `PROTOCOL_SEEDS=100000` sets the number of seeds that must hold for each protocol.
 
 use quorate_sim::campaign::{self, Plan};
-use quorate_sim::draw::{Wishes, draw};
+use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::protocols::{Bug, Protocol};
 use quorate_sim::{Scenario, Violation, compare, run};
 use std::fmt::Write;
@@ -16,8 +16,8 @@ const DEFAULT_SEEDS: u64 = 500;
 /// Every bug is found within this many seeds.
 const LIMIT: u64 = 5_000;
 
-fn wishes(protocol: Protocol) -> Wishes {
-    Wishes { protocol: Some(protocol), ..Wishes::default() }
+fn options(protocol: Protocol) -> DrawOptions {
+    DrawOptions { protocol: Some(protocol), ..DrawOptions::default() }
 }
 
 /// Less than 1 in 10,000 seeds find these. `tests/found.rs` replays a scenario for each one.
@@ -25,7 +25,7 @@ const TOO_RARE: [Bug; 4] =
     [Bug::AcceptWithoutPromise, Bug::PromiseBeforeSync, Bug::EpochBeforeHistory, Bug::JoinBeforeSync];
 
 fn broken_by(bug: Bug, protocol: Protocol, seed: u64) -> Option<(Scenario, Violation)> {
-    let drawn = draw(seed, &wishes(protocol));
+    let drawn = draw(seed, &options(protocol));
     let scenario = Scenario { bug: Some(bug.name().to_owned()), ..drawn };
     let violation = run(&scenario, false).violation?;
     Some((scenario, violation))
@@ -43,7 +43,7 @@ fn every_protocol_holds() {
     for protocol in Protocol::ALL {
         let started = Instant::now();
         let plan = Plan { seeds: 0..seeds, threads, max_failures: 1 };
-        let job = |seed| run(&draw(seed, &wishes(protocol)), false);
+        let job = |seed| run(&draw(seed, &options(protocol)), false);
         let summary = campaign::run(&plan, &job, &|| false, &|_| {});
         let title = protocol.title();
         let failure =
@@ -88,8 +88,8 @@ fn every_bug_of_a_protocol_is_found() {
 #[test]
 fn more_lying_nodes_than_pbft_tolerates_break_it() {
     let broken = |nodes, liars| {
-        let wishes = Wishes { nodes: Some(nodes), liars: Some(liars), ..wishes(Protocol::Pbft) };
-        (0..20).filter(|seed| run(&draw(*seed, &wishes), false).violation.is_some()).count()
+        let options = DrawOptions { nodes: Some(nodes), liars: Some(liars), ..options(Protocol::Pbft) };
+        (0..20).filter(|seed| run(&draw(*seed, &options), false).violation.is_some()).count()
     };
     for (nodes, tolerated) in [(4, 1), (7, 2)] {
         assert_eq!(broken(nodes, tolerated), 0, "{tolerated} of {nodes} nodes lie");

@@ -1,7 +1,7 @@
 //! Tests that the simulated faults have their effect, and that nodes react correctly.
 
 use quorate_node::declaration::{Durability, Level};
-use quorate_sim::draw::{Wishes, draw};
+use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::scenario::{
     ApiCall, FORMAT, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Target, Wiped,
 };
@@ -113,7 +113,7 @@ fn the_leader_moves_to_its_preferred_region() {
         max_staleness_ms: None,
         leader_region: Some(1),
         maxmemory: None,
-        parts: None,
+        shards: None,
         replicas: None,
         skews_ms: Vec::new(),
     };
@@ -128,6 +128,6 @@ fn the_leader_moves_to_its_preferred_region() {
 /// lost.
 #[test]
 fn found_by_seed_767_rows_contain_updates() {
-    let wishes = Wishes { new_members: Some(0), leaderless: Some(true), ..Wishes::default() };
-    assert_eq!(run(&draw(767, &wishes), false).violation, None);
+    let options = DrawOptions { new_members: Some(0), leaderless: Some(true), ..DrawOptions::default() };
+    assert_eq!(run(&draw(767, &options), false).violation, None);
 }

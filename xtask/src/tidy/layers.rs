@@ -42,7 +42,7 @@ const PURE: [&str; 13] = [
     "store/replication",
     "store/data",
     "store/node/node",
-    "services/ledger",
+    "services/record-store",
     "services/limits",
     "services/resilience",
     "services/saga",

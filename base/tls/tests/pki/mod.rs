@@ -16,7 +16,7 @@ pub struct Authority {
 }
 
 /// What a certificate is to say.
-pub struct Wish {
+pub struct CertificateOptions {
     pub common_name: &'static str,
     pub hosts: &'static [&'static str],
     pub serial: u64,
@@ -26,9 +26,9 @@ pub struct Wish {
     pub is_for_clients: bool,
 }
 
-impl Default for Wish {
+impl Default for CertificateOptions {
     fn default() -> Self {
-        Wish {
+        CertificateOptions {
             common_name: "someone",
             hosts: &["localhost", "127.0.0.1"],
             serial: 1,
@@ -53,16 +53,16 @@ impl Authority {
     }
 
     /// Writes a certificate and its key as `NAME.pem` and `NAME-key.pem`, over older ones.
-    pub fn issue(&self, name: &str, wish: &Wish) -> Identity {
-        let mut params = params(wish.common_name);
+    pub fn issue(&self, name: &str, options: &CertificateOptions) -> Identity {
+        let mut params = params(options.common_name);
         params.subject_alt_names =
-            CertificateParams::new(wish.hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())
+            CertificateParams::new(options.hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())
                 .unwrap()
                 .subject_alt_names;
-        params.serial_number = Some(SerialNumber::from(wish.serial));
-        params.not_after = rcgen::date_time_ymd(wish.until_year, 12, 31);
+        params.serial_number = Some(SerialNumber::from(options.serial));
+        params.not_after = rcgen::date_time_ymd(options.until_year, 12, 31);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if !wish.is_for_clients {
+        if !options.is_for_clients {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let key = KeyPair::generate().unwrap();

@@ -203,7 +203,7 @@ impl Settings {
 
 impl Server {
     /// Sends a request, and returns the JSON of the response.
-    async fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Value, Failure> {
+    async fn send_request(&self, method: &str, path: &str, body: &Value) -> Result<Value, Failure> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let host = &self.host;
         let request = Request::builder().method(method).uri(url(host, path, false)).body(body.into());
@@ -246,42 +246,42 @@ impl Command {
     async fn go(&self) -> Result<(), Failure> {
         match self {
             Command::List(server) => {
-                let proxies = server.ask("GET", "/proxies", &Value::Null).await?;
+                let proxies = server.send_request("GET", "/proxies", &Value::Null).await?;
                 let lines: Vec<String> =
                     proxies.as_object().into_iter().flatten().map(|(_, proxy)| line(proxy)).collect();
                 let none = "there is no proxy; create one with `quorate chaos create`".to_owned();
                 server.report(&proxies, &if lines.is_empty() { none } else { lines.join("\n") })
             }
             Command::Inspect { proxy, server } => {
-                let found = server.ask("GET", &path(proxy, ""), &Value::Null).await?;
+                let found = server.send_request("GET", &path(proxy, ""), &Value::Null).await?;
                 let toxics = found["toxics"].as_array().into_iter().flatten().map(describe);
                 let text = [line(&found)].into_iter().chain(toxics).collect::<Vec<_>>().join("\n");
                 server.report(&found, &text)
             }
             Command::Create { proxy, listen, upstream, server } => {
                 let body = json!({ "name": proxy, "listen": listen, "upstream": upstream, "enabled": true });
-                let created = server.ask("POST", "/proxies", &body).await?;
+                let created = server.send_request("POST", "/proxies", &body).await?;
                 server.report(&created, &line(&created))
             }
             Command::Toggle { proxy, server } => {
-                let found = server.ask("GET", &path(proxy, ""), &Value::Null).await?;
+                let found = server.send_request("GET", &path(proxy, ""), &Value::Null).await?;
                 let body = json!({ "enabled": found["enabled"] != true });
-                let changed = server.ask("POST", &path(proxy, ""), &body).await?;
+                let changed = server.send_request("POST", &path(proxy, ""), &body).await?;
                 server.report(&changed, &line(&changed))
             }
             Command::Delete { proxy, server } => {
-                let deleted = server.ask("DELETE", &path(proxy, ""), &Value::Null).await?;
+                let deleted = server.send_request("DELETE", &path(proxy, ""), &Value::Null).await?;
                 server.report(&deleted, &format!("deleted {proxy}"))
             }
             Command::Toxic(toxic) => toxic.go().await,
             Command::Effects(server) => {
-                let effects = server.ask("GET", "/effects", &Value::Null).await?;
+                let effects = server.send_request("GET", "/effects", &Value::Null).await?;
                 server.report(&effects, &table(&effects))
             }
             Command::Drop(args) => args.go().await,
             Command::Delay(args) => args.go().await,
             Command::Reset(server) => {
-                let reset = server.ask("POST", "/reset", &Value::Null).await?;
+                let reset = server.send_request("POST", "/reset", &Value::Null).await?;
                 server.report(&reset, "removed all toxics, and opened all proxies")
             }
         }
@@ -315,15 +315,16 @@ impl Toxic {
                 ];
                 let given = optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
                 body.extend(given);
-                let added = server.ask("POST", &path(proxy, "/toxics"), &body.into()).await?;
+                let added = server.send_request("POST", &path(proxy, "/toxics"), &body.into()).await?;
                 server.report(&added, &describe(&added))
             }
             Toxic::Update { proxy, name, settings, server } => {
-                let changed = server.ask("POST", &toxic_path(proxy, name), &settings.body().into()).await?;
+                let changed =
+                    server.send_request("POST", &toxic_path(proxy, name), &settings.body().into()).await?;
                 server.report(&changed, &describe(&changed))
             }
             Toxic::Remove { proxy, name, server } => {
-                let removed = server.ask("DELETE", &toxic_path(proxy, name), &Value::Null).await?;
+                let removed = server.send_request("DELETE", &toxic_path(proxy, name), &Value::Null).await?;
                 server.report(&removed, &format!("removed {name} from {proxy}"))
             }
         }

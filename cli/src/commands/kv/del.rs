@@ -25,13 +25,13 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let answer = client.delete_with(self.request()).await?;
+        let response = client.delete_with(self.request()).await?;
         if json {
-            return Ok(print_json(&delete_json(&answer))?);
+            return Ok(print_json(&delete_json(&response))?);
         }
         let mut out = io::stdout().lock();
-        writeln!(out, "{} deleted", answer.deleted)?;
-        for prev in answer.prev_kvs {
+        writeln!(out, "{} deleted", response.deleted)?;
+        for prev in response.prev_kvs {
             writeln!(out, "before: {}\t{}", text(&prev.key), text(&prev.value))?;
         }
         Ok(())

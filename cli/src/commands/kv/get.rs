@@ -63,28 +63,28 @@ enum Field {
 
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let answer = client.range(self.request()).await?;
+        let response = client.range(self.request()).await?;
         if json {
-            return Ok(print_json(&range_json(&answer))?);
+            return Ok(print_json(&range_json(&response))?);
         }
         let mut out = io::BufWriter::new(io::stdout().lock());
         if self.count {
-            writeln!(out, "{}", answer.count)?;
+            writeln!(out, "{}", response.count)?;
         } else if let Some(key) = self.keys.single()
             && !self.keys_only
             && !self.long
         {
-            let kv = answer.kvs.first().ok_or_else(|| Failure::NoSuchKey(key.to_owned()))?;
+            let kv = response.kvs.first().ok_or_else(|| Failure::NoSuchKey(key.to_owned()))?;
             out.write_all(&kv.value)?;
             writeln!(out)?;
         } else {
-            for kv in &answer.kvs {
+            for kv in &response.kvs {
                 writeln!(out, "{}", self.line(kv))?;
             }
         }
         out.flush()?;
-        if answer.more {
-            eprintln!("quorate: printed {} of {} keys", answer.kvs.len(), answer.count);
+        if response.more {
+            eprintln!("quorate: printed {} of {} keys", response.kvs.len(), response.count);
         }
         Ok(())
     }

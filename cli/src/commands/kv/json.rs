@@ -25,29 +25,29 @@ pub(super) fn kv_json(kv: &KeyValue) -> Value {
 }
 
 /// A range response as JSON.
-pub(super) fn range_json(answer: &pb::RangeResponse) -> Value {
+pub(super) fn range_json(response: &pb::RangeResponse) -> Value {
     json!({
-        "revision": revision(answer.header.as_ref()),
-        "count": answer.count,
-        "more": answer.more,
-        "kvs": answer.kvs.iter().map(kv_json).collect::<Vec<_>>(),
+        "revision": revision(response.header.as_ref()),
+        "count": response.count,
+        "more": response.more,
+        "kvs": response.kvs.iter().map(kv_json).collect::<Vec<_>>(),
     })
 }
 
 /// A put response as JSON.
-pub(super) fn put_json(answer: &pb::PutResponse) -> Value {
+pub(super) fn put_json(response: &pb::PutResponse) -> Value {
     json!({
-        "revision": revision(answer.header.as_ref()),
-        "prev_kv": answer.prev_kv.as_ref().map(kv_json),
+        "revision": revision(response.header.as_ref()),
+        "prev_kv": response.prev_kv.as_ref().map(kv_json),
     })
 }
 
 /// A delete response as JSON.
-pub(super) fn delete_json(answer: &pb::DeleteRangeResponse) -> Value {
+pub(super) fn delete_json(response: &pb::DeleteRangeResponse) -> Value {
     json!({
-        "revision": revision(answer.header.as_ref()),
-        "deleted": answer.deleted,
-        "prev_kvs": answer.prev_kvs.iter().map(kv_json).collect::<Vec<_>>(),
+        "revision": revision(response.header.as_ref()),
+        "deleted": response.deleted,
+        "prev_kvs": response.prev_kvs.iter().map(kv_json).collect::<Vec<_>>(),
     })
 }
 

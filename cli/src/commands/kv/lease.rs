@@ -116,17 +116,17 @@ async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<
     }
 }
 
-fn print_ttl(answer: &pb::LeaseTimeToLiveResponse, json: bool) -> Result<(), Failure> {
-    if answer.ttl < 0 {
-        return Err(Failure::NoSuchLease(answer.id));
+fn print_ttl(response: &pb::LeaseTimeToLiveResponse, json: bool) -> Result<(), Failure> {
+    if response.ttl < 0 {
+        return Err(Failure::NoSuchLease(response.id));
     }
-    let keys: Vec<_> = answer.keys.iter().map(|key| text(key)).collect();
+    let keys: Vec<_> = response.keys.iter().map(|key| text(key)).collect();
     if json {
-        let value = json!({ "id": hex(answer.id), "ttl_s": answer.ttl, "granted_ttl_s": answer.granted_ttl, "keys": keys });
+        let value = json!({ "id": hex(response.id), "ttl_s": response.ttl, "granted_ttl_s": response.granted_ttl, "keys": keys });
         return Ok(print_json(&value)?);
     }
     let mut out = io::stdout().lock();
-    writeln!(out, "{} of {} s remaining", answer.ttl, answer.granted_ttl)?;
+    writeln!(out, "{} of {} s remaining", response.ttl, response.granted_ttl)?;
     keys.iter().try_for_each(|key| Ok(writeln!(out, "{key}")?))
 }
 

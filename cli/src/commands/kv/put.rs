@@ -47,13 +47,13 @@ impl Args {
                 self.with_value(value.into())
             }
         };
-        let answer = client.put_with(request).await?;
+        let response = client.put_with(request).await?;
         if json {
-            return Ok(print_json(&put_json(&answer))?);
+            return Ok(print_json(&put_json(&response))?);
         }
         let mut out = io::stdout().lock();
-        writeln!(out, "OK, revision {}", revision(answer.header.as_ref()))?;
-        if let Some(prev) = answer.prev_kv {
+        writeln!(out, "OK, revision {}", revision(response.header.as_ref()))?;
+        if let Some(prev) = response.prev_kv {
             writeln!(out, "before: {}", text(&prev.value))?;
         }
         Ok(())

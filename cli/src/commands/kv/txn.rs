@@ -54,14 +54,14 @@ impl Args {
         } else {
             self.txn_of_options()
         };
-        let answer = client.txn(txn.map_err(Failure::Usage)?).await?;
+        let response = client.txn(txn.map_err(Failure::Usage)?).await?;
         if json {
-            return Ok(print_json(&txn_json(&answer))?);
+            return Ok(print_json(&txn_json(&response))?);
         }
         let mut out = io::stdout().lock();
-        let verdict = if answer.succeeded { "the conditions held" } else { "the conditions did not hold" };
-        writeln!(out, "{verdict}, revision {}", revision(answer.header.as_ref()))?;
-        Ok(print_answers(&mut out, &answer)?)
+        let verdict = if response.succeeded { "the conditions held" } else { "the conditions did not hold" };
+        writeln!(out, "{verdict}, revision {}", revision(response.header.as_ref()))?;
+        Ok(print_responses(&mut out, &response)?)
     }
 
     fn txn_of_options(&self) -> Result<Txn, String> {
@@ -79,8 +79,8 @@ impl Args {
     }
 }
 
-fn print_answers(out: &mut impl Write, answer: &pb::TxnResponse) -> io::Result<()> {
-    for part in answer.responses.iter().filter_map(|op| op.response.as_ref()) {
+fn print_responses(out: &mut impl Write, response: &pb::TxnResponse) -> io::Result<()> {
+    for part in response.responses.iter().filter_map(|op| op.response.as_ref()) {
         match part {
             Response::ResponsePut(_) => writeln!(out, "put: OK")?,
             Response::ResponseDeleteRange(deleted) => writeln!(out, "del: {} deleted", deleted.deleted)?,
@@ -90,13 +90,13 @@ fn print_answers(out: &mut impl Write, answer: &pb::TxnResponse) -> io::Result<(
                     writeln!(out, "{}\t{}", text(&kv.key), text(&kv.value))?;
                 }
             }
-            Response::ResponseTxn(nested) => print_answers(out, nested)?,
+            Response::ResponseTxn(nested) => print_responses(out, nested)?,
         }
     }
     Ok(())
 }
 
-fn txn_json(answer: &pb::TxnResponse) -> Value {
+fn txn_json(response: &pb::TxnResponse) -> Value {
     let part = |op: &pb::ResponseOp| match &op.response {
         Some(Response::ResponsePut(put)) => json!({ "put": put_json(put) }),
         Some(Response::ResponseRange(range)) => json!({ "get": range_json(range) }),
@@ -105,8 +105,8 @@ fn txn_json(answer: &pb::TxnResponse) -> Value {
         None => Value::Null,
     };
     json!({
-        "revision": revision(answer.header.as_ref()),
-        "succeeded": answer.succeeded,
-        "responses": answer.responses.iter().map(part).collect::<Vec<_>>(),
+        "revision": revision(response.header.as_ref()),
+        "succeeded": response.succeeded,
+        "responses": response.responses.iter().map(part).collect::<Vec<_>>(),
     })
 }

@@ -135,14 +135,14 @@ impl Campaign<'_> {
         if self.args.drawn.is_of_protocol() {
             return Vec::new();
         }
-        let mut never = self.summary.never_reached(&quorate_sim::MARKS);
+        let mut never = self.summary.never_reached(&quorate_sim::COVERAGE_POINTS);
         never.retain(|name| !quorate_sim::BEYOND.contains(name));
         never
     }
 
     /// Whether a required situation did not occur.
     fn lacks_marks(&self) -> bool {
-        let is_demanded = |name: &&str| match self.args.require_marks {
+        let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
             Some(Marks::Usual) => !quorate_sim::RARE.contains(name),
             Some(Marks::All) => true,

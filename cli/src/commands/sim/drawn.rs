@@ -2,7 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_command::failure::Failure;
-use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::protocols::Protocol;
 use quorate_sim::run::can_run;
 use quorate_sim::scenario::MAX_NODES;
@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 5] = ["new_members", "redis", "leaderless", "divided", "workload"];
+/// These options are about shards of the product that a single protocol does not have.
+const PRODUCT_ONLY: [&str; 5] = ["new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
 
@@ -37,9 +37,9 @@ pub(super) struct Drawn {
     /// Whether the cluster also has causal or eventual keyspaces [default: random]
     #[arg(long, value_name = "BOOL")]
     leaderless: Option<bool>,
-    /// Whether eventual keyspaces and linearizable Redis data are divided into parts [default: random]
+    /// Whether eventual keyspaces and linearizable Redis data are divided into shards [default: random]
     #[arg(long, value_name = "BOOL")]
-    divided: Option<bool>,
+    sharded: Option<bool>,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -54,7 +54,7 @@ pub(super) struct Drawn {
 
 impl Drawn {
     pub(super) fn scenario(&self, seed: u64) -> Result<Scenario, Failure> {
-        self.with_bug(draw(seed, &self.wishes()?))
+        self.with_bug(draw(seed, &self.options()?))
     }
 
     /// Whether a single protocol runs, which reaches few of the rare situations.
@@ -64,10 +64,10 @@ impl Drawn {
 
     /// The function that runs a seed, after checking the options.
     pub(super) fn job(&self) -> Result<impl Fn(u64) -> Outcome + Sync + use<>, Failure> {
-        let wishes = self.wishes()?;
-        let bug = self.with_bug(draw(0, &wishes))?.bug;
+        let options = self.options()?;
+        let bug = self.with_bug(draw(0, &options))?.bug;
         Ok(move |seed| {
-            let scenario = Scenario { bug: bug.clone(), ..draw(seed, &wishes) };
+            let scenario = Scenario { bug: bug.clone(), ..draw(seed, &options) };
             quorate_sim::run(&scenario, false)
         })
     }
@@ -91,7 +91,7 @@ impl Drawn {
         }
     }
 
-    fn wishes(&self) -> Result<Wishes, Failure> {
+    fn options(&self) -> Result<DrawOptions, Failure> {
         let faults = chosen(self.faults.as_deref(), &FaultClass::ALL, FaultClass::named, "fault")?;
         if let (Some(protocol), Some(_)) = (self.protocol, &self.faults)
             && let Some(fault) =
@@ -108,7 +108,7 @@ impl Drawn {
             return Err(Failure::BadInput(what));
         }
         let workloads = chosen(self.workload.as_deref(), &Workload::ALL, Workload::named, "workload")?;
-        let &Drawn { nodes, new_members, redis, leaderless, divided, protocol, liars, .. } = self;
+        let &Drawn { nodes, new_members, redis, leaderless, sharded, protocol, liars, .. } = self;
         let least = match protocol {
             None => 1,
             Some(Protocol::Pbft) => 4,
@@ -117,8 +117,9 @@ impl Drawn {
         if nodes.is_some_and(|nodes| nodes < least) {
             return Err(Failure::BadInput(format!("this protocol needs at least {least} nodes")));
         }
-        let wishes = Wishes { nodes, new_members, redis, leaderless, divided, ..Wishes::default() };
-        Ok(Wishes { faults, workloads, protocol, liars, ..wishes })
+        let options =
+            DrawOptions { nodes, new_members, redis, leaderless, sharded, ..DrawOptions::default() };
+        Ok(DrawOptions { faults, workloads, protocol, liars, ..options })
     }
 
     /// The arguments that run this seed again.
@@ -137,10 +138,10 @@ impl Drawn {
             again += &format!(" --new-members {new_members}");
         }
         let switches =
-            [("--redis", self.redis), ("--leaderless", self.leaderless), ("--divided", self.divided)];
-        for (flag, wished) in switches {
-            if let Some(wished) = wished {
-                again += &format!(" {flag} {wished}");
+            [("--redis", self.redis), ("--leaderless", self.leaderless), ("--sharded", self.sharded)];
+        for (flag, requested) in switches {
+            if let Some(requested) = requested {
+                again += &format!(" {flag} {requested}");
             }
         }
         for (flag, names) in [("--faults", &self.faults), ("--workload", &self.workload)] {

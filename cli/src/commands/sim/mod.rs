@@ -43,7 +43,7 @@ Exit codes:
   0  all guarantees held
   1  a guarantee was violated, or two runs of a seed differed
   2  no violation was found, but a history was not decided,
-     or --require-marks found that a situation did not occur
+     or --require-coverage found that a situation did not occur
   3  a file or an argument is invalid")]
 pub(crate) struct Args {
     /// Run a single seed, and show what happened
@@ -83,7 +83,7 @@ pub(crate) struct Args {
     trace: bool,
     /// Exit with code 2 if one of the known rare situations did not occur
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "usual")]
-    require_marks: Option<Marks>,
+    require_coverage: Option<Marks>,
     /// Compare the consensus protocols: messages, delays, failures
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "scenario", "html", "save", "trace", "protocol"])]
     compare: bool,

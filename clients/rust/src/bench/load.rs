@@ -27,12 +27,12 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
     let threads: Vec<_> = (0..options.threads).map(spawn).collect::<Result<_, _>>()?;
     let window = run.start();
     thread::sleep(window.counted_from.saturating_duration_since(Instant::now()));
-    let before = look(options);
+    let before = poll(options);
     let mut total = Tally::new();
     for thread in threads {
         total.merge(&thread.join().expect("load threads do not panic")?);
     }
-    let after = look(options);
+    let after = poll(options);
     let ended = match options.workload {
         // Its watchers continued until no more events arrived.
         Workload::Watch { .. } => window.gap.last(),
@@ -44,7 +44,7 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
 }
 
 /// The resource usage of the generator and the servers.
-fn look(options: &Options) -> std::io::Result<Vec<Use>> {
+fn poll(options: &Options) -> std::io::Result<Vec<Use>> {
     let measure = |process: Process| {
         let rss_bytes = process.memory().map_or(0, |memory| memory.resident_bytes);
         Ok(Use { cpu: process.cpu_time()?.total(), rss_bytes })
@@ -168,7 +168,7 @@ async fn call_in_turn(run: Arc<Run>, lane: Rc<Lane>, tally: Rc<RefCell<Tally>>, 
         let begun = now;
         let (kind, body) = run.maker.call(number, &mut rng);
         let outcome = call(&run, &lane, run.method(kind), body).await;
-        let outcome = outcome.and_then(|answer| request::judge(kind, answer));
+        let outcome = outcome.and_then(|response| request::judge(kind, response));
         now = Instant::now();
         settle(&run, &tally, begun, now, outcome);
         if outcome.is_err() {

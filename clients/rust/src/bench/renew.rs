@@ -97,12 +97,12 @@ async fn hold(run: &Run, lane: &Lane, leases: &mut Vec<i64>) -> Result<Stream, F
 
 async fn grant_one(run: &Run, lane: &Lane, ttl_s: i64) -> Result<i64, Failure> {
     let grant = wire::frame(&pb::LeaseGrantRequest { ttl: ttl_s, id: 0 });
-    let answer = call(run, lane, &run.methods.grant, grant).await?;
-    Ok(wire::decode::<pb::LeaseGrantResponse>(answer)?.id)
+    let response = call(run, lane, &run.methods.grant, grant).await?;
+    Ok(wire::decode::<pb::LeaseGrantResponse>(response)?.id)
 }
 
 async fn renew(stream: &mut Stream, id: i64) -> Result<(), Failure> {
     stream.send(&pb::LeaseKeepAliveRequest { id })?;
-    let answer: pb::LeaseKeepAliveResponse = stream.receive().await?;
-    if answer.ttl > 0 { Ok(()) } else { Err(Failure::Missing) }
+    let response: pb::LeaseKeepAliveResponse = stream.receive().await?;
+    if response.ttl > 0 { Ok(()) } else { Err(Failure::Missing) }
 }

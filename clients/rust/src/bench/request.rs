@@ -33,8 +33,8 @@ pub(super) enum Kind {
 impl Maker {
     pub(super) fn new(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed);
-        let words = (POOL_BYTES + options.value_bytes).div_ceil(size_of::<u64>());
-        let pool: Vec<u8> = (0..words).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        let args = (POOL_BYTES + options.value_bytes).div_ceil(size_of::<u64>());
+        let pool: Vec<u8> = (0..args).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
         Maker {
             prefix: options.prefix.clone(),
             keys: options.keys,
@@ -120,8 +120,8 @@ fn range(key: Bytes, serializable: bool) -> Bytes {
 }
 
 /// Checks whether the response is as expected.
-pub(super) fn judge(kind: Kind, answer: Bytes) -> Result<(), Failure> {
-    if kind == Kind::Range && wire::decode::<pb::RangeResponse>(answer)?.count == 0 {
+pub(super) fn judge(kind: Kind, response: Bytes) -> Result<(), Failure> {
+    if kind == Kind::Range && wire::decode::<pb::RangeResponse>(response)?.count == 0 {
         return Err(Failure::Missing);
     }
     Ok(())

@@ -63,14 +63,14 @@ async fn connect_once(target: &Target) -> io::Result<SendRequest<Bytes>> {
     let stream = TcpStream::connect(target.address).await?;
     stream.set_nodelay(true)?;
     match &target.secure {
-        None => converse(stream).await,
+        None => handshake(stream).await,
         Some((host, connector)) => {
-            converse(connector.connect(host, stream).await.map_err(io::Error::other)?).await
+            handshake(connector.connect(host, stream).await.map_err(io::Error::other)?).await
         }
     }
 }
 
-async fn converse<S>(stream: S) -> io::Result<SendRequest<Bytes>>
+async fn handshake<S>(stream: S) -> io::Result<SendRequest<Bytes>>
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
@@ -126,32 +126,32 @@ pub(super) async fn unary(
     let (response, mut stream) = sender.send_request(method.clone(), false)?;
     stream.send_data(body, true)?;
     let (head, mut body) = response.await?.into_parts();
-    let mut answer = Bytes::new();
+    let mut reply = Bytes::new();
     while let Some(chunk) = body.data().await {
         let chunk = chunk?;
         body.flow_control().release_capacity(chunk.len())?;
-        if answer.is_empty() {
-            answer = chunk;
+        if reply.is_empty() {
+            reply = chunk;
         } else {
-            let mut longer = BytesMut::from(answer);
+            let mut longer = BytesMut::from(reply);
             longer.extend_from_slice(&chunk);
-            answer = longer.freeze();
+            reply = longer.freeze();
         }
     }
     match body.trailers().await? {
         Some(trailers) => check_status(&trailers)?,
         None => check_status(&head.headers)?,
     }
-    Ok(answer)
+    Ok(reply)
 }
 
 /// Decodes the message in a response.
-pub(super) fn decode<M: Message + Default>(mut answer: Bytes) -> Result<M, Failure> {
-    if answer.len() < FRAME_HEADER_BYTES {
+pub(super) fn decode<M: Message + Default>(mut response: Bytes) -> Result<M, Failure> {
+    if response.len() < FRAME_HEADER_BYTES {
         return Err(Failure::Transport);
     }
-    answer.advance(FRAME_HEADER_BYTES);
-    M::decode(answer).map_err(|_| Failure::Transport)
+    response.advance(FRAME_HEADER_BYTES);
+    M::decode(response).map_err(|_| Failure::Transport)
 }
 
 /// A bidirectional stream.

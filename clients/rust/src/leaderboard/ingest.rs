@@ -126,8 +126,8 @@ impl Ingest {
         }
         let taken = self
             .until(|state| {
-                let has_room = state.gathered.len() < PLAYERS_MAX || state.gathered.contains_key(&player);
-                has_room.then(|| {
+                let has_capacity = state.gathered.len() < PLAYERS_MAX || state.gathered.contains_key(&player);
+                has_capacity.then(|| {
                     let merge = self.shared.merge;
                     state
                         .gathered

@@ -18,7 +18,7 @@ const FRAME_HEADER_BYTES: usize = 5;
 
 /// What becomes of one request.
 #[derive(Clone)]
-pub enum Answer {
+pub enum Behavior {
     /// An empty message.
     Ok,
     /// This error.
@@ -44,7 +44,7 @@ type SharedSeen = Arc<Mutex<Seen>>;
 /// What is still to be answered, and what was asked so far.
 #[derive(Default)]
 struct Seen {
-    script: VecDeque<Answer>,
+    script: VecDeque<Behavior>,
     requests: usize,
     logins: usize,
     tokens: Vec<String>,
@@ -53,7 +53,7 @@ struct Seen {
 }
 
 impl Fake {
-    pub async fn start(script: impl IntoIterator<Item = Answer>) -> Self {
+    pub async fn start(script: impl IntoIterator<Item = Behavior>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let state = SharedSeen::default();
@@ -69,8 +69,8 @@ impl Fake {
     }
 
     /// Adds an answer to the script.
-    pub fn then(&self, answer: Answer) {
-        lock(&self.state).script.push_back(answer);
+    pub fn then(&self, response: Behavior) {
+        lock(&self.state).script.push_back(response);
     }
 
     /// How many requests arrived, logins aside.
@@ -109,7 +109,7 @@ async fn serve(stream: TcpStream, state: SharedSeen) {
         tokio::select! {
             accepted = connection.accept() => {
                 let Some(Ok((request, respond))) = accepted else { return };
-                tokio::spawn(answer(request, respond, Arc::clone(&state), Arc::clone(&death)));
+                tokio::spawn(handle(request, respond, Arc::clone(&state), Arc::clone(&death)));
             }
             () = death.notified() => return,
         }
@@ -117,34 +117,34 @@ async fn serve(stream: TcpStream, state: SharedSeen) {
 }
 
 /// Plays the next answer of the script. A client that goes away early is no fault of the test.
-async fn answer(
+async fn handle(
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,
     state: SharedSeen,
     death: Arc<Notify>,
 ) {
-    let answer = next_answer(&request, &state);
+    let response = next_response(&request, &state);
     let body = request.into_body();
-    let _ = match answer {
+    let _ = match response {
         Script::Login(token) => unary(respond, &pb::AuthenticateResponse { token, ..Default::default() }),
-        Script::Play(Answer::Ok) => unary(respond, &pb::PutResponse::default()),
-        Script::Play(Answer::Fail(status)) => fail(respond, &status),
-        Script::Play(Answer::Never) => std::future::pending().await,
-        Script::Play(Answer::Die) => {
+        Script::Play(Behavior::Ok) => unary(respond, &pb::PutResponse::default()),
+        Script::Play(Behavior::Fail(status)) => fail(respond, &status),
+        Script::Play(Behavior::Never) => std::future::pending().await,
+        Script::Play(Behavior::Die) => {
             death.notify_one();
             Ok(())
         }
-        Script::Play(Answer::Watch(responses)) => watch(body, respond, responses, &state).await,
-        Script::Play(Answer::KeepAlive(ttls)) => keep_alive(body, respond, ttls).await,
+        Script::Play(Behavior::Watch(responses)) => watch(body, respond, responses, &state).await,
+        Script::Play(Behavior::KeepAlive(ttls)) => keep_alive(body, respond, ttls).await,
     };
 }
 
 enum Script {
     Login(String),
-    Play(Answer),
+    Play(Behavior),
 }
 
-fn next_answer(request: &Request<RecvStream>, state: &SharedSeen) -> Script {
+fn next_response(request: &Request<RecvStream>, state: &SharedSeen) -> Script {
     let mut seen = lock(state);
     if request.uri().path().ends_with("/Authenticate") {
         seen.logins += 1;
@@ -154,7 +154,7 @@ fn next_answer(request: &Request<RecvStream>, state: &SharedSeen) -> Script {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     seen.tokens.extend(header("token"));
     seen.keyspaces.extend(header("quorate-keyspace"));
-    Script::Play(seen.script.pop_front().unwrap_or(Answer::Never))
+    Script::Play(seen.script.pop_front().unwrap_or(Behavior::Never))
 }
 
 fn unary(respond: SendResponse<Bytes>, message: &impl Message) -> Result<(), h2::Error> {

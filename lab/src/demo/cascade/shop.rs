@@ -5,7 +5,7 @@
 use super::query::{DATABASE_CONNECTIONS, Queries};
 use super::server::Server;
 use super::traces::{Context, Span, Traces};
-use quorate_resilience::driver::{Caller, Options, Try, Unanswered};
+use quorate_resilience::driver::{Caller, NoResponse, Options, Try};
 use quorate_resilience::{BreakerPolicy, LimitPolicy, Outcome, Policy, RetryPolicy};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,18 +123,18 @@ impl Shop {
     ) -> Outcome {
         let service = &self.services[number];
         let options = Options { deadline, ..Options::default() };
-        let answer = service.caller.call(options, |attempt| {
+        let response = service.caller.call(options, |attempt| {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "GET");
             let (shop, context, deadline) = (self.clone(), span.context, self.passed_on(&attempt));
             let work = async move { shop.query(number, context, deadline).await };
             answered(span, service.server.clone().serve(deadline, work))
         });
-        self.outcome(answer.await)
+        self.outcome(response.await)
     }
 
     async fn query(self: &Arc<Self>, number: usize, context: Context, deadline: Option<Instant>) -> Outcome {
         let options = Options { deadline, ..Options::default() };
-        let answer = self.services[number].database.call(options, |attempt| {
+        let response = self.services[number].database.call(options, |attempt| {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "SELECT");
             let (shop, deadline) = (self.clone(), self.passed_on(&attempt));
             let work = async move {
@@ -143,7 +143,7 @@ impl Shop {
             };
             answered(span, self.database.clone().serve(deadline, work))
         });
-        self.outcome(answer.await)
+        self.outcome(response.await)
     }
 
     fn passed_on(&self, attempt: &Try) -> Option<Instant> {
@@ -151,8 +151,8 @@ impl Shop {
     }
 
     /// What a server reports to its own caller.
-    fn outcome(&self, answer: Result<Outcome, Unanswered>) -> Outcome {
-        match answer {
+    fn outcome(&self, response: Result<Outcome, NoResponse>) -> Outcome {
+        match response {
             Ok(Outcome::Succeeded) => Outcome::Succeeded,
             // The retries next to the failure did not help, so others would not either.
             _ if self.is_informed => Outcome::Rejected,

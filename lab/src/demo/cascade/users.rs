@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How long a user waits for a page.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What happened in a shop, by second.
 pub(super) struct Log {
@@ -63,7 +63,7 @@ async fn arrive(shop: Arc<Shop>, log: Arc<Log>, service: usize, phases: Phases) 
         log.change(second, |second| second.requests += 1);
         let (shop, log) = (shop.clone(), log.clone());
         users.spawn(async move {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded) {
                 log.change(second, |second| second.answered += 1);
             }

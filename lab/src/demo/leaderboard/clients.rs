@@ -25,7 +25,7 @@ const READ_PAUSE: Duration = Duration::from_millis(2);
 /// Longer than a node takes to respond, even without a leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Give up after this time without success.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum initial points of a player: the demo starts in the middle of a season.
 const POINTS_BEFORE_MAX: u64 = 1_000_000;
 /// Maximum points of one update.
@@ -75,7 +75,7 @@ impl<'a> Line<'a> {
                 },
                 Err(error) => (error.to_string(), None),
             };
-            if since.elapsed() > PATIENCE || self.game.is_stopped.load(Ordering::Relaxed) {
+            if since.elapsed() > TIMEOUT || self.game.is_stopped.load(Ordering::Relaxed) {
                 return Err(format!("no node serves clients: {why}"));
             }
             self.link = None;
@@ -103,7 +103,7 @@ impl<'a> Line<'a> {
         }
         let mut link = connect(node(self.next)).await?;
         if self.only_reads {
-            link.ask(&[b"READONLY"]).await?;
+            link.send_request(&[b"READONLY"]).await?;
         }
         Ok(link)
     }
@@ -129,7 +129,7 @@ pub(super) async fn connect(node: SocketAddr) -> io::Result<RedisLink> {
 
 /// Whether the node reports that it is the leader.
 pub(super) async fn is_leader(node: SocketAddr) -> io::Result<bool> {
-    let role = connect(node).await?.ask(&[b"ROLE"]).await?;
+    let role = connect(node).await?.send_request(&[b"ROLE"]).await?;
     Ok(matches!(role, Reply::Array(fields) if fields.first() == Some(&Reply::Bulk("master".into()))))
 }
 

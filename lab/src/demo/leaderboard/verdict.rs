@@ -14,11 +14,12 @@ const PAGE: usize = 10_000;
 /// What is wrong with the leaderboard, or why it cannot be read.
 pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), String> {
     let mut link = connect(node).await.map_err(|error| format!("{node}: {error}"))?;
-    link.ask(&[b"READONLY"]).await.map_err(|error| format!("{node}: {error}"))?;
+    link.send_request(&[b"READONLY"]).await.map_err(|error| format!("{node}: {error}"))?;
     let mut board = Vec::with_capacity(known.len());
     while board.len() < known.len() {
         let (from, to) = (board.len().to_string(), (board.len() + PAGE - 1).to_string());
-        let reply = link.ask(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]).await;
+        let reply =
+            link.send_request(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]).await;
         let page = entries(&reply.map_err(|error| format!("{node}: {error}"))?)?;
         if page.is_empty() {
             return Err(format!("{node} has {} of {} players", board.len(), known.len()));

@@ -130,7 +130,7 @@ async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
             (socket, _) = listener.next() => {
                 let state = state.clone();
                 connections.spawn(async move {
-                    let service = service_fn(|request| answer(&state, request));
+                    let service = service_fn(|request| respond(&state, request));
                     // The other side may close the connection at any time.
                     let _ = http1::Builder::new().writev(false).serve_connection(TokioIo::new(socket), service).await;
                 });
@@ -140,7 +140,7 @@ async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
     }
 }
 
-async fn answer(state: &ServiceState, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
+async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (order, operation) = (header("saga-id"), header("saga-operation"));
     let (status, body) = match &state.database {
@@ -227,10 +227,18 @@ mod tests {
     #[test]
     fn repeated_and_late_requests_change_nothing() {
         let mut books = Books::default();
-        let mut ask = |order: &str, operation: &str| books.on_request(Role::Inventory, order, operation).0;
-        assert_eq!([ask("o-1", "action"), ask("o-1", "action"), ask("o-1", "compensation")], [200, 200, 200]);
-        assert_eq!([ask("o-2", "compensation"), ask("o-2", "action")], [200, 410]);
-        assert_eq!(ask("o-3", "action"), 409);
+        let mut send_request =
+            |order: &str, operation: &str| books.on_request(Role::Inventory, order, operation).0;
+        assert_eq!(
+            [
+                send_request("o-1", "action"),
+                send_request("o-1", "action"),
+                send_request("o-1", "compensation")
+            ],
+            [200, 200, 200]
+        );
+        assert_eq!([send_request("o-2", "compensation"), send_request("o-2", "action")], [200, 410]);
+        assert_eq!(send_request("o-3", "action"), 409);
         assert_eq!((books.done["o-1"], books.undone["o-1"], books.done.len()), (1, 1, 1));
     }
 }

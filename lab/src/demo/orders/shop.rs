@@ -20,7 +20,7 @@ const SLOW: Duration = Duration::from_millis(400);
 /// How long a node may take to respond before the customer asks the next one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A customer gives up after this time. The demo fails then.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long orders may take to end after the last trouble.
 const END_TIMEOUT: Duration = Duration::from_secs(120);
 /// One of so many customers does not approve the payment.
@@ -248,7 +248,7 @@ async fn post(
             Ok((status, body)) => format!("HTTP status {status}: {body}"),
             Err(error) => error,
         };
-        if since.elapsed() > PATIENCE {
+        if since.elapsed() > ORDER_TIMEOUT {
             return Err(format!("no node accepts {path}: {why}"));
         }
         next += 1;

@@ -34,9 +34,9 @@ const CUT_OFF: usize = 2;
 const BEFORE_S: u64 = 5;
 const AFTER_S: u64 = 4;
 /// At least so long a client waits for a response,
-const MIN_PATIENCE: Duration = Duration::from_millis(500);
+const MIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// and at least for so many round trips.
-const PATIENCE_ROUND_TRIPS: u32 = 6;
+const TIMEOUT_ROUND_TRIPS: u32 = 6;
 /// Between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -111,8 +111,8 @@ impl Args {
     async fn play(&self, cluster: &Cluster) -> Result<Summary, Failure> {
         let reconnected = BEFORE_S + self.partition.as_secs();
         let schedule = Schedule { region: CUT_OFF, cut: BEFORE_S, reconnected, end: reconnected + AFTER_S };
-        let patience = MIN_PATIENCE.max(PATIENCE_ROUND_TRIPS * self.latency);
-        let scene = Arc::new(Scene::new(cluster.redis.clone(), patience, PAUSE));
+        let timeout = MIN_TIMEOUT.max(TIMEOUT_ROUND_TRIPS * self.latency);
+        let scene = Arc::new(Scene::new(cluster.redis.clone(), timeout, PAUSE));
         let mut clients = JoinSet::new();
         for keyspace in 0..KEYSPACES.len() {
             for region in 0..REGIONS.len() {

@@ -103,7 +103,7 @@ impl Summary {
                 keyspace.promise.map_or("every visit counts once", quorate_check::level::Level::name);
             text += &format!(
                 "  {:<9}{promise:<25}{:<10}{} requests\n",
-                keyspace.name, checked.answer, checked.operations
+                keyspace.name, checked.response, checked.operations
             );
         }
         let losses = KEYSPACES.iter().zip(&self.checked);
@@ -144,7 +144,7 @@ impl Summary {
                     "could_write": self.served(number, true),
                     "max_staleness_ms": ms(Some(self.partitioned(number).max_staleness())),
                     "requests": checked.operations,
-                    "answer": checked.answer.to_string(),
+                    "answer": checked.response.to_string(),
                     "loss": checked.loss,
                 })
             });

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// The memory of a response besides its own bytes.
-const ANSWER_OVERHEAD_LEN_BYTES: u64 = 1 << 10;
+const RESPONSE_OVERHEAD_LEN_BYTES: u64 = 1 << 10;
 /// The assumed size of a small read, until its length is known.
 pub(crate) const UNKNOWN_LEN_BYTES: usize = 1 << 20;
 /// Shorter messages of streams do not wait, so that clients that do not read cannot delay the leases of others.
@@ -57,7 +57,7 @@ pub(crate) struct Permit {
 }
 
 /// An encoded response or a request with its part of the budget.
-struct Answer {
+struct ChargedMessage {
     bytes: Bytes,
     _permit: Permit,
 }
@@ -154,8 +154,8 @@ impl Budget {
 impl Permit {
     /// Adjusts the permit to the size of the encoded response and attaches it. It is released with the last copy of the
     /// bytes, when the client's socket has them or the connection has ended.
-    pub(crate) fn hold(mut self, answer: Bytes, connection: &Arc<Connection>) -> Bytes {
-        let len_bytes = answer.len() as u64 + ANSWER_OVERHEAD_LEN_BYTES;
+    pub(crate) fn hold(mut self, response: Bytes, connection: &Arc<Connection>) -> Bytes {
+        let len_bytes = response.len() as u64 + RESPONSE_OVERHEAD_LEN_BYTES;
         let (client, before) = (self.client, std::mem::replace(&mut self.len_bytes, len_bytes));
         let budget = self.budget.clone();
         budget.admit_waiting(|state| {
@@ -163,13 +163,13 @@ impl Permit {
             state.give_back(client, before);
             self.unread = Some(state.sent(client.origin, len_bytes, connection));
         });
-        Bytes::from_owner(Answer { bytes: answer, _permit: self })
+        Bytes::from_owner(ChargedMessage { bytes: response, _permit: self })
     }
 
     /// Attaches the permit to a received request.
     pub(crate) fn keep(mut self, request: Bytes) -> Bytes {
         self.received();
-        Bytes::from_owner(Answer { bytes: request, _permit: self })
+        Bytes::from_owner(ChargedMessage { bytes: request, _permit: self })
     }
 
     pub(crate) fn len_bytes(&self) -> u64 {
@@ -183,7 +183,7 @@ impl Permit {
     }
 }
 
-impl AsRef<[u8]> for Answer {
+impl AsRef<[u8]> for ChargedMessage {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -202,8 +202,8 @@ impl Outbox {
     }
 
     /// See [`Permit::hold`].
-    pub(crate) fn hold(&self, permit: Permit, answer: Bytes) -> Bytes {
-        permit.hold(answer, &self.connection)
+    pub(crate) fn hold(&self, permit: Permit, response: Bytes) -> Bytes {
+        permit.hold(response, &self.connection)
     }
 }
 

@@ -81,7 +81,7 @@ impl Unread {
     /// long as all of them.
     fn due(&self) -> Instant {
         let ahead =
-            self.connection.answers.sent_len_bytes.load(Ordering::Relaxed) - self.read_before_len_bytes;
+            self.connection.responses.sent_len_bytes.load(Ordering::Relaxed) - self.read_before_len_bytes;
         self.sent_at + READ_TIMEOUT + READ_TIMEOUT_PER_MIB.saturating_mul((ahead >> 20) as u32)
     }
 }
@@ -246,8 +246,8 @@ impl BudgetState {
     pub(super) fn sent(&mut self, origin: Origin, len_bytes: u64, connection: &Arc<Connection>) -> u64 {
         let number = self.next_unread;
         self.next_unread += 1;
-        connection.answers.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
-        let read_before_len_bytes = connection.answers.read_len_bytes.load(Ordering::Relaxed);
+        connection.responses.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
+        let read_before_len_bytes = connection.responses.read_len_bytes.load(Ordering::Relaxed);
         let (sent_at, connection) = (Instant::now(), connection.clone());
         let unread = Unread { origin, len_bytes, sent_at, read_before_len_bytes, connection };
         self.unread.insert(number, unread);
@@ -256,8 +256,8 @@ impl BudgetState {
 
     /// The client has read this response, or its connection has ended.
     pub(super) fn passed(&mut self, number: Option<u64>, len_bytes: u64) {
-        if let Some(answer) = number.and_then(|number| self.unread.remove(&number)) {
-            answer.connection.answers.read_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
+        if let Some(response) = number.and_then(|number| self.unread.remove(&number)) {
+            response.connection.responses.read_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
         }
     }
 

@@ -92,9 +92,9 @@ async fn an_answer_keeps_its_room_until_its_last_byte_is_gone() {
     let connection = Arc::new(Connection::none());
     // The response was expected to be small.
     let permit = granted(&mut take(&budget, GREEDY, 1)).expect("there is room");
-    let answer = permit.hold(Bytes::from(vec![7; 20_000]), &connection);
-    let rest = answer.slice(19_999..);
-    drop(answer);
+    let response = permit.hold(Bytes::from(vec![7; 20_000]), &connection);
+    let rest = response.slice(19_999..);
+    drop(response);
     let mut waiting = take(&budget, SMALL, 1);
     assert!(granted(&mut waiting).is_none(), "a part of the answer is still in memory");
     assert_eq!(*rest, [7]);
@@ -113,11 +113,11 @@ async fn answers_side_by_side_may_take_as_long_as_all_of_them() {
     let budget = Budget::new(64 << 20);
     let connection = Arc::new(Connection::none());
     let send = || budget.charge(GREEDY, 1).hold(Bytes::from(vec![7; 1 << 20]), &connection);
-    let mut answers: Vec<Bytes> = (0..10).map(|_| send()).collect();
+    let mut responses: Vec<Bytes> = (0..10).map(|_| send()).collect();
     let sent_at = Instant::now();
     budget.close_stalled(sent_at + 2 * READ_TIMEOUT);
     assert!(!connection.stalled().is_raised(), "a MiB a second is enough");
-    answers.truncate(1);
+    responses.truncate(1);
     budget.close_stalled(sent_at + 4 * READ_TIMEOUT);
     assert!(connection.stalled().is_raised(), "one was never read");
 }

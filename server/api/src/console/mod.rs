@@ -3,11 +3,11 @@
 //! The pages are in the crate's folder `console`, and are part of the binary. They need no build step and load nothing
 //! from other hosts. All sentences come from here, so that they are tested.
 
-mod facts;
+mod info;
+mod messages;
 mod overview;
 mod pages;
 mod timeline;
-mod words;
 
 pub use overview::Overview;
 pub use pages::{Page, page};

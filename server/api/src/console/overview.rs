@@ -1,8 +1,8 @@
 //! The overview of a cluster: what is wrong, what clients got, and what each level means at the moment.
 
-use super::facts::{Facts, KeyspaceFacts};
+use super::info::{Info, KeyspaceInfo};
+use super::messages::{Heading, Now, heading, now};
 use super::timeline::{self, Lane, Role, Served};
-use super::words::{Heading, Now, heading, now};
 use quorate_driver::{Handle, KeyspaceSample};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -46,7 +46,7 @@ struct KeyspaceRow {
     name: String,
     level: &'static str,
     now: Now,
-    /// Requests per second in equal parts of the timeline, oldest first.
+    /// Requests per second in equal shards of the timeline, oldest first.
     rates: Vec<u64>,
     rate: u64,
     median_us: u64,
@@ -82,56 +82,56 @@ impl Overview {
     /// The overview of the last ten minutes. The samples of other nodes arrive a few seconds after the first call.
     #[must_use]
     pub fn of(node: &Handle) -> Overview {
-        Overview::from(&Facts::of(node, WINDOW_S))
+        Overview::from(&Info::of(node, WINDOW_S))
     }
 }
 
-impl From<&Facts> for Overview {
-    fn from(facts: &Facts) -> Overview {
-        let oldest = facts.history.values().filter_map(|samples| samples.first());
-        let first_s = oldest.map(|sample| sample.unix_s).min().unwrap_or(facts.now_s);
+impl From<&Info> for Overview {
+    fn from(info: &Info) -> Overview {
+        let oldest = info.history.values().filter_map(|samples| samples.first());
+        let first_s = oldest.map(|sample| sample.unix_s).min().unwrap_or(info.now_s);
         let timeline = Timeline {
-            from: first_s.clamp(facts.now_s.saturating_sub(WINDOW_S), facts.now_s.saturating_sub(SHORTEST_S)),
-            to: facts.now_s,
-            nodes: timeline::nodes(facts),
-            keyspaces: timeline::keyspaces(facts),
+            from: first_s.clamp(info.now_s.saturating_sub(WINDOW_S), info.now_s.saturating_sub(SHORTEST_S)),
+            to: info.now_s,
+            nodes: timeline::nodes(info),
+            keyspaces: timeline::keyspaces(info),
         };
-        let keyspaces: Vec<KeyspaceRow> = facts.keyspaces.iter().map(|of| keyspace_row(facts, of)).collect();
+        let keyspaces: Vec<KeyspaceRow> = info.keyspaces.iter().map(|of| keyspace_row(info, of)).collect();
         let states: Vec<(&str, &Now)> = keyspaces.iter().map(|row| (&*row.name, &row.now)).collect();
         Overview {
-            node: facts.name(facts.me).to_owned(),
-            at: facts.now_s,
-            heading: heading(facts, &states),
+            node: info.name(info.me).to_owned(),
+            at: info.now_s,
+            heading: heading(info, &states),
             events: events(&timeline),
-            nodes: node_rows(facts),
+            nodes: node_rows(info),
             timeline,
             keyspaces,
         }
     }
 }
 
-fn keyspace_row(facts: &Facts, of: &KeyspaceFacts) -> KeyspaceRow {
-    let (start_s, step_s) = (facts.now_s.saturating_sub(WINDOW_S) + 1, WINDOW_S / POINTS);
+fn keyspace_row(info: &Info, of: &KeyspaceInfo) -> KeyspaceRow {
+    let (start_s, step_s) = (info.now_s.saturating_sub(WINDOW_S) + 1, WINDOW_S / POINTS);
     let mut rates = vec![0; POINTS as usize];
     let (mut recent, mut median, mut p99) = (0, Duration::ZERO, Duration::ZERO);
-    for (second, sample) in timeline::samples(facts, &of.name) {
+    for (second, sample) in timeline::samples(info, &of.name) {
         let requests = sample.answered + sample.refused;
         if let Some(point) = second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
         {
             *point += requests;
         }
         // The newest samples of other nodes may not be here yet.
-        if second + RECENT_S >= facts.now_s && second < facts.now_s {
+        if second + RECENT_S >= info.now_s && second < info.now_s {
             recent += requests;
             (median, p99) = (median.max(sample.median), p99.max(sample.p99));
         }
     }
     rates.iter_mut().for_each(|requests| *requests /= step_s);
-    let largest = |field: fn(&KeyspaceSample) -> u64| facts.newest_of(&of.name).map(field).max().unwrap_or(0);
+    let largest = |field: fn(&KeyspaceSample) -> u64| info.newest_of(&of.name).map(field).max().unwrap_or(0);
     KeyspaceRow {
         name: of.name.clone(),
         level: of.level.name(),
-        now: now(facts, of),
+        now: now(info, of),
         rates,
         rate: recent / RECENT_S,
         median_us: median.as_micros() as u64,
@@ -141,10 +141,10 @@ fn keyspace_row(facts: &Facts, of: &KeyspaceFacts) -> KeyspaceRow {
     }
 }
 
-fn node_rows(facts: &Facts) -> Vec<NodeRow> {
-    let own = facts.newest(facts.me);
-    let row = |member: &super::facts::MemberFacts| {
-        let sample = facts.newest(member.id);
+fn node_rows(info: &Info) -> Vec<NodeRow> {
+    let own = info.newest(info.me);
+    let row = |member: &super::info::MemberInfo| {
+        let sample = info.newest(member.id);
         let round_trips = own.into_iter().flat_map(|own| &own.round_trips);
         let round_trip =
             round_trips.filter(|(id, _)| *id == member.id && member.silence.is_none()).map(|(_, time)| time);
@@ -152,7 +152,7 @@ fn node_rows(facts: &Facts) -> Vec<NodeRow> {
             let lacks = |keyspace: &KeyspaceSample| {
                 let name = str::from_utf8(&keyspace.name).unwrap_or_default();
                 // Samples of the same second: the newest ones of some nodes arrive later.
-                let others = timeline::samples(facts, name).filter(|(second, _)| *second == sample.unix_s);
+                let others = timeline::samples(info, name).filter(|(second, _)| *second == sample.unix_s);
                 let most = others.map(|(_, other)| other.applied).max().unwrap_or(0);
                 most.saturating_sub(keyspace.applied)
             };
@@ -173,7 +173,7 @@ fn node_rows(facts: &Facts) -> Vec<NodeRow> {
             clock_ahead_ms: member.clock_ahead_ms,
         }
     };
-    facts.members.iter().map(row).collect()
+    info.members.iter().map(row).collect()
 }
 
 /// What changed in the timeline, newest first.
@@ -191,7 +191,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
                         leads.iter().filter(|name| !led.contains(name)).map(String::as_str).collect();
                     match new[..] {
                         [] => continue,
-                        _ => format!("{} leads {}", lane.name, super::words::list(&new)),
+                        _ => format!("{} leads {}", lane.name, super::messages::list(&new)),
                     }
                 }
                 (Role::Follower, Some(Role::Down)) => format!("{} responds again", lane.name),
@@ -219,7 +219,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
 #[cfg(test)]
 mod tests {
     use super::{Event, Overview};
-    use crate::console::facts::tests::{facts, keyspace, sample};
+    use crate::console::info::tests::{info, keyspace, sample};
     use quorate_driver::KeyspaceSample;
     use std::time::Duration;
 
@@ -228,7 +228,7 @@ mod tests {
         let leads = KeyspaceSample { leads: 1, ..keyspace("orders") };
         let fails = KeyspaceSample { refused: 4, ..keyspace("orders") };
         let follows = || [keyspace("orders")];
-        let facts = facts(&[
+        let info = info(&[
             (
                 1,
                 vec![
@@ -240,7 +240,7 @@ mod tests {
             ),
             (2, vec![sample(1, [leads]), sample(4, follows())]),
         ]);
-        let overview = Overview::from(&facts);
+        let overview = Overview::from(&info);
         let expect = [(3, "n1 leads orders"), (2, "orders refused requests for up to a second")];
         assert_eq!(overview.events, expect.map(|(at, text)| Event { at, text: text.to_owned() }));
         assert_eq!(overview.nodes[0].leads, ["orders"]);
@@ -255,7 +255,7 @@ mod tests {
         };
         let of_node =
             |rate| (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect();
-        let overview = Overview::from(&facts(&[(1, of_node(10)), (2, of_node(20))]));
+        let overview = Overview::from(&info(&[(1, of_node(10)), (2, of_node(20))]));
         let row = &overview.keyspaces[0];
         assert_eq!((row.rate, row.p99_us, row.rates[59], row.rates[0]), (30, 10_000, 30, 0));
         assert_eq!(overview.nodes.iter().map(|node| node.behind).collect::<Vec<_>>(), [Some(100), Some(0)]);

@@ -1,6 +1,6 @@
 //! The lanes of the timeline: what each node did, and what clients got from each keyspace.
 
-use super::facts::Facts;
+use super::info::Info;
 use quorate_driver::{Availability, KeyspaceSample, Sample};
 use quorate_types::NodeId;
 use serde::Serialize;
@@ -69,21 +69,21 @@ fn spans<K: PartialEq>(seconds: impl IntoIterator<Item = (u64, K)>) -> Vec<Span<
     spans
 }
 
-pub(crate) fn nodes(facts: &Facts) -> Vec<Lane<Role>> {
+pub(crate) fn nodes(info: &Info) -> Vec<Lane<Role>> {
     let mut silent: BTreeMap<NodeId, BTreeMap<u64, Role>> = BTreeMap::new();
-    for sample in facts.history.values().flatten() {
+    for sample in info.history.values().flatten() {
         for id in &sample.silent {
             silent.entry(*id).or_default().insert(sample.unix_s, Role::Down);
         }
     }
-    let lane = |member: &super::facts::MemberFacts| {
+    let lane = |member: &super::info::MemberInfo| {
         // What the node itself has recorded is more exact than what others believed.
         let mut seconds = silent.remove(&member.id).unwrap_or_default();
-        let own = facts.history.get(&member.id).into_iter().flatten();
+        let own = info.history.get(&member.id).into_iter().flatten();
         seconds.extend(own.map(|sample| (sample.unix_s, role(sample))));
         Lane { name: member.name.clone(), spans: spans(seconds) }
     };
-    facts.members.iter().map(lane).collect()
+    info.members.iter().map(lane).collect()
 }
 
 fn role(sample: &Sample) -> Role {
@@ -93,24 +93,21 @@ fn role(sample: &Sample) -> Role {
     if leads.is_empty() { Role::Follower } else { Role::Leader { leads } }
 }
 
-pub(crate) fn keyspaces(facts: &Facts) -> Vec<Lane<Served>> {
+pub(crate) fn keyspaces(info: &Info) -> Vec<Lane<Served>> {
     let lane = |name: &String| {
         let mut seconds: BTreeMap<u64, Vec<&KeyspaceSample>> = BTreeMap::new();
-        for (second, sample) in samples(facts, name) {
+        for (second, sample) in samples(info, name) {
             seconds.entry(second).or_default().push(sample);
         }
         let served = seconds.into_iter().map(|(second, samples)| (second, served(&samples)));
         Lane { name: name.clone(), spans: spans(served) }
     };
-    facts.keyspaces.iter().map(|keyspace| lane(&keyspace.name)).collect()
+    info.keyspaces.iter().map(|keyspace| lane(&keyspace.name)).collect()
 }
 
 /// All samples of a keyspace, of one node after the other.
-pub(crate) fn samples<'a>(
-    facts: &'a Facts,
-    name: &'a str,
-) -> impl Iterator<Item = (u64, &'a KeyspaceSample)> {
-    facts.history.values().flatten().filter_map(move |sample| {
+pub(crate) fn samples<'a>(info: &'a Info, name: &'a str) -> impl Iterator<Item = (u64, &'a KeyspaceSample)> {
+    info.history.values().flatten().filter_map(move |sample| {
         let found = sample.keyspaces.iter().find(|keyspace| keyspace.name == name.as_bytes())?;
         Some((sample.unix_s, found))
     })
@@ -131,7 +128,7 @@ fn served(samples: &[&KeyspaceSample]) -> Served {
 #[cfg(test)]
 mod tests {
     use super::{Role, Served, Span, keyspaces, nodes, spans};
-    use crate::console::facts::tests::{facts, keyspace, sample};
+    use crate::console::info::tests::{info, keyspace, sample};
     use quorate_driver::{Availability, KeyspaceSample};
     use quorate_types::NodeId;
 
@@ -145,10 +142,10 @@ mod tests {
     #[test]
     fn a_node_without_samples_is_down_if_others_say_so() {
         let leads = KeyspaceSample { leads: 1, ..keyspace("orders") };
-        let mut facts =
-            facts(&[(1, vec![sample(1, [leads.clone()]), sample(2, [leads])]), (2, vec![sample(1, [])])]);
-        facts.history.get_mut(&NodeId(1)).expect("it has samples")[1].silent = vec![NodeId(2)];
-        let lanes = nodes(&facts);
+        let mut info =
+            info(&[(1, vec![sample(1, [leads.clone()]), sample(2, [leads])]), (2, vec![sample(1, [])])]);
+        info.history.get_mut(&NodeId(1)).expect("it has samples")[1].silent = vec![NodeId(2)];
+        let lanes = nodes(&info);
         assert_eq!(lanes[0].spans.len(), 1);
         assert_eq!(lanes[0].spans[0].kind, Role::Leader { leads: vec!["orders".to_owned()] });
         let expect = [(1, 2, Role::Follower), (2, 3, Role::Down)];
@@ -159,8 +156,8 @@ mod tests {
     fn the_worst_response_of_any_node_counts() {
         let check = |samples: [KeyspaceSample; 2], expect: Served| {
             let [one, other] = samples;
-            let facts = facts(&[(1, vec![sample(1, [one])]), (2, vec![sample(1, [other])])]);
-            assert_eq!(keyspaces(&facts)[0].spans[0].kind, expect);
+            let info = info(&[(1, vec![sample(1, [one])]), (2, vec![sample(1, [other])])]);
+            assert_eq!(keyspaces(&info)[0].spans[0].kind, expect);
         };
         let idle = keyspace("orders");
         let answered = KeyspaceSample { answered: 5, ..idle.clone() };

@@ -44,8 +44,8 @@ async fn rules_with_secret(call: &Rpc) -> Result<Arc<View>, Status> {
         return Ok(view);
     }
     let enable = Envelope::by_node(Command::Auth(AuthCommand::Enable { secret: draw_secret()? }));
-    let answer = call.served.keyspace.execute(enable, call.options).await;
-    answer.map_err(|failure| call.failed(failure))?.outcome.map_err(error::refusal)?;
+    let response = call.served.keyspace.execute(enable, call.options).await;
+    response.map_err(|failure| call.failed(failure))?.outcome.map_err(error::refusal)?;
     rules(call).await
 }
 

@@ -201,7 +201,7 @@ async fn wait_for_bootstrap(call: &Rpc) {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
         }
     };
-    let _ = tokio::time::timeout(patience(call, SETTLE_TIMEOUT), written).await;
+    let _ = tokio::time::timeout(timeout(call, SETTLE_TIMEOUT), written).await;
 }
 
 /// Waits until the group's configuration is as `wanted`, as far as this node knows. It gives up after a while, because
@@ -209,12 +209,12 @@ async fn wait_for_bootstrap(call: &Rpc) {
 async fn settle(call: &Rpc, wanted: impl Fn(&Configuration) -> bool) {
     let mut status = call.served.keyspace.status();
     let settled = status.wait_for(|status| wanted(&status.members));
-    let _ = tokio::time::timeout(patience(call, SETTLE_TIMEOUT), settled).await;
+    let _ = tokio::time::timeout(timeout(call, SETTLE_TIMEOUT), settled).await;
 }
 
 /// How long the call may wait for something that its success does not need: at most this long, and so that the client
 /// still gets the response.
-fn patience(call: &Rpc, max: Duration) -> Duration {
+fn timeout(call: &Rpc, max: Duration) -> Duration {
     let left = call.deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
     left.map_or(max, |left| max.min(left / 2))
 }
@@ -227,7 +227,7 @@ async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&Members) -> bool) {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
         }
     };
-    let _ = tokio::time::timeout(patience(call, REPLICAS_TIMEOUT), settled).await;
+    let _ = tokio::time::timeout(timeout(call, REPLICAS_TIMEOUT), settled).await;
 }
 
 /// Returns the URLs, if each one is `http://host:port` or `https://host:port`.

@@ -5,7 +5,7 @@ use crate::budget::Permit;
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::large::{RangeReading, Reading, SMALL, Unanswered};
+use crate::large_requests::{RangeReading, ReadFailure, Reading, SMALL};
 use quorate_kv::{Command, Cost, Need, Operation, Outcome, ReadError, Refusal, TxnRequest, View};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -61,7 +61,7 @@ pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply,
     let (call, (revision, index)) = (Arc::new(call), (view.revision(), view.applied().0));
     let own = call.clone();
     let convert = move |response| own.reply(&convert::range_response(own.header(revision), response), index);
-    call.answer(RangeReading { view, request, convert }).await
+    call.respond(RangeReading { view, request, convert }).await
 }
 
 pub(super) async fn txn(call: Rpc, request: pb::TxnRequest) -> Result<Reply, Status> {
@@ -89,7 +89,7 @@ async fn read_txn(call: Rpc, request: TxnRequest, serializable: bool) -> Result<
     let view = call.view(serializable).await?;
     call.permit(&view, &quorate_kv::txn_needs(&request))?;
     let call = Arc::new(call);
-    call.answer(TxnReading { call: call.clone(), view, request }).await
+    call.respond(TxnReading { call: call.clone(), view, request }).await
 }
 
 struct TxnReading {
@@ -105,7 +105,7 @@ impl Reading for TxnReading {
         self.view.cost(&Command::Txn(self.request.clone()), limit)
     }
 
-    fn run(&self, reserved: Cost) -> Result<Reply, Unanswered> {
+    fn run(&self, reserved: Cost) -> Result<Reply, ReadFailure> {
         let TxnReading { call, view, request } = self;
         let response = convert::txn_response(call.header(view.revision()), view.read_txn(request, reserved)?);
         Ok(call.reply(&response, view.applied().0)?)

@@ -4,7 +4,7 @@ use super::convert::lease_id;
 use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
-use crate::large::{Reading, SizedReading, Unanswered};
+use crate::large_requests::{ReadFailure, Reading, SizedReading};
 use bytes::BytesMut;
 use quorate_kv::{Command, Cost, Need, Outcome, ReadError, Refusal, View};
 use quorate_proto::etcdserverpb::{self as pb, ResponseHeader};
@@ -64,7 +64,7 @@ pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result
 pub(super) async fn time_to_live(call: Rpc, request: pb::LeaseTimeToLiveRequest) -> Result<Reply, Status> {
     let view = call.view(false).await?;
     let call = Arc::new(call);
-    call.answer(LeaseReading { call: call.clone(), view, request }).await
+    call.respond(LeaseReading { call: call.clone(), view, request }).await
 }
 
 struct LeaseReading {
@@ -84,7 +84,7 @@ impl Reading for LeaseReading {
         }
     }
 
-    fn run(&self, reserved: Cost) -> Result<Reply, Unanswered> {
+    fn run(&self, reserved: Cost) -> Result<Reply, ReadFailure> {
         let LeaseReading { call, view, request } = self;
         // First, because the check of the permissions reads all keys, too.
         self.measure(reserved)?;
@@ -120,7 +120,7 @@ pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply
             view.applied().0,
         )
     };
-    call.answer(SizedReading { len_bytes, read }).await
+    call.respond(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn keep_alive(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {

@@ -21,15 +21,15 @@ mod snapshot;
 mod users;
 mod watch;
 
-use crate::answer::{Answering, streaming, unary};
 use crate::counters::Method;
 use crate::grpc::Incoming;
+use crate::response::{PendingResponse, streaming, unary};
 use crate::server::Server;
 use http::Request;
 use std::sync::Arc;
 
 /// Handles a call of `method`. Each arm has a separate future, only as large as that method needs.
-pub(crate) fn dispatch(server: Arc<Server>, method: Method, request: Request<Incoming>) -> Answering {
+pub(crate) fn dispatch(server: Arc<Server>, method: Method, request: Request<Incoming>) -> PendingResponse {
     match method {
         Method::Put => unary(server, method, request, kv::put),
         Method::Range => unary(server, method, request, kv::range),

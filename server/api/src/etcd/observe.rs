@@ -46,12 +46,13 @@ impl Observer {
             match first {
                 Some(KeyValue { key, .. }) => {
                     // The value is read when there is memory for it.
-                    let room = self.responses.room(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
+                    let capacity =
+                        self.responses.capacity(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
                     let request =
                         RangeRequest { range: KeyRange::one(key.clone()), ..RangeRequest::default() };
                     let leader = view.range(&request).map_err(|failed| error::read(&failed))?.kvs.pop();
                     let leader = leader.expect("the view has this key");
-                    self.send_leader(room, view.revision(), leader).await?;
+                    self.send_leader(capacity, view.revision(), leader).await?;
                     self.follow(key, next).await?;
                 }
                 None => self.wait_for_one(next).await?,
@@ -73,8 +74,8 @@ impl Observer {
                 if event.kind == EventKind::Delete {
                     return Ok(());
                 }
-                let room = self.responses.room(event.kv.key.len() + event.kv.value.len()).await;
-                self.send_leader(room.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
+                let capacity = self.responses.capacity(event.kv.key.len() + event.kv.value.len()).await;
+                self.send_leader(capacity.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
                     .await?;
             }
             stream.sender.consumed(message.len_bytes());
@@ -118,12 +119,17 @@ impl Observer {
         }
     }
 
-    async fn send_leader(&self, room: Permit, revision: Revision, leader: KeyValue) -> Result<(), Status> {
+    async fn send_leader(
+        &self,
+        capacity: Permit,
+        revision: Revision,
+        leader: KeyValue,
+    ) -> Result<(), Status> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         let frame = encode(&response)?;
         drop(response);
-        self.responses.send_in(room, frame).await.map_err(|_| canceled())
+        self.responses.send_in(capacity, frame).await.map_err(|_| canceled())
     }
 }
 

@@ -16,7 +16,7 @@ use crate::budget::Permit;
 use crate::call::{Done, Rpc};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
-use crate::large::{RangeReading, SMALL};
+use crate::large_requests::{RangeReading, SMALL};
 use quorate_driver::{RequestOptions, WatchStream};
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{
@@ -94,7 +94,7 @@ impl From<Status> for End {
 }
 
 /// Creates the response when it is the client's turn.
-type Answer = fn(&Rpc, &QueuedKey, Seen) -> Result<Reply, Status>;
+type Respond = fn(&Rpc, &QueuedKey, Seen) -> Result<Reply, Status>;
 
 /// All keys of the queue `name`.
 pub(super) fn range(name: &[u8]) -> KeyRange {
@@ -197,14 +197,14 @@ pub(super) fn uncoded(status: Status) -> Status {
 
 /// Waits in the queue until it is the client's turn. This runs in a separate task, which notices when the client
 /// disconnects.
-pub(super) async fn enter(call: Rpc, contender: Candidate, answer: Answer) -> Result<Reply, Status> {
+pub(super) async fn enter(call: Rpc, contender: Candidate, respond: Respond) -> Result<Reply, Status> {
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
     let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     let (client, answered) = oneshot::channel();
     tokio::spawn(async move {
         let _permit = permit;
-        stand(call, contender, answer, client).await;
+        stand(call, contender, respond, client).await;
     });
     answered.await.unwrap_or_else(|_| Err(error::stopped()))
 }
@@ -212,7 +212,7 @@ pub(super) async fn enter(call: Rpc, contender: Candidate, answer: Answer) -> Re
 async fn stand(
     mut call: Rpc,
     contender: Candidate,
-    answer: Answer,
+    respond: Respond,
     mut client: oneshot::Sender<Result<Reply, Status>>,
 ) {
     let lost = contender.lost;
@@ -229,7 +229,7 @@ async fn stand(
         None => Turn::new(&call, &place).wait(&mut client).await,
     };
     let reply = match end {
-        Ok(seen) => answer(&call, &place, seen),
+        Ok(seen) => respond(&call, &place, seen),
         Err(End::Lost) => {
             if place.has_own_lease {
                 place.give_back(&mut call).await;

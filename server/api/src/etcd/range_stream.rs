@@ -5,7 +5,7 @@ use crate::budget::UNKNOWN_LEN_BYTES;
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
-use crate::large::SMALL_ROWS;
+use crate::large_requests::SMALL_ROWS;
 use prost::Message;
 use quorate_kv::{Cost, Need, RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, View};
 use quorate_proto::etcdserverpb as pb;
@@ -68,15 +68,15 @@ impl Paging {
         loop {
             // A chunk is about as long as the largest request. Its length is known after the read.
             let len_bytes = self.call.server.options.max_request_len_bytes.min(UNKNOWN_LEN_BYTES);
-            let Ok(room) = responses.room(len_bytes).await else { return Ok(()) };
+            let Ok(capacity) = responses.capacity(len_bytes).await else { return Ok(()) };
             let reading = tokio::task::spawn_blocking(move || {
-                let piece = self.next();
-                (self, piece)
+                let chunk = self.next();
+                (self, chunk)
             });
-            let piece;
-            (self, piece) = reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
-            let (frame, is_last) = piece?;
-            if responses.send_in(room, frame).await.is_err() || is_last {
+            let chunk;
+            (self, chunk) = reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
+            let (frame, is_last) = chunk?;
+            if responses.send_in(capacity, frame).await.is_err() || is_last {
                 return Ok(());
             }
         }
@@ -84,17 +84,17 @@ impl Paging {
 
     /// The next chunk, and whether it is the last one.
     fn next(&mut self) -> Result<(Bytes, bool), Status> {
-        let mut piece = self.read().map_err(|refused| error::read(&refused))?;
-        let count = *self.count.get_or_insert(piece.count);
-        self.left -= (piece.kvs.len() as u64).min(self.left);
-        let is_last = !piece.more || self.left == 0 || self.request.range.is_one_key();
-        if let Some(last) = piece.kvs.last().filter(|_| !is_last) {
+        let mut chunk = self.read().map_err(|refused| error::read(&refused))?;
+        let count = *self.count.get_or_insert(chunk.count);
+        self.left -= (chunk.kvs.len() as u64).min(self.left);
+        let is_last = !chunk.more || self.left == 0 || self.request.range.is_one_key();
+        if let Some(last) = chunk.kvs.last().filter(|_| !is_last) {
             self.request.range.key = [&last.key[..], &[0]].concat().into();
             // The remaining range starts after the last key.
         }
-        piece.count = count;
+        chunk.count = count;
         let header = self.call.header(self.view.revision());
-        let mut response = convert::range_response(header, piece);
+        let mut response = convert::range_response(header, chunk);
         if !is_last {
             response = pb::RangeResponse { header: None, more: false, count: 0, ..response };
         }

@@ -4,7 +4,7 @@ use super::auth::{change, rules};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::large::{SizedReading, list_len_bytes};
+use crate::large_requests::{SizedReading, list_len_bytes};
 use quorate_kv::{Access, AuthCommand, KeyRange, Need, Permission, ROOT, Refusal};
 use quorate_proto::authpb;
 use quorate_proto::etcdserverpb as pb;
@@ -31,7 +31,7 @@ pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Re
         };
         Reply::new(&pb::AuthRoleGetResponse { header, perm })
     };
-    call.answer(SizedReading { len_bytes, read }).await
+    call.respond(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply, Status> {
@@ -43,7 +43,7 @@ pub(super) async fn list(call: Rpc, _: pb::AuthRoleListRequest) -> Result<Reply,
         let roles = view.auth().roles().map(|(name, _)| name.to_owned()).collect();
         Reply::new(&pb::AuthRoleListResponse { header, roles })
     };
-    call.answer(SizedReading { len_bytes, read }).await
+    call.respond(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn delete(call: Rpc, request: pb::AuthRoleDeleteRequest) -> Result<Reply, Status> {

@@ -79,7 +79,7 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         return dump(redis_keyspace, scratch, is_wanted).await.map_err(|error| match error {
             DumpError::Data(failure) => call.failed(failure),
-            DumpError::Cut(error) => Status::unavailable(error.to_string()),
+            DumpError::Barrier(error) => Status::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),
             DumpError::Random | DumpError::Panicked => Status::internal(error.to_string()),
         });

@@ -3,7 +3,7 @@
 use super::auth::{change, rules};
 use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
-use crate::large::{SizedReading, list_len_bytes};
+use crate::large_requests::{SizedReading, list_len_bytes};
 use crate::passwords::is_hash;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
@@ -36,7 +36,7 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
         let roles = view.auth().user(&request.name).into_iter().flat_map(|user| user.roles.iter().cloned());
         Reply::new(&pb::AuthUserGetResponse { header, roles: roles.collect() })
     };
-    call.answer(SizedReading { len_bytes, read }).await
+    call.respond(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply, Status> {
@@ -48,7 +48,7 @@ pub(super) async fn list(call: Rpc, _: pb::AuthUserListRequest) -> Result<Reply,
         let users = view.auth().users().map(|(name, _)| name.to_owned()).collect();
         Reply::new(&pb::AuthUserListResponse { header, users })
     };
-    call.answer(SizedReading { len_bytes, read }).await
+    call.respond(SizedReading { len_bytes, read }).await
 }
 
 pub(super) async fn delete(call: Rpc, request: pb::AuthUserDeleteRequest) -> Result<Reply, Status> {

@@ -80,7 +80,7 @@ impl Task {
     async fn request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
         let request = match request.request_union {
             // Rejections also go through the hub, so that responses are in the order of the requests.
-            Some(RequestUnion::CreateRequest(_)) if !self.watching.ask() => {
+            Some(RequestUnion::CreateRequest(_)) if !self.watching.send_request() => {
                 WatchRequest::Refuse(WatchRefusal::ClientFull)
             }
             Some(RequestUnion::CreateRequest(create)) => self.create(spec(create)).await?,
@@ -110,9 +110,9 @@ impl Task {
     async fn forward(&mut self, first: WatchMessage, responses: &Responses) -> Result<(), Status> {
         let started = Instant::now();
         // The events are shared with other streams. They are copied only when the client has read the previous message.
-        let room = responses.room(first.len_bytes());
-        let room = tokio::time::timeout(self.call.server.options.watch_read_timeout, room).await;
-        let Ok(room) = room.map_err(|_| error::watch_not_read())? else {
+        let capacity = responses.capacity(first.len_bytes());
+        let capacity = tokio::time::timeout(self.call.server.options.watch_read_timeout, capacity).await;
+        let Ok(capacity) = capacity.map_err(|_| error::watch_not_read())? else {
             // The client has disconnected, which `run` will notice.
             return Ok(());
         };
@@ -134,7 +134,7 @@ impl Task {
         }
         let frame = buffer.freeze();
         self.call.server.slow.message_taken(waited, frame.len());
-        if !frame.is_empty() && responses.send_in(room, frame).await.is_err() {
+        if !frame.is_empty() && responses.send_in(capacity, frame).await.is_err() {
             return Ok(());
         }
         self.stream.sender.consumed(len_bytes);
@@ -207,7 +207,7 @@ impl Watching {
     }
 
     /// A watcher is requested; false if the client has too many.
-    fn ask(&mut self) -> bool {
+    fn send_request(&mut self) -> bool {
         let may = self.client.take_watcher();
         self.taken += usize::from(may);
         may

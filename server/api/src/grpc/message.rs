@@ -34,7 +34,7 @@ pub(crate) struct Messages<B> {
     /// Where long messages get their memory; `None` if the whole body is already in memory.
     inbox: Option<Inbox>,
     /// The memory of `partial`, or of the message that was returned last.
-    room: Option<Permit>,
+    capacity: Option<Permit>,
     /// The client must send a message. Otherwise, it is a stream, and can be silent.
     is_due: bool,
 }
@@ -51,7 +51,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
             limit_len_bytes,
             received_len_bytes: 0,
             inbox: None,
-            room: None,
+            capacity: None,
             is_due: false,
         }
     }
@@ -74,7 +74,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     /// is free again.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.begun_len_bytes()? == 0 {
-            self.room = None;
+            self.capacity = None;
         }
         loop {
             if self.compressed.is_none()
@@ -118,23 +118,23 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
         let message =
             self.next().await?.ok_or_else(|| Status::internal("the request contains no message"))?;
         self.is_due = false;
-        let room = self.room.take();
+        let capacity = self.capacity.take();
         if !self.body.is_end_stream() && self.next().await?.is_some() {
             return Err(Status::internal("the request contains more than one message"));
         }
-        self.room = room;
+        self.capacity = capacity;
         Ok(message)
     }
 
     /// Whether the last message had to wait for its memory or for its client.
     pub(crate) fn has_waited(&self) -> bool {
-        self.room.is_some()
+        self.capacity.is_some()
     }
 
     /// Its client is not late anymore.
     fn complete(&mut self, message: Bytes) -> Bytes {
-        if let Some(room) = &mut self.room {
-            room.received();
+        if let Some(capacity) = &mut self.capacity {
+            capacity.received();
         }
         message
     }
@@ -152,9 +152,9 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
             len_bytes => len_bytes,
         };
         let Some(inbox) = &self.inbox else { return Ok(()) };
-        if self.room.as_ref().is_none_or(|room| room.len_bytes() < len_bytes as u64) {
-            self.room = None;
-            self.room = Some(inbox.receive(len_bytes).await);
+        if self.capacity.as_ref().is_none_or(|capacity| capacity.len_bytes() < len_bytes as u64) {
+            self.capacity = None;
+            self.capacity = Some(inbox.receive(len_bytes).await);
         }
         Ok(())
     }
@@ -243,21 +243,21 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     /// A body that arrives in the given pieces.
-    struct Pieces(VecDeque<Bytes>);
+    struct Chunks(VecDeque<Bytes>);
 
-    impl http_body::Body for Pieces {
+    impl http_body::Body for Chunks {
         type Data = Bytes;
         type Error = Status;
         fn poll_frame(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-            Poll::Ready(self.0.pop_front().map(|piece| Ok(Frame::data(piece))))
+            Poll::Ready(self.0.pop_front().map(|chunk| Ok(Frame::data(chunk))))
         }
     }
 
-    fn in_pieces(body: &[u8], len_bytes: usize) -> Messages<Pieces> {
-        Messages::new(Pieces(body.chunks(len_bytes).map(Bytes::copy_from_slice).collect()), 300)
+    fn in_chunks(body: &[u8], len_bytes: usize) -> Messages<Chunks> {
+        Messages::new(Chunks(body.chunks(len_bytes).map(Bytes::copy_from_slice).collect()), 300)
     }
 
     #[tokio::test]
@@ -270,7 +270,7 @@ mod tests {
             body.extend_from_slice(message);
         }
         for len_bytes in 1..=body.len() {
-            let mut messages = in_pieces(&body, len_bytes);
+            let mut messages = in_chunks(&body, len_bytes);
             let mut found = Vec::new();
             while let Some(message) = messages.next().await.unwrap() {
                 found.push(message.to_vec());
@@ -290,7 +290,7 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-            self.0.take().map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(Frame::data(piece)))))
+            self.0.take().map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk)))))
         }
     }
 
@@ -321,11 +321,11 @@ mod tests {
         const LEN_BYTES: usize = 100_000;
         let budget = Requests::new(LEN_BYTES);
         let begin = || {
-            let mut pieces =
+            let mut chunks =
                 vec![Bytes::from([&[0, 0][..], &(LEN_BYTES as u32).to_be_bytes()[1..]].concat())];
-            pieces.extend(vec![Bytes::from(vec![7; LEN_BYTES / 10]); 10]);
+            chunks.extend(vec![Bytes::from(vec![7; LEN_BYTES / 10]); 10]);
             let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
-            Messages::new(Pieces(pieces.into()), LEN_BYTES).within(inbox)
+            Messages::new(Chunks(chunks.into()), LEN_BYTES).within(inbox)
         };
         let (mut first, mut second) = (begin(), begin());
         assert!(first.next().await.unwrap().is_some() && first.has_waited());
@@ -349,8 +349,8 @@ mod tests {
             let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
             let headers =
                 HeaderMap::from_iter([(ENCODING.parse().unwrap(), HeaderValue::from_static(encoding))]);
-            let pieces = body.chunks(400).map(Bytes::copy_from_slice).collect();
-            Messages::new(Pieces(pieces), LEN_BYTES).within(inbox).encoded(&headers)
+            let chunks = body.chunks(400).map(Bytes::copy_from_slice).collect();
+            Messages::new(Chunks(chunks), LEN_BYTES).within(inbox).encoded(&headers)
         };
         let largest = gzip(&vec![7; LEN_BYTES]);
         let mut first = begin(&[&largest[..], &gzip(b"short")].concat(), "gzip");
@@ -375,7 +375,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_no_message_is_refused() {
         let check = async |body: &[u8], expect| {
-            let mut messages = in_pieces(body, 3);
+            let mut messages = in_chunks(body, 3);
             assert_eq!(messages.only().await.unwrap_err().code(), expect, "{body:?}");
         };
         check(&[], Code::Internal).await;

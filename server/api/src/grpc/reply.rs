@@ -52,26 +52,26 @@ pub(crate) struct Gone;
 
 impl Responses {
     /// Waits until the client has read all earlier messages, and there is memory for a message of about `len_bytes`.
-    pub(crate) async fn room(&self, len_bytes: usize) -> Result<Permit, Gone> {
-        let room = async {
+    pub(crate) async fn capacity(&self, len_bytes: usize) -> Result<Permit, Gone> {
+        let capacity = async {
             let turn = self.turn.clone().acquire_owned().await.expect("nobody closes it");
             self.outbox.take(len_bytes, turn).await
         };
         tokio::select! {
-            room = room => Ok(room),
+            capacity = capacity => Ok(capacity),
             () = self.frames.closed() => Err(Gone),
         }
     }
 
     /// Sends a message with reserved memory.
-    pub(crate) async fn send_in(&self, room: Permit, frame: Bytes) -> Result<(), Gone> {
-        self.frames.send(Ok(self.outbox.hold(room, frame))).await.map_err(|_| Gone)
+    pub(crate) async fn send_in(&self, capacity: Permit, frame: Bytes) -> Result<(), Gone> {
+        self.frames.send(Ok(self.outbox.hold(capacity, frame))).await.map_err(|_| Gone)
     }
 
     /// Reserves memory and sends a message, or ends the stream with a status.
     pub(crate) async fn send(&self, message: Result<Bytes, Status>) -> Result<(), Gone> {
         match message {
-            Ok(frame) => self.send_in(self.room(frame.len()).await?, frame).await,
+            Ok(frame) => self.send_in(self.capacity(frame.len()).await?, frame).await,
             Err(status) => self.frames.send(Err(status)).await.map_err(|_| Gone),
         }
     }

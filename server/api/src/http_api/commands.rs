@@ -22,28 +22,28 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Body {
-    Many(Vec<Vec<Word>>),
-    One(Vec<Word>),
+    Many(Vec<Vec<Arg>>),
+    One(Vec<Arg>),
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Word {
+enum Arg {
     Text(String),
     Number(serde_json::Number),
 }
 
-impl From<Word> for Bytes {
-    fn from(word: Word) -> Bytes {
-        match word {
-            Word::Text(text) => text.into(),
-            Word::Number(number) => number.to_string().into(),
+impl From<Arg> for Bytes {
+    fn from(arg: Arg) -> Bytes {
+        match arg {
+            Arg::Text(text) => text.into(),
+            Arg::Number(number) => number.to_string().into(),
         }
     }
 }
 
 /// Runs the commands in `body` in a keyspace's database.
-pub(super) async fn answer(
+pub(super) async fn respond(
     server: &Server,
     session: &mut RedisSession,
     database: u16,
@@ -55,8 +55,8 @@ pub(super) async fn answer(
             return json_error(StatusCode::BAD_REQUEST, &text);
         }
         Ok(Body::Many(commands)) => commands,
-        Ok(Body::One(words)) => {
-            let (status, result) = run(server, session, database, words).await;
+        Ok(Body::One(args)) => {
+            let (status, result) = run(server, session, database, args).await;
             return bounded_json(server, status, &result);
         }
         Err(_) => {
@@ -64,14 +64,14 @@ pub(super) async fn answer(
             return json_error(StatusCode::BAD_REQUEST, text);
         }
     };
-    let (mut results, room) =
-        (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_room());
-    for words in commands {
-        let mut result = match room.refusal() {
+    let (mut results, capacity) =
+        (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_budget());
+    for args in commands {
+        let mut result = match capacity.refusal() {
             Some(refusal) => refusal,
-            None => run(server, session, database, words).await.1.0,
+            None => run(server, session, database, args).await.1.0,
         };
-        room.keep(&mut result);
+        capacity.keep(&mut result);
         results.push(Outcome(result));
     }
     bounded_json(server, StatusCode::OK, &results)
@@ -81,13 +81,13 @@ async fn run(
     server: &Server,
     session: &mut RedisSession,
     database: u16,
-    words: Vec<Word>,
+    args: Vec<Arg>,
 ) -> (StatusCode, Outcome) {
-    if words.is_empty() {
+    if args.is_empty() {
         return (StatusCode::BAD_REQUEST, Outcome(Reply::error("a command needs a name")));
     }
-    let words = words.into_iter().map(Bytes::from).collect();
-    let reply = tokio::time::timeout(TIMEOUT, session.run(&server.options.memory, words, database)).await;
+    let args = args.into_iter().map(Bytes::from).collect();
+    let reply = tokio::time::timeout(TIMEOUT, session.run(&server.options.memory, args, database)).await;
     match reply {
         Ok(Reply::Error(text)) => (failed(&text).status(), Outcome(Reply::Error(text))),
         Ok(reply) => (StatusCode::OK, Outcome(reply)),

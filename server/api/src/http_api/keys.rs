@@ -23,7 +23,7 @@ const PREFIX: &str = "/v1/keyspaces/";
 const COPIES_HEADER: &str = "quorate-copies";
 
 /// Handles a request whose path starts with [`PREFIX`].
-pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (server, (mut parts, body)) = (&*server, request.into_parts());
     // This comes first, because the other errors describe keyspaces.
     let mut session = redis_command::session(server, &parts.headers)?;
@@ -61,17 +61,17 @@ pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page,
             return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use POST")));
         }
         let body = to_parse(server, value.clone(), parsed_len_bytes(&value)).await?;
-        commands::answer(server, &mut session, database, &body).await
+        commands::respond(server, &mut session, database, &body).await
     } else if siblings.is_some() {
-        siblings::answer(server, &mut session, &parts.method, &parts.headers, database, key, value).await
+        siblings::respond(server, &mut session, &parts.method, &parts.headers, database, key, value).await
     } else {
-        let words = match parts.method {
+        let args = match parts.method {
             Method::GET | Method::HEAD => vec![Bytes::from_static(b"get"), key],
             Method::PUT => vec![Bytes::from_static(b"set"), key, value],
             Method::DELETE => vec![Bytes::from_static(b"del"), key],
             _ => return Err(Page(json_error(StatusCode::METHOD_NOT_ALLOWED, "use GET, PUT or DELETE"))),
         };
-        match session.run(&server.options.memory, words, database).await {
+        match session.run(&server.options.memory, args, database).await {
             Reply::Error(text) => failed(&text),
             Reply::Null => json_error(StatusCode::NOT_FOUND, "no such key"),
             reply => bounded_json(server, StatusCode::OK, &as_json(&reply)),

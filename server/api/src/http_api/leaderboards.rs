@@ -28,7 +28,7 @@ const OPTIONS: [&str; 2] = ["from", "season"];
 
 /// The command for a request, and how to convert its reply.
 struct LeaderboardCommand {
-    words: Vec<Bytes>,
+    args: Vec<Bytes>,
     shape: Shape,
 }
 
@@ -43,7 +43,7 @@ enum BadRequest {
 }
 
 /// Handles a request whose path starts with [`PREFIX`].
-pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(Node(server): Node, request: Request) -> Result<Page, Page> {
     let (server, (mut parts, body)) = (&*server, request.into_parts());
     let mut session = redis_command::session(server, &parts.headers)?;
     let body = body_of(&mut parts, body, server.options.receive_limit_len_bytes()).await?;
@@ -65,7 +65,7 @@ pub(super) async fn answer(Node(server): Node, request: Request) -> Result<Page,
     if server.redis.as_ref().is_some_and(|redis| database >= redis.databases()) {
         return Err(Page(json_error(StatusCode::BAD_REQUEST, "this database does not exist")));
     }
-    let reply = session.run(&server.options.memory, command.words, database).await;
+    let reply = session.run(&server.options.memory, command.args, database).await;
     Ok(Page(with_token(written(reply, &command.shape), &mut session, &parts.headers).await))
 }
 
@@ -106,12 +106,12 @@ fn command_of(
         }
         _ => return Err(BadRequest::Path),
     };
-    let mut words = vec![Bytes::from_static(command.as_bytes()), name];
-    words.extend(rest);
+    let mut args = vec![Bytes::from_static(command.as_bytes()), name];
+    args.extend(rest);
     for option in OPTIONS.into_iter().filter(|option| method == Method::GET && query.has(option)) {
-        words.extend([Bytes::from_static(option.as_bytes()), parameter(option, "")]);
+        args.extend([Bytes::from_static(option.as_bytes()), parameter(option, "")]);
     }
-    Ok(LeaderboardCommand { words, shape })
+    Ok(LeaderboardCommand { args, shape })
 }
 
 fn object(body: &[u8], example: &str) -> Result<Map<String, Value>, BadRequest> {
@@ -166,12 +166,12 @@ fn written(reply: Reply, shape: &Shape) -> Response {
 mod tests {
     use super::{BadRequest, Method, Query, command_of};
 
-    fn words(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
+    fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
         match command_of(&method, path, &Query::parse(query), None, body.as_bytes()) {
             Ok(command) => {
-                let words = command.words.iter().map(|word| String::from_utf8_lossy(word).into_owned());
-                Ok(words.collect::<Vec<_>>().join(" "))
+                let args = command.args.iter().map(|arg| String::from_utf8_lossy(arg).into_owned());
+                Ok(args.collect::<Vec<_>>().join(" "))
             }
             Err(BadRequest::Path) => Err("path"),
             Err(BadRequest::Method) => Err("method"),
@@ -186,12 +186,12 @@ mod tests {
                      query: &str,
                      body: &str,
                      expect: Result<&str, &'static str>| {
-            let found = words(method, path, query, body);
+            let found = args(method, path, query, body);
             assert_eq!(found.as_deref().map_err(|wrong| *wrong), expect, "{method} {path}?{query} {body}");
         };
         check("GET", "game", "", "", Ok("lb.info game"));
         check("PUT", "a%20b", "", r#"{"merge":"max","keep":3}"#, Ok("lb.create a b keep 3 merge max"));
-        check("PUT", "game", "", r#"{"parts":2}"#, Ok("lb.create game parts 2"));
+        check("PUT", "game", "", r#"{"shards":2}"#, Ok("lb.create game shards 2"));
         check("POST", "game/scores", "", r#"{"ann":1.5}"#, Ok("lb.add game 1.5 ann"));
         check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1"));
         check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b"));

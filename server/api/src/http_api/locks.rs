@@ -1,11 +1,11 @@
 //! `GET /v1/locks`: who holds each lock or leads each election, and who waits. `docs/locks.md` describes them.
 
-use super::ROOM_TIMEOUT;
+use super::CAPACITY_TIMEOUT;
 use super::extract::{Authenticated, Page};
 use crate::admission;
 use crate::error;
 use crate::etcd::queue;
-use crate::large::Claimant;
+use crate::large_requests::Claimant;
 use crate::server::Server;
 use http::StatusCode;
 use http::request::Parts;
@@ -25,7 +25,7 @@ const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.
 pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) -> Page {
-    let claimant = Claimant { server: &server, timeout: ROOM_TIMEOUT };
+    let claimant = Claimant { server: &server, timeout: CAPACITY_TIMEOUT };
     let server = server.clone();
     Page(match claimant.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
         Ok((page, _)) => page,

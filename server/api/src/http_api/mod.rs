@@ -24,7 +24,7 @@ pub use metrics::METRICS;
 use crate::admission;
 use crate::grpc::Body;
 use crate::json_api;
-use crate::large::Claimant;
+use crate::large_requests::Claimant;
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::request_body::{RequestBody, Reservation};
 use crate::server::Server;
@@ -41,14 +41,14 @@ use tower_service::Service;
 /// The approximate maximum size of a page.
 const PAGE_LEN_BYTES: u64 = 64 << 10;
 /// How long a request waits for memory.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 
 /// Handles a request that is not gRPC.
-pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> Response<Body> {
     let request = RequestBody::of(request);
     if let Err((status, refusal)) = access::check(&server.options, server.address, &request) {
         return whole(text_response(status, refusal), false);
@@ -61,7 +61,7 @@ pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> R
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Whole(None))
     } else if json_api::call_of(request.uri().path()).is_some() {
-        json_api::answer(server, request).await
+        json_api::respond(server, request).await
     } else if request.uri().path() == console::STREAM
         && request.method() == Method::GET
         && admission::may_see_cluster(&server, request.headers(), request.extensions()).await
@@ -81,19 +81,19 @@ pub(crate) async fn answer(server: Arc<Server>, request: Request<Incoming>) -> R
 async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
     let client = server.client.id;
-    let mut room = if is_health_check(request.uri().path()) {
+    let mut capacity = if is_health_check(request.uri().path()) {
         // A busy node must not look like a broken one.
-        server.answers.charge(client, 1)
+        server.responses.charge(client, 1)
     } else {
-        let room = async {
+        let capacity = async {
             // In the same order as for a call; otherwise, they could wait for each other.
             Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes()).await;
-            server.answers.take(client, PAGE_LEN_BYTES).await
+            server.responses.take(client, PAGE_LEN_BYTES).await
         };
-        let Ok(room) = tokio::time::timeout(ROOM_TIMEOUT, room).await else {
+        let Ok(capacity) = tokio::time::timeout(CAPACITY_TIMEOUT, capacity).await else {
             return whole(text_response(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n"), is_head);
         };
-        room
+        capacity
     };
     let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
     request.extensions_mut().insert(Node(server.clone()));
@@ -106,12 +106,12 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
         // These wait for the store, so hundreds of them can get a large record at the same moment.
         let text = "the node has no memory for the response; the request may have taken effect: repeat it";
         match server.records.take_now(client, len_bytes) {
-            Some(larger) => room = larger,
+            Some(larger) => capacity = larger,
             None => page = json_error(StatusCode::SERVICE_UNAVAILABLE, text),
         }
     }
     whole(page, is_head).map(|body| match body {
-        Body::Whole(Some(bytes)) => Body::Whole(Some(room.hold(bytes, &server.connection))),
+        Body::Whole(Some(bytes)) => Body::Whole(Some(capacity.hold(bytes, &server.connection))),
         other => other,
     })
 }
@@ -144,9 +144,10 @@ async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Resu
     if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
         return Ok(body);
     }
-    let room =
-        Claimant { server, timeout: ROOM_TIMEOUT }.room(&server.decoded, parsed_len_bytes as u64).await;
-    Ok(room.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
+    let capacity = Claimant { server, timeout: CAPACITY_TIMEOUT }
+        .capacity(&server.decoded, parsed_len_bytes as u64)
+        .await;
+    Ok(capacity.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
 }
 
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {

@@ -17,8 +17,8 @@ use quorate_types::Bytes;
 /// All routes. A path that ends with `*` is a prefix. The search for amplification reads this list, too.
 pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
     vec![
-        ("/v1/keyspaces/*", any(keys::answer)),
-        ("/v1/leaderboards/*", any(leaderboards::answer)),
+        ("/v1/keyspaces/*", any(keys::respond)),
+        ("/v1/leaderboards/*", any(leaderboards::respond)),
         ("/v1/sagas", any(services::saga)),
         ("/v1/sagas/*", any(services::saga)),
         ("/v1/idempotency/*", any(services::idempotency_key)),

@@ -8,7 +8,7 @@ use super::extract::{Node, Page};
 use super::redis_command::{failed, session};
 use super::{body_of, to_parse};
 use crate::admission;
-use crate::sagas::NodeLedger;
+use crate::sagas::NodeRecordStore;
 use crate::server::Server;
 use axum::extract::Request;
 use http::{Method, StatusCode};
@@ -64,13 +64,13 @@ pub(super) async fn saga(Node(server): Node, request: Request) -> Result<Page, P
     let none = || json_error(StatusCode::NOT_FOUND, "this node does not drive sagas");
     let sagas = server.options.sagas.as_ref().ok_or_else(none)?;
     let user = admission::user(&server, request.headers(), request.extensions());
-    Ok(Page(sagas::answer(&sagas.for_user(user, may_read(&server, &request, SAGA_KEYS)), &request).await))
+    Ok(Page(sagas::respond(&sagas.for_user(user, may_read(&server, &request, SAGA_KEYS)), &request).await))
 }
 
 pub(super) async fn idempotency_key(Node(server): Node, request: Request) -> Result<Page, Page> {
     let request = authorized(&server, request, IDEMPOTENCY_KEYS, idempotency::BODY_LEN_MAX_BYTES).await?;
     let may_read = may_read(&server, &request, IDEMPOTENCY_KEYS);
-    Ok(Page(idempotency::answer(&server.idempotency, &request, may_read).await))
+    Ok(Page(idempotency::respond(&server.idempotency, &request, may_read).await))
 }
 
 pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, Page> {
@@ -79,7 +79,7 @@ pub(super) async fn limit(Node(server): Node, request: Request) -> Result<Page, 
         limits::Target::Rules { domain } => {
             let request =
                 authorized(&server, request, RULES, server.options.receive_limit_len_bytes()).await?;
-            return Ok(Page(limits::rules(&NodeLedger::new(&server.handle), &domain, &request).await));
+            return Ok(Page(limits::rules(&NodeRecordStore::new(&server.handle), &domain, &request).await));
         }
     };
     let mut session = session(&server, request.headers())?;

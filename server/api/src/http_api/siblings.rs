@@ -36,7 +36,7 @@ const TOKEN_START: u8 = b'.';
 const SIBLINGS_MAX: i64 = 100;
 
 /// Handles a request for the siblings of `key`.
-pub(super) async fn answer(
+pub(super) async fn respond(
     server: &Server,
     session: &mut RedisSession,
     method: &Method,
@@ -53,11 +53,11 @@ pub(super) async fn answer(
     };
     session.resume_from(&updates);
     let token_of = |session: &RedisSession| token(&session.seen_updates(database), cluster);
-    let word = Bytes::from_static;
+    let arg = Bytes::from_static;
     let memory = &server.options.memory;
     match *method {
         Method::GET | Method::HEAD => {
-            let reply = session.run(memory, vec![word(b"hgetall"), key], database).await;
+            let reply = session.run(memory, vec![arg(b"hgetall"), key], database).await;
             read(&reply, token_of(session))
         }
         Method::DELETE if seen.is_empty() => {
@@ -65,11 +65,11 @@ pub(super) async fn answer(
             json_error(StatusCode::PRECONDITION_REQUIRED, &text)
         }
         Method::DELETE => {
-            let words = [vec![word(b"hdel"), key], seen].concat();
-            written(&session.run(memory, words, database).await, &[])
+            let args = [vec![arg(b"hdel"), key], seen].concat();
+            written(&session.run(memory, args, database).await, &[])
         }
         Method::PUT => {
-            match session.run(memory, vec![word(b"hlen"), key.clone()], database).await {
+            match session.run(memory, vec![arg(b"hlen"), key.clone()], database).await {
                 Reply::Error(text) => return failed(&text),
                 Reply::Integer(count) if count - seen.len() as i64 >= SIBLINGS_MAX => {
                     let text =
@@ -87,8 +87,8 @@ pub(super) async fn answer(
             let Some(field) = field else {
                 return json_error(StatusCode::INTERNAL_SERVER_ERROR, "the system has no random numbers");
             };
-            let add = vec![word(b"hset"), key.clone(), field.clone(), value];
-            let delete = (!seen.is_empty()).then(|| [vec![word(b"hdel"), key], seen].concat());
+            let add = vec![arg(b"hset"), key.clone(), field.clone(), value];
+            let delete = (!seen.is_empty()).then(|| [vec![arg(b"hdel"), key], seen].concat());
             let commands = delete.into_iter().chain([add]).collect();
             let reply = session.run_together(memory, commands, database).await;
             written(&reply, &[field.to_vec(), token_of(session)].concat())

@@ -66,10 +66,10 @@ fn state_name(state: MemberState) -> &'static str {
 
 fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
     let view = keyspace.local_view();
-    let statuses: Vec<ShardStatus> = keyspace.shards().map(|part| part.status().borrow().clone()).collect();
+    let statuses: Vec<ShardStatus> = keyspace.shards().map(|shard| shard.status().borrow().clone()).collect();
     let status = &statuses[0];
     let total = |number: fn(&ShardStatus) -> u64| statuses.iter().map(number).sum::<u64>();
-    let has_parts_with_leaders = keyspace.is_divided() && keyspace.level().has_leader();
+    let has_shards_with_leaders = keyspace.is_sharded() && keyspace.level().has_leader();
     let keys = match keyspace.data() {
         Data::Redis => keyspace.database_sizes().iter().map(|size| size.keys as u64).sum(),
         Data::Keys => view.key_count(),
@@ -78,18 +78,18 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
     let name_of = |id| members.iter().find(|member| member.id == id).map(|member| member.name.clone());
     let (replica, shards) = (keyspace.replica_status(), keyspace.shards().count());
     let role = match &replica {
-        Some(replica) if replica.parts < shards => format!("{} of {shards} parts", replica.parts),
+        Some(replica) if replica.shards < shards => format!("{} of {shards} shards", replica.shards),
         Some(replica) if replica.has_data => "replica".to_owned(),
         Some(_) => "copying".to_owned(),
-        None if has_parts_with_leaders => {
-            format!("leads {} of {shards} parts", total(|status| status.is_leader().into()))
+        None if has_shards_with_leaders => {
+            format!("leads {} of {shards} shards", total(|status| status.is_leader().into()))
         }
         None => status.role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
     };
     // Without a leader, positions in the log differ between nodes. The numbers of each writer's updates do not.
     let updates = match &replica {
         Some(_) => Some(updates(keyspace)),
-        // A sum over other parts would be another one on each node.
+        // A sum over other shards would be another one on each node.
         None => (shards > 1).then(|| log_positions(handle.node_id(), &statuses)),
     };
     let count = updates.as_ref().map(|updates| updates.values().filter_map(Value::as_u64).sum());
@@ -105,12 +105,12 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
         "is_outrun": replica.as_ref().map(|replica| replica.is_outrun()),
         "copied_bytes": replica.as_ref().map(|replica| replica.copied_len_bytes),
         "reachable_replicas": replica.as_ref().map(|replica| replica.reachable),
-        "placement": match has_parts_with_leaders {
+        "placement": match has_shards_with_leaders {
             true => Some(leaders(handle, &statuses)),
-            false => keyspace.is_divided().then(|| replicas(handle, &statuses)),
+            false => keyspace.is_sharded().then(|| replicas(handle, &statuses)),
         },
         "term": statuses.iter().map(|status| status.term.0).max(),
-        // Every part needs one.
+        // Every shard needs one.
         "leader": status.leader.filter(|_| statuses.iter().all(|status| status.leader.is_some())).and_then(name_of),
         "last_index": total(|status| status.last_index.0),
         "commit_index": total(|status| status.commit.0),
@@ -130,22 +130,22 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
     })
 }
 
-/// The number of each writer's last update on this node; in a divided keyspace, for each part that this node keeps.
+/// The number of each writer's last update on this node; in a divided keyspace, for each shard that this node keeps.
 fn updates(keyspace: &Keyspace) -> Map<String, Value> {
-    let name = |part: usize, writer: ReplicaId| match keyspace.is_divided() {
-        true => format!("{part}/{writer}"),
+    let name = |shard: usize, writer: ReplicaId| match keyspace.is_sharded() {
+        true => format!("{shard}/{writer}"),
         false => writer.to_string(),
     };
-    let of_part = |(part, version): (usize, VersionVector)| {
-        version.iter().map(|(writer, sequence)| (name(part, writer), sequence.into())).collect::<Vec<_>>()
+    let of_shard = |(shard, version): (usize, VersionVector)| {
+        version.iter().map(|(writer, sequence)| (name(shard, writer), sequence.into())).collect::<Vec<_>>()
     };
-    keyspace.updates().flat_map(of_part).collect()
+    keyspace.updates().flat_map(of_shard).collect()
 }
 
-/// The last applied log entry of each part that this node keeps.
-fn log_positions(me: NodeId, parts: &[ShardStatus]) -> Map<String, Value> {
-    let here = parts.iter().enumerate().filter(|(_, part)| part.members.contains(me));
-    here.map(|(number, part)| (format!("{number}/log"), part.applied.0.into())).collect()
+/// The last applied log entry of each shard that this node keeps.
+fn log_positions(me: NodeId, shards: &[ShardStatus]) -> Map<String, Value> {
+    let here = shards.iter().enumerate().filter(|(_, shard)| shard.members.contains(me));
+    here.map(|(number, shard)| (format!("{number}/log"), shard.applied.0.into())).collect()
 }
 
 /// The members that catch up with the shards that this node leads, each with the sums over these shards.
@@ -187,42 +187,42 @@ fn member_list(handle: &Handle) -> Arc<Members> {
     default.local_view().members().clone()
 }
 
-/// The number of parts for which `belongs` is true, for each member by name. A new one has a name once it has started.
+/// The number of shards for which `belongs` is true, for each member by name. A new one has a name once it has started.
 fn by_member(list: &Members, belongs: impl Fn(&Member) -> usize) -> Value {
     let members = list.present.values().filter(|member| !member.name.is_empty());
     Map::from_iter(members.map(|member| (member.name.clone(), belongs(member).into()))).into()
 }
 
-/// How many parts each member leads, and how many have no leader. If not all members keep all parts, also how many each
-/// one should keep, and how many of those that this node leads are moving.
-fn leaders(handle: &Handle, parts: &[ShardStatus]) -> Value {
+/// How many shards each member leads, and how many have no leader. If not all members keep all shards, also how many
+/// each one should keep, and how many of those that this node leads are moving.
+fn leaders(handle: &Handle, shards: &[ShardStatus]) -> Value {
     let list = member_list(handle);
-    let led_by = |leader: Option<NodeId>| parts.iter().filter(|part| part.leader == leader).count();
+    let led_by = |leader: Option<NodeId>| shards.iter().filter(|shard| shard.leader == leader).count();
     let mut all = json!({
         "leaders": by_member(&list, |member| led_by(Some(member.id))),
         "without_leader": led_by(None),
     });
-    let placements: Vec<_> = parts.iter().filter_map(|part| list.placement(part.group)).collect();
+    let placements: Vec<_> = shards.iter().filter_map(|shard| list.placement(shard.group)).collect();
     if !placements.is_empty() {
         let keeps = |member: &Member| {
             placements.iter().filter(|placement| placement.nodes.contains(&member.id)).count()
         };
-        let is_moving = |part: &&ShardStatus| {
-            part.is_leader() && list.configuration(part.group).is_some_and(|target| target != part.members)
+        let is_moving = |shard: &&ShardStatus| {
+            shard.is_leader() && list.configuration(shard.group).is_some_and(|target| target != shard.members)
         };
-        all["parts"] = by_member(&list, keeps);
-        all["moving"] = parts.iter().filter(is_moving).count().into();
+        all["shards"] = by_member(&list, keeps);
+        all["moving"] = shards.iter().filter(is_moving).count().into();
     }
     all
 }
 
-/// How many parts of a keyspace without a leader each member keeps, and how many parts are moving.
-fn replicas(handle: &Handle, parts: &[ShardStatus]) -> Value {
+/// How many shards of a keyspace without a leader each member keeps, and how many shards are moving.
+fn replicas(handle: &Handle, shards: &[ShardStatus]) -> Value {
     let list = member_list(handle);
-    let placements = parts.iter().filter_map(|part| list.replicas.get(&part.group));
+    let placements = shards.iter().filter_map(|shard| list.replicas.get(&shard.group));
     let replicas: Vec<_> = placements.map(|placement| &placement.replicas).collect();
     let keeps =
         |member: &Member| replicas.iter().filter(|replicas| replicas.next.contains_key(&member.id)).count();
     let moving = replicas.iter().filter(|replicas| replicas.is_moving()).count();
-    json!({ "parts": by_member(&list, keeps), "moving": moving })
+    json!({ "shards": by_member(&list, keeps), "moving": moving })
 }

@@ -38,7 +38,7 @@ pub(super) fn write(
     let unencodable = |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
     let mut length = Length::default();
     write_all(kind, frames, open, close, &mut length).map_err(unencodable)?;
-    let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.answers };
+    let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.responses };
     let permit = budget.charge(server.client.id, length.0 as u64);
     let mut text = Vec::with_capacity(length.0);
     write_all(kind, frames, open, close, &mut text).map_err(unencodable)?;

@@ -7,26 +7,26 @@
 //! authorized, and only when there is memory for it. **Source.** etcd 3.6 with grpc-gateway 2; the JSON mapping of
 //! protocol buffers with etcd's options: original field names, default values left out, unknown fields ignored.
 
-mod answer;
 mod input;
 mod json;
 mod lines;
 mod output;
 mod refusal;
+mod response;
 mod routes;
 mod socket;
 
 #[cfg(test)]
 pub(crate) use routes::PATHS;
 
-use crate::answer::Answering;
 use crate::grpc::{Body, Incoming, Status};
 use crate::request_body::RequestBody;
+use crate::response::PendingResponse;
 use crate::server::Server;
-use answer::{StartedResponse, answered};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use input::{Chunks, Input};
 use refusal::refuse;
+use response::{StartedResponse, answered};
 use routes::Route;
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub(crate) fn call_of(path: &str) -> Option<&str> {
 }
 
 /// Handles a request to the JSON API.
-pub(crate) fn answer(server: Arc<Server>, request: Request<RequestBody>) -> Answering {
+pub(crate) fn respond(server: Arc<Server>, request: Request<RequestBody>) -> PendingResponse {
     Box::pin(async move {
         match find(&request) {
             Ok(route) if socket::is_requested(request.headers()) => socket::open(server, route, request),

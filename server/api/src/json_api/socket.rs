@@ -62,7 +62,7 @@ pub(super) fn open(
                 let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
                 let socket =
                     WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config));
-                converse(server, route, &headers, socket.await).await;
+                serve_connection(server, route, &headers, socket.await).await;
             }
             Err(error) => tracing::debug!(%error, "a WebSocket upgrade failed"),
         }
@@ -78,7 +78,7 @@ pub(super) fn open(
 }
 
 /// Passes messages in both directions until the client or the call ends.
-async fn converse(server: Arc<Server>, route: &'static Route, headers: &HeaderMap, socket: Socket) {
+async fn serve_connection(server: Arc<Server>, route: &'static Route, headers: &HeaderMap, socket: Socket) {
     let (mut sink, mut stream) = socket.split();
     let (chunks, taken) = mpsc::channel(QUEUE_LEN);
     let receiving = async {

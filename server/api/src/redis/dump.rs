@@ -1,14 +1,14 @@
 //! Writes a dump file of a keyspace with Redis data, for backups and for `SYNC`.
 
-use quorate_backup::{ExportError, Exported, MergedExport, PartsExport, export_redis};
-use quorate_driver::{CutError, Keyspace, RequestFailure};
+use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport, export_redis};
+use quorate_driver::{BarrierError, Keyspace, RequestFailure};
 use quorate_node::declaration::SELECT_END;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::UnixMs;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How often a part of a keyspace without a leader is read again, if the node that sends it fails.
+/// How often a shard of a keyspace without a leader is read again, if the node that sends it fails.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Why there is no dump file.
@@ -17,7 +17,7 @@ pub(crate) enum DumpError {
     #[error("{0}")]
     Data(RequestFailure),
     #[error("{0}")]
-    Cut(#[from] CutError),
+    Barrier(#[from] BarrierError),
     #[error("this member cannot create a snapshot: {0}")]
     Export(#[from] ExportError),
     #[error("the system has no random numbers")]
@@ -36,8 +36,8 @@ pub(crate) async fn dump(
     if !keyspace.level().has_leader() {
         return merged(keyspace, scratch, is_wanted).await;
     }
-    if keyspace.is_divided() {
-        return divided(keyspace, scratch, is_wanted).await;
+    if keyspace.is_sharded() {
+        return sharded(keyspace, scratch, is_wanted).await;
     }
     let rows = keyspace.redis_snapshot().await.map_err(DumpError::Data)?;
     blocking(move || export_redis(&*rows, wall_clock_ahead_ms(&*rows)?, unix_now(), &scratch, &is_wanted))
@@ -45,32 +45,32 @@ pub(crate) async fn dump(
 }
 
 /// Writes the file of a keyspace with several leaders.
-async fn divided(
+async fn sharded(
     keyspace: &Keyspace,
     scratch: PathBuf,
     is_wanted: impl Fn() -> bool + Clone + Send + 'static,
 ) -> Result<Exported, DumpError> {
-    let parts = keyspace.cut().await?;
-    let mut export = blocking(move || PartsExport::new(unix_now(), &scratch)).await?;
-    for part in parts.into_iter().rev() {
-        let (rows, is_wanted) = (part.rows().await?, is_wanted.clone());
-        let add = move || export.add_part(&*rows, wall_clock_ahead_ms(&*rows)?, &is_wanted).map(|()| export);
+    let shards = keyspace.barrier().await?;
+    let mut export = blocking(move || ShardsExport::new(unix_now(), &scratch)).await?;
+    for shard in shards.into_iter().rev() {
+        let (rows, is_wanted) = (shard.rows().await?, is_wanted.clone());
+        let add = move || export.add_shard(&*rows, wall_clock_ahead_ms(&*rows)?, &is_wanted).map(|()| export);
         export = blocking(add).await?;
     }
     blocking(move || export.finish()).await
 }
 
-/// Writes the file of a keyspace without a leader. Other nodes send the parts that this one does not keep.
+/// Writes the file of a keyspace without a leader. Other nodes send the shards that this one does not keep.
 async fn merged(
     keyspace: &Keyspace,
     scratch: PathBuf,
     is_wanted: impl Fn() -> bool + Clone + Send + 'static,
 ) -> Result<Exported, DumpError> {
     let mut export = blocking(move || MergedExport::new(SELECT_END, unix_now(), &scratch)).await?;
-    for part in keyspace.shards() {
+    for shard in keyspace.shards() {
         let mut attempts = 1..=ATTEMPTS_MAX;
         export = loop {
-            let (back, outcome) = add_part(&part, export).await?;
+            let (back, outcome) = add_shard(&shard, export).await?;
             export = back;
             match outcome {
                 Ok(()) => break export,
@@ -80,19 +80,19 @@ async fn merged(
             }
         };
         let is_wanted = is_wanted.clone();
-        export = blocking(move || export.end_part(&is_wanted).map(|()| export)).await?;
+        export = blocking(move || export.end_shard(&is_wanted).map(|()| export)).await?;
     }
     blocking(move || export.finish()).await
 }
 
-/// Adds the rows of a part, unless no node sends all of them.
-async fn add_part(
-    part: &Keyspace,
+/// Adds the rows of a shard, unless no node sends all of them.
+async fn add_shard(
+    shard: &Keyspace,
     mut export: MergedExport,
 ) -> Result<(MergedExport, Result<(), RequestFailure>), DumpError> {
     let backup = getrandom::u64().map_err(|_| DumpError::Random)?;
-    for piece in 0.. {
-        let (rows, is_last) = match part.read_rows(backup, piece).await {
+    for chunk in 0.. {
+        let (rows, is_last) = match shard.read_rows(backup, chunk).await {
             Ok(read) => read,
             Err(failure) => return Ok((export, Err(failure))),
         };

@@ -21,10 +21,10 @@ use quorate_driver::{Handle, Keyspace, MemberState};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Durability, SELECT_END, slots};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
-use quorate_redis_data::{Command, Lookups, PartUsage, Request, Response, Shortage};
+use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage};
 use quorate_redis_server::{
-    Address, Client, CommandFailure, Config, DatabaseFacts, DumpFile, Facts, Login, Memory, Node, PartFacts,
-    ServeError, Session, Store, Synced,
+    Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Info, Login, Memory, Node, ServeError,
+    Session, ShardInfo, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, NodeId};
@@ -55,7 +55,7 @@ struct Inner {
     rules: Keyspace,
     keyspaces: Vec<Keyspace>,
     /// The position of the keyspace for each database number.
-    homes: Vec<usize>,
+    keyspace_indexes: Vec<usize>,
     passwords: Passwords,
     waiting: Waiting,
     slow: SlowLog,
@@ -65,8 +65,8 @@ struct Inner {
 }
 
 impl Inner {
-    fn home(&self, database: u16) -> usize {
-        self.homes[usize::from(database)]
+    fn keyspace_index(&self, database: u16) -> usize {
+        self.keyspace_indexes[usize::from(database)]
     }
 
     /// Another node's address for Redis clients, if it has one.
@@ -74,7 +74,7 @@ impl Inner {
         Address::parse(&self.handle.redis_address(id)?)
     }
 
-    /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are those of its parts.
+    /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are those of its shards.
     fn nodes(&self, statuses: &[ShardStatus]) -> Vec<Node> {
         let (me, connected) = (self.handle.node_id(), self.handle.connected_members());
         let health = self.handle.member_health();
@@ -96,12 +96,12 @@ impl Inner {
         self.handle.members().iter().filter_map(|member| node(member.id)).collect()
     }
 
-    /// The leader of a part. Without one, every node accepts writes.
+    /// The leader of a shard. Without one, every node accepts writes.
     fn leader(&self, status: &ShardStatus) -> Option<NodeId> {
         if status.role.is_none() { Some(self.handle.node_id()) } else { status.leader }
     }
 
-    fn usage(&self) -> Vec<PartUsage> {
+    fn usage(&self) -> Vec<ShardUsage> {
         self.keyspaces.iter().flat_map(Keyspace::redis_usage).collect()
     }
 
@@ -122,11 +122,11 @@ impl RedisStore {
         let keyspaces: Vec<Keyspace> =
             handle.keyspaces().filter(|keyspace| keyspace.data() == Data::Redis).collect();
         let declarations = handle.declarations();
-        let home = |number| {
+        let keyspace_index = |number| {
             let name = &declarations.selected(number)?.name;
             keyspaces.iter().position(|keyspace| keyspace.name() == name)
         };
-        let homes: Vec<usize> = (0..SELECT_END).map_while(home).collect();
+        let keyspace_indexes: Vec<usize> = (0..SELECT_END).map_while(keyspace_index).collect();
         let rules = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
         let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
         let (handle, histograms) = (handle.clone(), RankHistograms::default());
@@ -134,14 +134,14 @@ impl RedisStore {
             handle,
             rules,
             keyspaces,
-            homes,
+            keyspace_indexes,
             passwords,
             waiting,
             slow: SlowLog::new(SLOW_CALL),
             histograms,
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
         };
-        (!inner.homes.is_empty()).then(|| RedisStore { inner: Arc::new(inner) })
+        (!inner.keyspace_indexes.is_empty()).then(|| RedisStore { inner: Arc::new(inner) })
     }
 
     /// Serves Redis clients on `listener` until `shutdown` completes.
@@ -179,7 +179,7 @@ impl RedisStore {
     pub(crate) async fn measure_for_caches(self, memory: Memory) {
         if (0..SELECT_END).any(|database| self.inner.evicts(database)) {
             loop {
-                memory.look(|| self.usage());
+                memory.poll(|| self.usage());
                 tokio::time::sleep(Memory::INTERVAL).await;
             }
         }
@@ -193,8 +193,8 @@ impl RedisStore {
 
 impl RedisSession {
     /// Executes a command that did not come over a Redis connection. The reply can be an error.
-    pub(crate) async fn run(&mut self, memory: &Memory, words: Vec<Bytes>, database: u16) -> Reply {
-        self.run_as(memory, vec![words], database, Request::Commands).await
+    pub(crate) async fn run(&mut self, memory: &Memory, args: Vec<Bytes>, database: u16) -> Reply {
+        self.run_as(memory, vec![args], database, Request::Commands).await
     }
 
     /// Executes commands that take effect together. Returns an array of their replies, or an error.
@@ -215,15 +215,15 @@ impl RedisSession {
         database: u16,
         request: impl FnOnce(Vec<Command>) -> Request,
     ) -> Reply {
-        let parse = |words| Command::parse(words, database);
+        let parse = |args| Command::parse(args, database);
         let commands = match commands.into_iter().map(parse).collect::<Result<Vec<Command>, Reply>>() {
             Ok(commands) => commands,
             Err(refusal) => return refusal,
         };
-        memory.look(|| self.store.usage());
+        memory.poll(|| self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
         if takes_memory && memory.is_full() && !self.store.evicts(database) {
-            return Shortage::Memory.refusal();
+            return ResourceLimit::Memory.refusal();
         }
         match self.execute(request(commands)).await {
             Ok(Response::Replies(mut replies)) => replies.pop().unwrap_or(Reply::Null),
@@ -241,7 +241,7 @@ impl Store for RedisStore {
     }
 
     fn databases(&self) -> u16 {
-        u16::try_from(self.inner.homes.len()).expect("numbers have 16 bits")
+        u16::try_from(self.inner.keyspace_indexes.len()).expect("numbers have 16 bits")
     }
 
     async fn unblock(&self, client: u64) -> bool {
@@ -277,7 +277,7 @@ impl Store for RedisStore {
     }
 
     fn reports_changes(&self, database: u16) -> bool {
-        self.inner.keyspaces[self.inner.home(database)].level().has_leader()
+        self.inner.keyspaces[self.inner.keyspace_index(database)].level().has_leader()
     }
 
     fn rules_revision(&self) -> u64 {
@@ -300,7 +300,7 @@ impl Store for RedisStore {
         let busy =
             |_| Reply::error("TRYAGAIN this node is already sending other dump files: try again later");
         let permit = self.inner.dumps.clone().try_acquire_owned().map_err(busy)?;
-        let keyspace = &self.inner.keyspaces[self.inner.home(database)];
+        let keyspace = &self.inner.keyspaces[self.inner.keyspace_index(database)];
         let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
         match dump(keyspace, scratch, || true).await {
             Ok(Exported { file, len_bytes }) => Ok(DumpFile { file, len_bytes, permit }),
@@ -309,7 +309,7 @@ impl Store for RedisStore {
         }
     }
 
-    fn usage(&self) -> Vec<PartUsage> {
+    fn usage(&self) -> Vec<ShardUsage> {
         self.inner.usage()
     }
 
@@ -317,14 +317,14 @@ impl Store for RedisStore {
         self.inner.evicts(database)
     }
 
-    async fn facts(&self, database: u16) -> Facts {
-        let keyspace = &self.inner.keyspaces[self.inner.home(database)];
+    async fn info(&self, database: u16) -> Info {
+        let keyspace = &self.inner.keyspaces[self.inner.keyspace_index(database)];
         let has_leader = keyspace.level().has_leader();
         let count = if has_leader { keyspace.shards().count() } else { 1 };
-        let parts: Vec<ShardStatus> =
-            keyspace.shards().take(count).map(|part| part.status().borrow().clone()).collect();
-        let part = |(part, status): (usize, &ShardStatus)| PartFacts {
-            slots: slots(part, count),
+        let shards: Vec<ShardStatus> =
+            keyspace.shards().take(count).map(|shard| shard.status().borrow().clone()).collect();
+        let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
+            slots: slots(shard, count),
             leader: self.inner.leader(status).map(|id| id.0),
             copies: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
@@ -334,11 +334,11 @@ impl Store for RedisStore {
             Durability::Memory => Synced::Soon,
         };
         let sizes: Vec<_> = self.inner.keyspaces.iter().map(Keyspace::database_sizes).collect();
-        let size = |(number, home): (u16, &usize)| {
-            let size = sizes[*home].get(usize::from(number)).filter(|size| size.keys > 0)?;
-            Some(DatabaseFacts { number, keys: size.keys as u64, expiring: size.expiring as u64 })
+        let size = |(number, keyspace_index): (u16, &usize)| {
+            let size = sizes[*keyspace_index].get(usize::from(number)).filter(|size| size.keys > 0)?;
+            Some(DatabaseInfo { number, keys: size.keys as u64, expiring: size.expiring as u64 })
         };
-        let databases = (0..).zip(&self.inner.homes).filter_map(size).collect();
+        let databases = (0..).zip(&self.inner.keyspace_indexes).filter_map(size).collect();
         let statuses: Vec<RedisStatus> = self.inner.keyspaces.iter().map(Keyspace::redis_status).collect();
         let total = |count: fn(&RedisStatus) -> u64| statuses.iter().map(count).sum();
         let hits = total(|status| status.lookups.hits);
@@ -346,15 +346,15 @@ impl Store for RedisStore {
         let evictions =
             (0..SELECT_END).map(|number| self.inner.handle.declarations().selected(number)?.eviction());
         let topics = |kind| self.broker(|broker| broker.topics(kind).count());
-        Facts {
+        Info {
             node: self.inner.handle.name().to_owned(),
             synced,
             // Without a leader, every node accepts writes.
-            is_leader: parts.iter().any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
-            position: parts.iter().map(|status| status.applied.0).sum(),
-            term: parts.iter().map(|status| status.term.0).max().unwrap_or(0),
-            nodes: self.inner.nodes(&parts),
-            parts: parts.iter().enumerate().map(part).collect(),
+            is_leader: shards.iter().any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
+            position: shards.iter().map(|status| status.applied.0).sum(),
+            term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
+            nodes: self.inner.nodes(&shards),
+            shards: shards.iter().enumerate().map(shard).collect(),
             databases,
             lookups,
             evicted: total(|status| status.evicted),

@@ -16,7 +16,7 @@ const CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
 pub(super) async fn announce_leaders(store: Arc<Inner>) {
     let mut last: Option<Address> = None;
     loop {
-        let leader = store.keyspaces[store.home(0)].status().borrow().leader;
+        let leader = store.keyspaces[store.keyspace_index(0)].status().borrow().leader;
         if let Some(new) = leader.and_then(|leader| store.address(leader))
             && last.as_ref() != Some(&new)
         {

@@ -8,12 +8,12 @@ use crate::passwords::{Claim, PASSWORD_TIMEOUT};
 use crate::redis::spread::{Databases, RankHistograms};
 use crate::session::Seen;
 use futures_util::future::join_all;
-use quorate_driver::{Keyspace, RedisOptions, ReplyRoom, RequestFailure, SeenUpdates};
+use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, SeenUpdates};
 use quorate_kv::{Auth, By};
 use quorate_node::RedisResponse;
 use quorate_node::declaration::Level;
 use quorate_redis_data::pubsub::Topic;
-use quorate_redis_data::{Command, Request, Response, Shortage, Spread, Watched};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Spread, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Login, Quorum, Session};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
@@ -85,8 +85,8 @@ impl RedisSession {
 
     /// What the session has seen of a database, if its keyspace has no leader and other nodes may lack any of it.
     pub(crate) fn seen_updates(&self, database: u16) -> Seen {
-        let home = self.store.home(database);
-        self.seen.of_leaderless(home, self.store.keyspaces[home].name())
+        let keyspace_index = self.store.keyspace_index(database);
+        self.seen.of_leaderless(keyspace_index, self.store.keyspaces[keyspace_index].name())
     }
 
     /// The session continues another one, which has seen this.
@@ -95,10 +95,14 @@ impl RedisSession {
     }
 
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
-    async fn execute_in(&mut self, home: usize, request: Request) -> Result<Response, CommandFailure> {
-        let keyspace = &self.store.keyspaces[home];
+    async fn execute_in(
+        &mut self,
+        keyspace_index: usize,
+        request: Request,
+    ) -> Result<Response, CommandFailure> {
+        let keyspace = &self.store.keyspaces[keyspace_index];
         let (level, is_read) = (keyspace.level(), request.is_read());
-        let may_be_ahead = self.seen.may_be_ahead(home, level, is_read);
+        let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
         let max_staleness = self.max_staleness.filter(|_| is_read);
         if max_staleness.is_some() && !level.has_leader() {
             return Err(CommandFailure::StalenessUnknown);
@@ -109,22 +113,22 @@ impl RedisSession {
         let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
         let Quorum { reads, writes } = self.quorum;
         let options = RedisOptions {
-            seen: self.seen.position(home),
+            seen: self.seen.position(keyspace_index),
             max_staleness,
-            updates: self.seen.updates(home, level),
+            updates: self.seen.updates(keyspace_index, level),
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
         };
         let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
         let response = match request {
-            Request::Commands(commands) if keyspace.is_divided() && !may_wait => {
+            Request::Commands(commands) if keyspace.is_sharded() && !may_wait => {
                 let outcomes = keyspace.execute_each(commands, options).await;
                 let reply =
                     |outcome: Result<Reply, _>| outcome.unwrap_or_else(|error| explain(error).reply());
                 Ok(Response::Replies(outcomes.into_iter().map(reply).collect()))
             }
             request => keyspace.execute_redis(request, options).await.map_err(explain).map(|response| {
-                self.seen.note_position(home, response.seen);
+                self.seen.note_position(keyspace_index, response.seen);
                 response.body
             }),
         };
@@ -143,9 +147,9 @@ impl RedisSession {
         if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
             return Err(CommandFailure::DiskAlmostFull.reply());
         }
-        let home = |number| self.store.homes.get(usize::try_from(number).ok()?);
-        let here = self.store.home(command.database());
-        match other_database(command).and_then(home) {
+        let keyspace_index = |number| self.store.keyspace_indexes.get(usize::try_from(number).ok()?);
+        let here = self.store.keyspace_index(command.database());
+        match other_database(command).and_then(keyspace_index) {
             Some(there) if *there != here => Err(Reply::error(
                 "ERR that database is in another keyspace: read the value and write it there instead",
             )),
@@ -162,28 +166,33 @@ impl RedisSession {
     ) -> Result<Response, CommandFailure> {
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
-        let (mut rest, mut room) = (commands.into_iter().peekable(), None::<ReplyRoom>);
+        let (mut rest, mut reply_budget) = (commands.into_iter().peekable(), None::<ReplyBudget>);
         while let Some(first) = rest.next() {
-            if let Some(refusal) = self.admit(rules, &first).err().or_else(|| room.as_ref()?.refusal()) {
+            if let Some(refusal) =
+                self.admit(rules, &first).err().or_else(|| reply_budget.as_ref()?.refusal())
+            {
                 replies.push(refusal);
                 continue;
             }
-            let home = self.store.home(first.database());
-            let mut piece = vec![first];
-            let belongs =
-                |next: &Command| self.store.home(next.database()) == home && self.admit(rules, next).is_ok();
+            let keyspace_index = self.store.keyspace_index(first.database());
+            let mut chunk = vec![first];
+            let belongs = |next: &Command| {
+                self.store.keyspace_index(next.database()) == keyspace_index
+                    && self.admit(rules, next).is_ok()
+            };
             while let Some(next) = rest.next_if(belongs) {
-                piece.push(next);
+                chunk.push(next);
             }
-            let (piece_len, leaderboards) = (piece.len(), spread::leaderboards(&piece));
-            match self.execute_in(home, Request::Commands(piece)).await {
+            let (chunk_len, leaderboards) = (chunk.len(), spread::leaderboards(&chunk));
+            match self.execute_in(keyspace_index, Request::Commands(chunk)).await {
                 Ok(Response::Replies(mut some)) => {
                     if rest.peek().is_some() || !leaderboards.is_empty() {
-                        let room = room.get_or_insert_with(|| self.store.rules.reply_room());
-                        some.iter_mut().for_each(|reply| room.keep(reply));
-                        self.continue_elsewhere(&leaderboards, &mut some, room).await;
+                        let reply_budget =
+                            reply_budget.get_or_insert_with(|| self.store.rules.reply_budget());
+                        some.iter_mut().for_each(|reply| reply_budget.keep(reply));
+                        self.continue_elsewhere(&leaderboards, &mut some, reply_budget).await;
                     }
-                    let are_all = some.len() == piece_len;
+                    let are_all = some.len() == chunk_len;
                     replies.extend(some);
                     if !are_all {
                         break;
@@ -206,7 +215,7 @@ impl RedisSession {
         &mut self,
         commands: &[(usize, Command)],
         replies: &mut [Reply],
-        room: &ReplyRoom,
+        reply_budget: &ReplyBudget,
     ) {
         for (position, command) in commands {
             let Some(reply) = replies.get_mut(*position) else { return };
@@ -215,16 +224,16 @@ impl RedisSession {
             let Some(spread) = Spread::of(reply, &command.arguments()[1]).or(declared) else {
                 continue;
             };
-            *reply = match room.refusal().filter(|_| command.spec().is_read()) {
+            *reply = match reply_budget.refusal().filter(|_| command.spec().is_read()) {
                 Some(refusal) => refusal,
                 None => {
                     // The other commands are done, whatever happens to this one.
-                    let answer =
-                        ScatterGather { databases: &mut *self, spread, command, is_new }.answer().await;
-                    answer.unwrap_or_else(|failure| failure.reply())
+                    let response =
+                        ScatterGather { databases: &mut *self, spread, command, is_new }.respond().await;
+                    response.unwrap_or_else(|failure| failure.reply())
                 }
             };
-            room.keep(reply);
+            reply_budget.keep(reply);
         }
     }
 
@@ -239,17 +248,17 @@ impl RedisSession {
             return Ok(Response::Replies(vec![refusal]));
         }
         if commands.iter().any(|command| self.store.declared(command).is_some()) {
-            let text = "ERR a leaderboard with PARTS must be created outside of MULTI";
+            let text = "ERR a leaderboard with SHARDS must be created outside of MULTI";
             return Ok(Response::Replies(vec![Reply::error(text)]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
-        let mut homes = databases.map(|database| self.store.home(database));
-        let home = homes.next().unwrap_or(0);
-        if homes.any(|other| other != home) {
+        let mut keyspace_indexes = databases.map(|database| self.store.keyspace_index(database));
+        let keyspace_index = keyspace_indexes.next().unwrap_or(0);
+        if keyspace_indexes.any(|other| other != keyspace_index) {
             let text = "ERR a transaction cannot use databases of different keyspaces";
             return Ok(Response::Replies(vec![Reply::error(text)]));
         }
-        self.execute_in(home, Request::Transaction { watched, commands }).await
+        self.execute_in(keyspace_index, Request::Transaction { watched, commands }).await
     }
 }
 
@@ -293,7 +302,7 @@ impl Session for RedisSession {
     }
 
     fn leader_elsewhere(&self, (database, key): (u16, &Bytes), is_read: bool) -> Option<Address> {
-        let keyspace = self.store.keyspaces[self.store.home(database)].route(key);
+        let keyspace = self.store.keyspaces[self.store.keyspace_index(database)].route(key);
         let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
         let is_read_here = is_read && may_be_stale;
         let leader = keyspace.status().borrow().leader.filter(|_| !is_read_here)?;
@@ -325,12 +334,12 @@ impl Session for RedisSession {
     }
 
     async fn wait_for_copies(&mut self, database: u16, copies: usize, timeout: Option<Duration>) -> usize {
-        let home = self.store.home(database);
+        let keyspace_index = self.store.keyspace_index(database);
         let until = timeout.map(|timeout| Instant::now() + timeout);
         loop {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            let keyspace = &self.store.keyspaces[home];
-            let copied = keyspace.wait_for_copies(self.seen.position(home), copies, left).await;
+            let keyspace = &self.store.keyspaces[keyspace_index];
+            let copied = keyspace.wait_for_copies(self.seen.position(keyspace_index), copies, left).await;
             let is_over = left.is_some_and(|left| left.is_zero()) || keyspace.level().has_leader();
             match copied {
                 Ok(copied) if copied >= copies || is_over => return copied,
@@ -363,11 +372,11 @@ impl Session for RedisSession {
         if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
             && self.store.handle.disk_is_low()
         {
-            commands.iter_mut().for_each(|command| command.note_shortage(Shortage::Disk));
+            commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
         }
         if let Request::PutBack { command, reply } = request {
             // This needs no permission: the user may have lost it, and must not keep what was taken.
-            let keyspace = &self.store.keyspaces[self.store.home(command.database())];
+            let keyspace = &self.store.keyspaces[self.store.keyspace_index(command.database())];
             keyspace.put_back(command, Response::Replies(vec![reply])).await;
             return Ok(Response::Replies(Vec::new()));
         }
@@ -380,8 +389,9 @@ impl Session for RedisSession {
             Request::Commands(commands) => self.execute_commands(&rules, commands).await,
             Request::Watch(keys) => {
                 rules.may_watch(keys.iter().map(|(_, key)| key))?;
-                let home = keys.first().map_or(0, |(database, _)| self.store.home(*database));
-                self.execute_in(home, Request::Watch(keys)).await
+                let keyspace_index =
+                    keys.first().map_or(0, |(database, _)| self.store.keyspace_index(*database));
+                self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
             Request::Transaction { watched, commands } => {
                 rules.may_watch(watched.iter().map(|watched| &watched.key))?;
@@ -391,9 +401,9 @@ impl Session for RedisSession {
             | Request::Session { .. }
             | Request::ReadRows { .. }
             | Request::Optimistic(_)
-            | Request::Across(_)
-            | Request::Part(_)
-            | Request::Cut(_)
+            | Request::CrossShard(_)
+            | Request::Shard(_)
+            | Request::Barrier(_)
             | Request::Shrink(_) => unreachable!("only nodes send these"),
         }
     }
@@ -408,14 +418,14 @@ fn explain(
     may_be_ahead: bool,
 ) -> CommandFailure {
     let max_staleness = requested.or(keyspace.max_staleness().filter(|_| is_read));
-    let lacks_leader = |part: Keyspace| part.status().borrow().leader.is_none();
+    let lacks_leader = |shard: Keyspace| shard.status().borrow().leader.is_none();
     let has_no_leader = || keyspace.level().has_leader() && keyspace.shards().any(lacks_leader);
     match (failure, max_staleness) {
-        (RequestFailure::TimedOutUnsent | RequestFailure::NoLeader, Some(max_staleness)) => {
+        (RequestFailure::NotApplied | RequestFailure::NoLeader, Some(max_staleness)) => {
             CommandFailure::TooStale { max_staleness }
         }
-        (RequestFailure::TimedOutUnsent, _) if may_be_ahead => CommandFailure::BehindSession,
-        (RequestFailure::TimedOutUnsent, _) if has_no_leader() => RequestFailure::NoLeader.into(),
+        (RequestFailure::NotApplied, _) if may_be_ahead => CommandFailure::BehindSession,
+        (RequestFailure::NotApplied, _) if has_no_leader() => RequestFailure::NoLeader.into(),
         (failure, _) => failure.into(),
     }
 }
@@ -445,42 +455,54 @@ pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
 
 /// Sends the commands for a leaderboard to all its pieces at once.
 impl Databases for RedisSession {
-    async fn ask_at_once(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, CommandFailure> {
+    async fn send_at_once(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, CommandFailure> {
         let writes = commands.iter().any(|command| !command.spec().is_read());
-        let homes: Vec<usize> = commands.iter().map(|command| self.store.home(command.database())).collect();
-        let level = |home: usize| self.store.keyspaces[home].level();
+        let keyspace_indexes: Vec<usize> =
+            commands.iter().map(|command| self.store.keyspace_index(command.database())).collect();
+        let level = |keyspace_index: usize| self.store.keyspaces[keyspace_index].level();
         let max_staleness = self.max_staleness.filter(|_| !writes);
-        if max_staleness.is_some() && homes.iter().any(|home| !level(*home).has_leader()) {
+        if max_staleness.is_some()
+            && keyspace_indexes.iter().any(|keyspace_index| !level(*keyspace_index).has_leader())
+        {
             return Err(CommandFailure::StalenessUnknown);
         }
-        let updates = homes.iter().map(|home| self.seen.updates(*home, level(*home)).cloned());
+        let updates = keyspace_indexes
+            .iter()
+            .map(|keyspace_index| self.seen.updates(*keyspace_index, level(*keyspace_index)).cloned());
         let updates: Vec<Option<SeenUpdates>> = updates.collect();
-        let room = &self.store.rules.reply_room();
-        let pending = commands.into_iter().zip(&homes).zip(updates).map(|((command, home), mut updates)| {
-            let (keyspace, seen) = (&self.store.keyspaces[*home], self.seen.position(*home));
-            let request = Request::Commands(vec![command]);
-            async move {
-                let updates_seen = updates.as_mut();
-                let options =
-                    RedisOptions { seen, max_staleness, updates: updates_seen, ..RedisOptions::default() };
-                let mut answer = keyspace.execute_redis(request, options).await;
-                if let Ok(RedisResponse { body: Response::Replies(replies), .. }) = &mut answer {
-                    replies.iter_mut().for_each(|reply| room.keep(reply));
+        let reply_budget = &self.store.rules.reply_budget();
+        let pending = commands.into_iter().zip(&keyspace_indexes).zip(updates).map(
+            |((command, keyspace_index), mut updates)| {
+                let (keyspace, seen) =
+                    (&self.store.keyspaces[*keyspace_index], self.seen.position(*keyspace_index));
+                let request = Request::Commands(vec![command]);
+                async move {
+                    let updates_seen = updates.as_mut();
+                    let options = RedisOptions {
+                        seen,
+                        max_staleness,
+                        updates: updates_seen,
+                        ..RedisOptions::default()
+                    };
+                    let mut response = keyspace.execute_redis(request, options).await;
+                    if let Ok(RedisResponse { body: Response::Replies(replies), .. }) = &mut response {
+                        replies.iter_mut().for_each(|reply| reply_budget.keep(reply));
+                    }
+                    (response, updates)
                 }
-                (answer, updates)
-            }
-        });
-        let answers = join_all(pending).await;
-        let mut replies = Vec::with_capacity(answers.len());
+            },
+        );
+        let responses = join_all(pending).await;
+        let mut replies = Vec::with_capacity(responses.len());
         let mut failure = None;
-        for ((answer, updates), home) in answers.into_iter().zip(homes) {
+        for ((response, updates), keyspace_index) in responses.into_iter().zip(keyspace_indexes) {
             if let Some(updates) = updates {
-                self.seen.note_updates(home, &updates);
+                self.seen.note_updates(keyspace_index, &updates);
             }
-            match answer {
-                Ok(answer) => {
-                    self.seen.note_position(home, answer.seen);
-                    if let Response::Replies(one) = answer.body {
+            match response {
+                Ok(response) => {
+                    self.seen.note_position(keyspace_index, response.seen);
+                    if let Response::Replies(one) = response.body {
                         replies.extend(one);
                     }
                 }

@@ -1,10 +1,10 @@
-//! Leaderboards in several parts of a keyspace: their replies are merged.
+//! Leaderboards in several shards of a keyspace: their replies are merged.
 //!
 //! **Problem.** One leader can hold and serve only so many players. **Idea.** The players of such a leaderboard are in
-//! several parts, which are normal leaderboards ([`Spread`]). A hash of a player's name determines its part. A player's
-//! rank is the sum of the numbers of better players in all parts.
+//! several shards, which are normal leaderboards ([`Spread`]). A hash of a player's name determines its shard. A
+//! player's rank is the sum of the numbers of better players in all shards.
 //!
-//! **Invariant.** A player is in exactly one part. The replies of the parts may differ in time by a round trip, so a
+//! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
 //! rank is exact unless other players pass this score meanwhile.
 
 mod histogram;
@@ -20,18 +20,18 @@ use std::collections::BTreeSet;
 
 pub(super) use histogram::RankHistograms;
 
-/// The maximum number of rows that a part returns at once.
+/// The maximum number of rows that a shard returns at once.
 const ROWS_MAX: usize = 100_000;
 /// How often `LB.AROUND` looks for a player whose score changes.
 const AROUND_TRIES: usize = 8;
-/// How many scores of each part are used to estimate ranks. The error is at most 1/2048 of its players.
+/// How many scores of each shard are used to estimate ranks. The error is at most 1/2048 of its players.
 const STEPS: &[u8] = b"1024";
 
 /// Why a command has no normal reply.
 pub(super) enum Stop {
     /// Send this to the client.
     Refused(Reply),
-    /// A part was not reached.
+    /// A shard was not reached.
     CommandFailure(CommandFailure),
 }
 
@@ -46,7 +46,7 @@ type Gathered<T> = Result<T, Stop>;
 /// Access to the databases.
 pub(super) trait Databases: Send {
     /// Sends all these commands to their databases at the same time. None of them blocks.
-    fn ask_at_once(
+    fn send_at_once(
         &mut self,
         commands: Vec<Command>,
     ) -> impl Future<Output = Result<Vec<Reply>, CommandFailure>> + Send;
@@ -55,7 +55,7 @@ pub(super) trait Databases: Send {
     fn histograms(&self) -> &RankHistograms;
 }
 
-/// The commands that may concern a leaderboard with parts, with their positions.
+/// The commands that may concern a leaderboard with shards, with their positions.
 pub(super) fn leaderboards(commands: &[Command]) -> Vec<(usize, Command)> {
     let all = commands.iter().enumerate();
     let found = all.filter(|(_, command)| command.spec().group == Group::Leaderboard);
@@ -63,18 +63,18 @@ pub(super) fn leaderboards(commands: &[Command]) -> Vec<(usize, Command)> {
 }
 
 impl Inner {
-    /// The parts of the leaderboard that a command declares, if it has some.
+    /// The shards of the leaderboard that a command declares, if it has some.
     pub(super) fn declared(&self, command: &Command) -> Option<Spread> {
         let (database, arguments) = (command.database(), command.arguments());
         let is_declaration = command.spec().name == "lb.create";
-        let declared = || Spread::declared(&arguments[1], &arguments[2..], self.has_parts(database));
+        let declared = || Spread::declared(&arguments[1], &arguments[2..], self.has_shards(database));
         is_declaration.then(declared).flatten()
     }
 
-    /// Whether the keys of a database are in several parts, each with a leader.
-    fn has_parts(&self, database: u16) -> bool {
-        let keyspace = &self.keyspaces[self.home(database)];
-        keyspace.is_divided() && keyspace.level().has_leader()
+    /// Whether the keys of a database are in several shards, each with a leader.
+    fn has_shards(&self, database: u16) -> bool {
+        let keyspace = &self.keyspaces[self.keyspace_index(database)];
+        keyspace.is_sharded() && keyspace.level().has_leader()
     }
 }
 
@@ -88,9 +88,9 @@ pub(super) struct ScatterGather<'a, D> {
 }
 
 impl<D: Databases> ScatterGather<'_, D> {
-    /// The reply that a leaderboard without parts would give.
-    pub(super) async fn answer(mut self) -> Result<Reply, CommandFailure> {
-        let answer = match self.command.spec().name {
+    /// The reply that a leaderboard without shards would give.
+    pub(super) async fn respond(mut self) -> Result<Reply, CommandFailure> {
+        let response = match self.command.spec().name {
             "lb.create" => self.create().await,
             "lb.drop" => self.remove().await,
             "lb.add" => self.add().await,
@@ -103,11 +103,11 @@ impl<D: Databases> ScatterGather<'_, D> {
             "lb.info" => self.info().await,
             name => {
                 let text =
-                    format!("ERR '{name}' works on one part of a leaderboard: send it to {}", self.names());
+                    format!("ERR '{name}' works on one shard of a leaderboard: send it to {}", self.names());
                 Err(Stop::Refused(Reply::error(text)))
             }
         };
-        match answer {
+        match response {
             Ok(reply) | Err(Stop::Refused(reply)) => Ok(reply),
             Err(Stop::CommandFailure(failure)) => Err(failure),
         }
@@ -122,71 +122,71 @@ impl<D: Databases> ScatterGather<'_, D> {
         self.command.arguments()[first..].to_vec()
     }
 
-    /// Where the parts are, for an error.
+    /// Where the shards are, for an error.
     fn names(&self) -> String {
-        let names = self.spread.parts.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
+        let names = self.spread.shards.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
         names.collect::<Vec<_>>().join(", ")
     }
 
-    /// Sends all parts the same command. Returns their replies in order.
-    async fn ask_all(&mut self, name: &'static str, rest: &[Bytes]) -> Gathered<Vec<Reply>> {
-        let commands = self.spread.parts.iter().map(|part| self.command_for(part, name, rest)).collect();
-        self.ask(commands).await
+    /// Sends all shards the same command. Returns their replies in order.
+    async fn send_to_all(&mut self, name: &'static str, rest: &[Bytes]) -> Gathered<Vec<Reply>> {
+        let commands = self.spread.shards.iter().map(|shard| self.command_for(shard, name, rest)).collect();
+        self.send_request(commands).await
     }
 
-    async fn ask(&mut self, commands: Vec<Command>) -> Gathered<Vec<Reply>> {
-        let replies = self.databases.ask_at_once(commands).await?;
+    async fn send_request(&mut self, commands: Vec<Command>) -> Gathered<Vec<Reply>> {
+        let replies = self.databases.send_at_once(commands).await?;
         match replies.iter().find(|reply| reply.is_error()) {
             Some(error) => Err(Stop::Refused(error.clone())),
             None => Ok(replies),
         }
     }
 
-    /// The part that has a player. This must never change, because stored players are found with it.
-    fn part_of(&self, player: &[u8]) -> usize {
-        crc32c::crc32c(player) as usize % self.spread.parts.len()
+    /// The shard that has a player. This must never change, because stored players are found with it.
+    fn shard_of(&self, player: &[u8]) -> usize {
+        crc32c::crc32c(player) as usize % self.spread.shards.len()
     }
 
     async fn create(&mut self) -> Gathered<Reply> {
-        if self.is_new && self.ask_all("exists", &[]).await?.iter().any(|found| count(found) > 0) {
+        if self.is_new && self.send_to_all("exists", &[]).await?.iter().any(|found| count(found) > 0) {
             let text = "ERR there are scores of an earlier leaderboard with this name: delete them with LB.DROP, and create it again";
             return Err(Stop::Refused(Reply::error(text)));
         }
         let options = self.rest(2);
-        let options = options.chunks(2).filter(|option| !option[0].eq_ignore_ascii_case(b"parts"));
+        let options = options.chunks(2).filter(|option| !option[0].eq_ignore_ascii_case(b"shards"));
         let options: Vec<Bytes> = options.flatten().cloned().collect();
-        self.ask_all("lb.create", &options).await?;
+        self.send_to_all("lb.create", &options).await?;
         Ok(Reply::OK)
     }
 
     async fn remove(&mut self) -> Gathered<Reply> {
-        self.ask_all("lb.drop", &[]).await?;
+        self.send_to_all("lb.drop", &[]).await?;
         self.databases.histograms().forget(self.command.database(), &self.name());
         let rules = self.command_for(&self.name(), "del", &[]);
-        Ok(self.ask(vec![rules]).await?.remove(0))
+        Ok(self.send_request(vec![rules]).await?.remove(0))
     }
 
-    /// Sends each part the arguments about its own players, after the options. `player_of` returns the player of each
+    /// Sends each shard the arguments about its own players, after the options. `player_of` returns the player of each
     /// group of arguments. Returns the replies with the positions of their groups.
-    async fn ask_owners(
+    async fn send_to_owners(
         &mut self,
         name: &'static str,
         options: &[Bytes],
         groups: &[&[Bytes]],
         player_of: fn(&[Bytes]) -> &Bytes,
     ) -> Gathered<Vec<(Vec<usize>, Reply)>> {
-        let mut places = vec![Vec::new(); self.spread.parts.len()];
+        let mut places = vec![Vec::new(); self.spread.shards.len()];
         for (place, group) in groups.iter().enumerate() {
-            places[self.part_of(player_of(group))].push(place);
+            places[self.shard_of(player_of(group))].push(place);
         }
-        let involved = places.iter().zip(&self.spread.parts).filter(|(places, _)| !places.is_empty());
-        let commands = involved.map(|(places, part)| {
+        let involved = places.iter().zip(&self.spread.shards).filter(|(places, _)| !places.is_empty());
+        let commands = involved.map(|(places, shard)| {
             let own = places.iter().flat_map(|place| groups[*place]);
             let rest: Vec<Bytes> = options.iter().chain(own).cloned().collect();
-            self.command_for(part, name, &rest)
+            self.command_for(shard, name, &rest)
         });
         let commands = commands.collect();
-        let replies = self.ask(commands).await?;
+        let replies = self.send_request(commands).await?;
         Ok(places.into_iter().filter(|places| !places.is_empty()).zip(replies).collect())
     }
 
@@ -194,9 +194,9 @@ impl<D: Databases> ScatterGather<'_, D> {
         let rest = self.rest(2);
         let (once, pairs) = rest.split_at(if rest[0].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
         let pairs: Vec<&[Bytes]> = pairs.chunks(2).collect();
-        let answers = self.ask_owners("lb.add", once, &pairs, |pair| &pair[1]).await?;
+        let responses = self.send_to_owners("lb.add", once, &pairs, |pair| &pair[1]).await?;
         let mut scores = vec![Reply::Null; pairs.len()];
-        for (places, reply) in answers {
+        for (places, reply) in responses {
             places.into_iter().zip(items(reply)).for_each(|(place, score)| scores[place] = score);
         }
         Ok(Reply::Array(scores))
@@ -205,21 +205,21 @@ impl<D: Databases> ScatterGather<'_, D> {
     async fn take_out(&mut self) -> Gathered<Reply> {
         let rest = self.rest(2);
         let players: Vec<&[Bytes]> = rest.chunks(1).collect();
-        let answers = self.ask_owners("lb.rem", &[], &players, |player| &player[0]).await?;
-        Ok(Reply::count(answers.iter().map(|(_, reply)| count(reply)).sum()))
+        let responses = self.send_to_owners("lb.rem", &[], &players, |player| &player[0]).await?;
+        Ok(Reply::count(responses.iter().map(|(_, reply)| count(reply)).sum()))
     }
 
     /// The player's score.
     async fn score(&mut self, player: &Bytes, options: &[Bytes]) -> Gathered<Option<Double>> {
         let rest = [std::slice::from_ref(player), options].concat();
-        let command = self.command_for(&self.spread.parts[self.part_of(player)], "lb.rank", &rest);
-        Ok(match items(self.ask(vec![command]).await?.remove(0)).get(1) {
+        let command = self.command_for(&self.spread.shards[self.shard_of(player)], "lb.rank", &rest);
+        Ok(match items(self.send_request(vec![command]).await?.remove(0)).get(1) {
             Some(Reply::Double(score)) => Some(*score),
             _ => None,
         })
     }
 
-    /// For each part: the number of players before this score, and the number of all players.
+    /// For each shard: the number of players before this score, and the number of all players.
     async fn places(
         &mut self,
         score: Bytes,
@@ -227,7 +227,7 @@ impl<D: Databases> ScatterGather<'_, D> {
         options: &[Bytes],
     ) -> Gathered<Vec<(usize, usize)>> {
         let rest = [&[score, player.clone()], options].concat();
-        let replies = self.ask_all("lb.ahead", &rest).await?;
+        let replies = self.send_to_all("lb.ahead", &rest).await?;
         Ok(replies.into_iter().map(|reply| pair(&items(reply))).collect())
     }
 
@@ -263,19 +263,19 @@ impl<D: Databases> ScatterGather<'_, D> {
         let end = (from - 1).saturating_add(wanted);
         if end > ROWS_MAX {
             return Err(Stop::Refused(Reply::error(
-                "ERR a leaderboard with PARTS is listed only up to rank 100000: use LB.AROUND for other ranks",
+                "ERR a leaderboard with SHARDS is listed only up to rank 100000: use LB.AROUND for other ranks",
             )));
         }
-        // Usually, each part has about as many of these players as the others.
-        let mut limit = (2 * end / self.spread.parts.len() + 10).min(end);
+        // Usually, each shard has about as many of these players as the others.
+        let mut limit = (2 * end / self.spread.shards.len() + 10).min(end);
         loop {
             let rest = [&[Bytes::from(limit.to_string())][..], &options].concat();
-            let parts: Vec<Vec<Reply>> =
-                self.ask_all("lb.top", &rest).await?.into_iter().map(items).collect();
-            let full = parts.iter().filter(|rows| rows.len() == limit && limit < end);
+            let shards: Vec<Vec<Reply>> =
+                self.send_to_all("lb.top", &rest).await?.into_iter().map(items).collect();
+            let full = shards.iter().filter(|rows| rows.len() == limit && limit < end);
             let last: BTreeSet<Bytes> = full.filter_map(|rows| rows::player(rows.last()?)).collect();
-            let rows = rows::merged(parts.into_iter(), self.spread.is_lowest_best);
-            // If all rows of a part are in the list, its next ones may be, too.
+            let rows = rows::merged(shards.into_iter(), self.spread.is_lowest_best);
+            // If all rows of a shard are in the list, its next ones may be, too.
             if !rows.iter().take(end).any(|row| last.contains(&row.player)) {
                 return Ok(rows::listed(rows, from - 1..end, from));
             }
@@ -299,16 +299,16 @@ impl<D: Databases> ScatterGather<'_, D> {
         let count = rows_wanted(&arguments[3])?;
         let Some(score) = self.score(&player, &options).await? else { return Ok(Some(Reply::NullArray)) };
         let places = self.places(double_text(score).into(), &player, &options).await?;
-        let commands = places.iter().zip(&self.spread.parts).map(|((ahead, _), part)| {
-            // The nearest players overall are among the nearest players of the parts.
+        let commands = places.iter().zip(&self.spread.shards).map(|((ahead, _), shard)| {
+            // The nearest players overall are among the nearest players of the shards.
             let first = ahead.saturating_sub(count);
             let wanted = (ahead - first + count + 1).min(ROWS_MAX);
             let [wanted, from] = [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
             let rest = [&[wanted, Bytes::from_static(b"from"), from][..], &options].concat();
-            self.command_for(part, "lb.top", &rest)
+            self.command_for(shard, "lb.top", &rest)
         });
         let commands = commands.collect();
-        let replies = self.ask(commands).await?;
+        let replies = self.send_request(commands).await?;
         let rows = rows::merged(replies.into_iter().map(items), self.spread.is_lowest_best);
         let Some(place) = rows.iter().position(|row| row.player == player) else { return Ok(None) };
         let start = place.saturating_sub(count);
@@ -318,7 +318,7 @@ impl<D: Databases> ScatterGather<'_, D> {
     }
 
     async fn info(&mut self) -> Gathered<Reply> {
-        let replies = self.ask_all("lb.info", &[]).await?;
+        let replies = self.send_to_all("lb.info", &[]).await?;
         let mut all = 0;
         let mut info = Vec::new();
         for reply in replies {
@@ -332,9 +332,9 @@ impl<D: Databases> ScatterGather<'_, D> {
                 *value = Reply::count(all);
             }
         }
-        // Each part has its own key.
+        // Each shard has its own key.
         info.retain(|(name, _)| *name != Reply::text("key"));
-        info.push((Reply::text("parts"), Reply::count(self.spread.parts.len())));
+        info.push((Reply::text("shards"), Reply::count(self.spread.shards.len())));
         Ok(Reply::Map(info))
     }
 
@@ -349,14 +349,14 @@ impl<D: Databases> ScatterGather<'_, D> {
             histogram
         } else {
             let rest = [&[Bytes::from_static(STEPS)][..], &options].concat();
-            let steps = self.ask_all("lb.steps", &rest).await?;
+            let steps = self.send_to_all("lb.steps", &rest).await?;
             let histogram = RankHistogram::new(steps.into_iter().map(items), self.spread.is_lowest_best);
             self.databases.histograms().keep(leaderboard, histogram)
         };
         Ok(histogram.estimate(score))
     }
 
-    /// A command for the key of one part.
+    /// A command for the key of one shard.
     fn command_for(&self, key: &Bytes, name: &'static str, rest: &[Bytes]) -> Command {
         let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], rest].concat();
         Command::parse(arguments, self.command.database()).expect("the commands here exist and are whole")
@@ -392,5 +392,5 @@ fn pair(items: &[Reply]) -> (usize, usize) {
 }
 
 fn sum(places: &[(usize, usize)]) -> (usize, usize) {
-    places.iter().fold((0, 0), |(ahead, players), part| (ahead + part.0, players + part.1))
+    places.iter().fold((0, 0), |(ahead, players), shard| (ahead + shard.0, players + shard.1))
 }

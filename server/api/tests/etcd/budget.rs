@@ -15,8 +15,8 @@ fn txn(requests: Vec<Request>) -> pb::TxnRequest {
     pb::TxnRequest { success, ..Default::default() }
 }
 
-fn check_refused<T>(answer: Result<T, Status>, text: &str) {
-    let status = answer.map(drop).unwrap_err();
+fn check_refused<T>(response: Result<T, Status>, text: &str) {
+    let status = response.map(drop).unwrap_err();
     assert!(status.code() == Code::InvalidArgument && status.message().contains(text), "{status:?}");
 }
 

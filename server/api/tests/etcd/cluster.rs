@@ -104,14 +104,14 @@ async fn leadership_moves_when_its_leader_is_asked() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let target_id = cluster.nodes[(leader + 1) % 3].0.handle().node_id().0;
-    let ask = async |position: usize| {
+    let send_request = async |position: usize| {
         let channel = cluster.nodes[position].1.channel().await;
         let mut client = pb::maintenance_client::MaintenanceClient::new(channel);
         client.move_leader(pb::MoveLeaderRequest { target_id }).await
     };
-    let refused = ask((leader + 2) % 3).await.unwrap_err();
+    let refused = send_request((leader + 2) % 3).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, "etcdserver: not leader"));
-    ask(leader).await.unwrap();
+    send_request(leader).await.unwrap();
     cluster.close().await;
 }
 

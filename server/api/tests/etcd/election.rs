@@ -84,8 +84,8 @@ async fn a_campaign_whose_lease_ends_is_lost() {
     let mut other = client(&fixture).await;
     let call = tokio::spawn(async move { other.campaign(campaign(short, "two")).await });
     let mut leases = pb::lease_client::LeaseClient::new(fixture.channel().await);
-    let ask = pb::LeaseTimeToLiveRequest { id: short, keys: true };
-    while leases.lease_time_to_live(ask).await.unwrap().into_inner().keys.is_empty() {
+    let send_request = pb::LeaseTimeToLiveRequest { id: short, keys: true };
+    while leases.lease_time_to_live(send_request).await.unwrap().into_inner().keys.is_empty() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     leases.lease_revoke(pb::LeaseRevokeRequest { id: short }).await.unwrap();

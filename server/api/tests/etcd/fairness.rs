@@ -47,8 +47,8 @@ async fn open(
     client: &mut WatchClient<Channel>,
 ) -> Result<(Asking, Streaming<pb::WatchResponse>), tonic::Status> {
     let (asking, requests) = mpsc::channel(16);
-    let answers = client.watch(ReceiverStream::new(requests)).await?.into_inner();
-    Ok((asking, answers))
+    let responses = client.watch(ReceiverStream::new(requests)).await?.into_inner();
+    Ok((asking, responses))
 }
 
 fn create(key: &'static str) -> pb::WatchRequest {
@@ -189,7 +189,7 @@ async fn unread(channel: &Channel, key: &'static str) -> Streaming<pb::RangeResp
 async fn answers_that_are_not_read_take_their_clients_share_and_no_more() {
     // A client's share is less than two answers.
     let (node, front) =
-        start(ServerOptions { answer_budget_len_bytes: 4 << 20, ..ServerOptions::default() }).await;
+        start(ServerOptions { response_budget_len_bytes: 4 << 20, ..ServerOptions::default() }).await;
     let mut small = KvClient::new(front.channel().await);
     let value = vec![b'v'; 1 << 20].into();
     small.put(pb::PutRequest { key: "large".into(), value, ..Default::default() }).await.unwrap();
@@ -250,7 +250,7 @@ async fn a_watch_that_is_not_read_ends_and_can_be_resumed() {
 async fn clients_that_send_slowly_do_not_make_a_node_look_broken() {
     // Memory for one request.
     let (node, front) =
-        start(ServerOptions { answer_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
+        start(ServerOptions { response_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
     let mut slow = TcpStream::connect(front.address).await.unwrap();
     let head =
         "PUT /v1/limits/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";

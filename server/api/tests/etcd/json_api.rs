@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-pub(super) struct Answer {
+pub(super) struct TestResponse {
     pub(super) status: u16,
     /// In lower case.
     pub(super) head: String,
@@ -18,7 +18,7 @@ pub(super) struct Answer {
     pub(super) body: String,
 }
 
-impl Answer {
+impl TestResponse {
     /// The session token; empty without one.
     pub(super) fn session(&self) -> &str {
         &self.session
@@ -56,11 +56,11 @@ async fn open(address: SocketAddr, line: &str, headers: &str, body: &str) -> Tcp
     socket
 }
 
-pub(super) async fn send(address: SocketAddr, line: &str, headers: &str, body: &str) -> Answer {
+pub(super) async fn send(address: SocketAddr, line: &str, headers: &str, body: &str) -> TestResponse {
     let mut text = String::new();
     open(address, line, headers, body).await.read_to_string(&mut text).await.unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    Answer {
+    TestResponse {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head: head.to_ascii_lowercase(),
         session: head
@@ -72,14 +72,14 @@ pub(super) async fn send(address: SocketAddr, line: &str, headers: &str, body: &
     }
 }
 
-async fn post(fixture: &Fixture, path: &str, body: &str) -> Answer {
+async fn post(fixture: &Fixture, path: &str, body: &str) -> TestResponse {
     send(fixture.front.address, &format!("POST {path}"), "", body).await
 }
 
 async fn check(fixture: &Fixture, path: &str, body: &str, status: u16, expect: Value) {
-    let answer = post(fixture, path, body).await;
-    assert_eq!((answer.status, answer.json()), (status, expect), "{path} {body}");
-    assert!(answer.head.contains("content-type: application/json"), "{}", answer.head);
+    let response = post(fixture, path, body).await;
+    assert_eq!((response.status, response.json()), (status, expect), "{path} {body}");
+    assert!(response.head.contains("content-type: application/json"), "{}", response.head);
 }
 
 fn at(revision: u64) -> Value {
@@ -109,7 +109,7 @@ async fn keys_and_leases() {
         "succeeded": true,
         "responses": [
             { "response_put": { "header": at(4) } },
-            { "response_range": { "header": at(4), "count": "1" } },
+            { "respond_to_range": { "header": at(4), "count": "1" } },
         ],
     });
     check("/v3/kv/txn", txn, done).await;
@@ -246,13 +246,13 @@ async fn streams_come_line_by_line() {
     assert_eq!(renewals.json().await, Some(json!({ "result": { "header": at(3), "ID": "8" } })));
     assert_eq!(renewals.json().await, None);
     let mut backup = Lines::open(&fixture, "/v3/maintenance/snapshot", "").await;
-    let mut pieces = Vec::new();
-    while let Some(piece) = backup.json().await {
-        pieces.push(piece);
+    let mut chunks = Vec::new();
+    while let Some(chunk) = backup.json().await {
+        chunks.push(chunk);
     }
-    assert!(pieces.iter().all(|piece| piece["result"]["blob"].is_string()), "{pieces:?}");
+    assert!(chunks.iter().all(|chunk| chunk["result"]["blob"].is_string()), "{chunks:?}");
     // The file, and what it adds up to.
-    assert!(pieces.len() > 1 && pieces[0]["result"]["version"] == "3.6.0", "{}", pieces.len());
+    assert!(chunks.len() > 1 && chunks[0]["result"]["version"] == "3.6.0", "{}", chunks.len());
     let mut news = Lines::open_later(&fixture, "/v3/election/observe", r#"{"name":"ZQ=="}"#).await;
     post(&fixture, "/v3/election/campaign", r#"{"name":"ZQ==","lease":"7","value":"eA=="}"#).await;
     news.skip_head().await;

@@ -43,8 +43,8 @@ async fn our_client_uses_a_causal_keyspace() {
 async fn invalid_paths_and_options_are_refused() {
     let fixture = Fixture::with(KEYSPACES).await;
     let check = async |line: &str, status: u16| {
-        let answer = send(fixture.front.address, line, "", "").await;
-        assert_eq!(answer.status, status, "{line}: {}", answer.body);
+        let response = send(fixture.front.address, line, "", "").await;
+        assert_eq!(response.status, status, "{line}: {}", response.body);
     };
     check("GET /v1/keyspaces/my-carts", 404).await;
     check("GET /v1/keyspaces/my-carts/keys/", 404).await;
@@ -60,8 +60,8 @@ async fn invalid_paths_and_options_are_refused() {
 async fn commands_run_over_http() {
     let fixture = Fixture::with(KEYSPACES).await;
     let check = async |body: &str, status: u16, expect: &str| {
-        let answer = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
-        assert_eq!((answer.status, answer.body.trim()), (status, expect), "{body}");
+        let response = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
+        assert_eq!((response.status, response.body.trim()), (status, expect), "{body}");
     };
     check(r#"["SET", "a", 1]"#, 200, r#"{"result":"OK"}"#).await;
     check(r#"[["GET", "a"], ["HGET", "a", "b"], ["TTL", "a"]]"#, 200, concat!(
@@ -87,42 +87,42 @@ async fn commands_run_over_http() {
 async fn concurrent_values_stay_until_a_client_has_seen_them() {
     let fixture = Fixture::with(KEYSPACES).await;
     let path = "/v1/keyspaces/my-carts/siblings/list";
-    let ask = async |method: &str, context: &str, body: &str, status: u16| {
+    let send_request = async |method: &str, context: &str, body: &str, status: u16| {
         let header =
             if context.is_empty() { String::new() } else { format!("quorate-context: {context}\r\n") };
-        let answer = send(fixture.front.address, &format!("{method} {path}"), &header, body).await;
-        assert_eq!(answer.status, status, "{method}: {}", answer.body);
-        let json = answer.json();
+        let response = send(fixture.front.address, &format!("{method} {path}"), &header, body).await;
+        assert_eq!(response.status, status, "{method}: {}", response.body);
+        let json = response.json();
         let values = json["siblings"].as_array().cloned().unwrap_or_default();
         let mut values: Vec<String> =
             values.iter().map(|value| value["value"].as_str().expect("text").to_owned()).collect();
         values.sort_unstable();
         (values, json["context"].as_str().unwrap_or_default().to_owned())
     };
-    ask("GET", "", "", 404).await;
-    let (_, first) = ask("PUT", "", "apples", 200).await;
+    send_request("GET", "", "", 404).await;
+    let (_, first) = send_request("PUT", "", "apples", 200).await;
     for _ in 0..2 {
         let header = "idempotency-key: e1\r\n";
-        let answer = send(fixture.front.address, &format!("PUT {path}"), header, "pears").await;
-        assert_eq!(answer.status, 200, "a repetition adds no value");
+        let response = send(fixture.front.address, &format!("PUT {path}"), header, "pears").await;
+        assert_eq!(response.status, 200, "a repetition adds no value");
     }
-    let (values, both) = ask("GET", "", "", 200).await;
+    let (values, both) = send_request("GET", "", "", 200).await;
     assert_eq!(values, ["apples", "pears"]);
     // A third client has seen only the first value.
-    ask("PUT", &first, "plums", 200).await;
-    ask("PUT", &both, "apples and pears", 200).await;
-    let (values, all) = ask("GET", "", "", 200).await;
+    send_request("PUT", &first, "plums", 200).await;
+    send_request("PUT", &both, "apples and pears", 200).await;
+    let (values, all) = send_request("GET", "", "", 200).await;
     assert_eq!(values, ["apples and pears", "plums"]);
-    ask("DELETE", "", "", 428).await;
-    ask("DELETE", "what?", "", 400).await;
-    ask("DELETE", &all, "", 200).await;
-    ask("GET", "", "", 404).await;
+    send_request("DELETE", "", "", 428).await;
+    send_request("DELETE", "what?", "", 400).await;
+    send_request("DELETE", &all, "", 200).await;
+    send_request("GET", "", "", 404).await;
     send(fixture.front.address, "PUT /v1/keyspaces/my-carts/keys/list", "", "a string").await;
     for method in ["GET", "PUT"] {
-        ask(method, "", "apples", 409).await;
-        ask(method, &all, "apples", 409).await;
+        send_request(method, "", "apples", 409).await;
+        send_request(method, &all, "apples", 409).await;
     }
-    ask("DELETE", &all, "", 409).await;
+    send_request("DELETE", &all, "", 409).await;
     fixture.close().await;
 }
 
@@ -130,10 +130,10 @@ async fn concurrent_values_stay_until_a_client_has_seen_them() {
 async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     let fixture = Fixture::with(KEYSPACES).await;
     let http = async |line: &str, token: &str| {
-        let answer =
+        let response =
             send(fixture.front.address, line, &format!("quorate-session: {token}\r\n"), "apples").await;
-        assert_eq!(answer.status, 200, "{line}: {}", answer.body);
-        (answer.session().to_owned(), answer.body)
+        assert_eq!(response.status, 200, "{line}: {}", response.body);
+        (response.session().to_owned(), response.body)
     };
     // What was seen of a keyspace for etcd clients stays in the token wherever it goes.
     let has_default = |token: &str| {
@@ -149,18 +149,18 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let client = |id| quorate_redis_server::Client { id, address, certificate_name: None };
     let (mut first, mut second) = (redis.session(&client(1)), redis.session(&client(2)));
-    let ask = |line: &str, database| {
-        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
-        Request::Commands(vec![Command::parse(words, database).unwrap()])
+    let send_request = |line: &str, database| {
+        let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
+        Request::Commands(vec![Command::parse(args, database).unwrap()])
     };
     first.resume(token.as_bytes()).unwrap();
-    first.execute(ask("SET a pears", 2)).await.unwrap();
-    first.execute(ask("INCR orders", 0)).await.unwrap();
+    first.execute(send_request("SET a pears", 2)).await.unwrap();
+    first.execute(send_request("INCR orders", 0)).await.unwrap();
     let token = first.token().await.unwrap();
     assert!(has_default(std::str::from_utf8(&token).unwrap()));
     assert!(second.resume(b"nonsense").is_err_and(|refusal| refusal.is_error()));
     second.resume(&token).unwrap();
-    let read = second.execute(ask("GET a", 2)).await.unwrap();
+    let read = second.execute(send_request("GET a", 2)).await.unwrap();
     assert_eq!(read, Response::Replies(vec![Reply::text("pears")]));
     let (_, body) = http("GET /v1/keyspaces/my-carts/keys/a", std::str::from_utf8(&token).unwrap()).await;
     assert!(body.contains("pears"), "{body}");

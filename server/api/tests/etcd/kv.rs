@@ -16,25 +16,25 @@ fn operation(request: Request) -> pb::RequestOp {
 async fn put_get_delete() {
     let fixture = Fixture::start().await;
     let mut kv = fixture.kv().await;
-    let answer = kv.put(put("a", "1")).await.unwrap().into_inner();
-    let header = answer.header.unwrap();
-    assert_eq!((header.revision, answer.prev_kv), (2, None));
+    let response = kv.put(put("a", "1")).await.unwrap().into_inner();
+    let header = response.header.unwrap();
+    assert_eq!((header.revision, response.prev_kv), (2, None));
     assert_eq!(header.member_id, fixture.node.handle().node_id().0);
     assert_eq!(header.cluster_id, fixture.node.handle().cluster_id().0);
     assert!(header.raft_term > 0);
     let again = pb::PutRequest { prev_kv: true, ..put("a", "2") };
-    let answer = kv.put(again).await.unwrap().into_inner();
-    assert_eq!(answer.prev_kv.unwrap().value, "1");
-    let answer = kv.range(get("a")).await.unwrap().into_inner();
-    assert_eq!(answer.header.unwrap().revision, 3);
-    let pair = &answer.kvs[0];
-    assert_eq!((answer.count, answer.more, &pair.value[..]), (1, false, &b"2"[..]));
+    let response = kv.put(again).await.unwrap().into_inner();
+    assert_eq!(response.prev_kv.unwrap().value, "1");
+    let response = kv.range(get("a")).await.unwrap().into_inner();
+    assert_eq!(response.header.unwrap().revision, 3);
+    let pair = &response.kvs[0];
+    assert_eq!((response.count, response.more, &pair.value[..]), (1, false, &b"2"[..]));
     assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 0));
     let past = pb::RangeRequest { revision: 2, ..get("a") };
     assert_eq!(kv.range(past).await.unwrap().into_inner().kvs[0].value, "1");
     let delete = pb::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
-    let answer = kv.delete_range(delete).await.unwrap().into_inner();
-    assert_eq!((answer.deleted, answer.prev_kvs.len(), answer.header.unwrap().revision), (1, 1, 4));
+    let response = kv.delete_range(delete).await.unwrap().into_inner();
+    assert_eq!((response.deleted, response.prev_kvs.len(), response.header.unwrap().revision), (1, 1, 4));
     assert!(kv.range(get("a")).await.unwrap().into_inner().kvs.is_empty());
     fixture.close().await;
 }
@@ -92,20 +92,20 @@ async fn transactions() {
         ],
         failure: vec![operation(Request::RequestRange(get("a")))],
     };
-    let answer = kv.txn(create.clone()).await.unwrap().into_inner();
-    assert!(answer.succeeded);
-    assert_eq!(answer.header.unwrap().revision, 2);
-    let headers: Vec<_> = answer.responses.iter().map(|response| header(response).unwrap()).collect();
+    let reply = kv.txn(create.clone()).await.unwrap().into_inner();
+    assert!(reply.succeeded);
+    assert_eq!(reply.header.unwrap().revision, 2);
+    let headers: Vec<_> = reply.responses.iter().map(|response| header(response).unwrap()).collect();
     assert_eq!(headers.iter().map(|header| header.revision).collect::<Vec<_>>(), [1, 2, 0]);
     assert!(headers.iter().all(|header| header.member_id == 0 && header.raft_term == 0));
-    let answer = kv.txn(create).await.unwrap().into_inner();
-    assert!(!answer.succeeded);
-    let Some(Response::ResponseRange(range)) = &answer.responses[0].response else { panic!("{answer:?}") };
-    assert_eq!((range.kvs.len(), answer.header.unwrap().revision), (1, 2));
+    let reply = kv.txn(create).await.unwrap().into_inner();
+    assert!(!reply.succeeded);
+    let Some(Response::ResponseRange(range)) = &reply.responses[0].response else { panic!("{reply:?}") };
+    assert_eq!((range.kvs.len(), reply.header.unwrap().revision), (1, 2));
     let reads = vec![operation(Request::RequestRange(all()))];
     let read = pb::TxnRequest { success: reads, ..Default::default() };
-    let answer = kv.txn(read).await.unwrap().into_inner();
-    assert_eq!((answer.header.unwrap().revision, answer.responses.len()), (2, 1));
+    let reply = kv.txn(read).await.unwrap().into_inner();
+    assert_eq!((reply.header.unwrap().revision, reply.responses.len()), (2, 1));
     fixture.close().await;
 }
 
@@ -161,12 +161,12 @@ async fn large_ranges_come_whole_and_in_pieces() {
     for limit in [0, 1, 15, 2499, 9999] {
         let request = pb::RangeRequest { limit, ..all() };
         let expect = kv.range(request.clone()).await.unwrap().into_inner();
-        let mut pieces = kv.range_stream(request).await.unwrap().into_inner();
+        let mut chunks = kv.range_stream(request).await.unwrap().into_inner();
         let mut kvs = Vec::new();
         let mut last = pb::RangeResponse::default();
-        while let Some(piece) = pieces.next().await {
+        while let Some(chunk) = chunks.next().await {
             assert!(last.header.is_none(), "only the last piece has a header");
-            last = piece.unwrap().range_response.unwrap();
+            last = chunk.unwrap().range_response.unwrap();
             kvs.append(&mut last.kvs);
         }
         assert_eq!(

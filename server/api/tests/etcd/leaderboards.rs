@@ -1,4 +1,4 @@
-//! Leaderboards: as JSON, and in several parts.
+//! Leaderboards: as JSON, and in several shards.
 
 use super::json_api::send;
 use super::{Fixture, serve_with};
@@ -18,26 +18,29 @@ const KEYSPACES: &str = r#"
     level = "linearizable"
     data = "redis"
     [[keyspace]]
-    name = "part1"
+    name = "shard1"
     level = "linearizable"
     data = "redis"
     select = 1
     [[keyspace]]
-    name = "part2"
+    name = "shard2"
     level = "linearizable"
     data = "redis"
     select = 2
     [[keyspace]]
-    name = "parts"
+    name = "shards"
     level = "linearizable"
     data = "redis"
     select = 3
-    parts = 8
+    shards = 8
 "#;
 
 async fn request(address: SocketAddr, line: &str, body: &str) -> (u16, Value) {
-    let answer = send(address, line, "", body).await;
-    (answer.status, serde_json::from_str(&answer.body).unwrap_or_else(|_| panic!("{line}: {}", answer.body)))
+    let response = send(address, line, "", body).await;
+    (
+        response.status,
+        serde_json::from_str(&response.body).unwrap_or_else(|_| panic!("{line}: {}", response.body)),
+    )
 }
 
 #[tokio::test]
@@ -83,8 +86,9 @@ async fn scores_that_arrive_twice_count_once() {
     let fixture = Fixture::with(KEYSPACES).await;
     let add = async |key: &str, body: &str| {
         let header = format!("idempotency-key: {key}\r\n");
-        let answer = send(fixture.front.address, "POST /v1/leaderboards/points/scores", &header, body).await;
-        (answer.status, answer.json())
+        let response =
+            send(fixture.front.address, "POST /v1/leaderboards/points/scores", &header, body).await;
+        (response.status, response.json())
     };
     let created = request(fixture.front.address, "PUT /v1/leaderboards/points", r#"{"merge": "sum"}"#).await;
     assert_eq!(created.0, 200);
@@ -118,7 +122,7 @@ async fn our_client_keeps_a_leaderboard() {
     let board = client.leaderboard("a/b c");
     assert!(matches!(board.rank("ann").await, Err(Error::Refused { .. })));
     let season = Some("day".to_owned());
-    let rules = Rules { merge: Merge::Sum, ties: Ties::Member, season, parts: Some(2), ..Rules::default() };
+    let rules = Rules { merge: Merge::Sum, ties: Ties::Member, season, shards: Some(2), ..Rules::default() };
     board.declare(&rules).await.unwrap();
     board.declare(&rules).await.unwrap();
     let scores = board.add([("ann", 5.0), ("b?b", 7.5), ("dan", 1.0)]).await.unwrap();
@@ -173,32 +177,35 @@ async fn scores_that_come_one_by_one_are_given_together() {
     fixture.close().await;
 }
 
-async fn ask(session: &mut RedisSession, line: &str) -> Reply {
-    ask_in(session, 0, line).await
+async fn send_request(session: &mut RedisSession, line: &str) -> Reply {
+    send_in(session, 0, line).await
 }
 
-async fn ask_in(session: &mut RedisSession, database: u16, line: &str) -> Reply {
-    let words = line.split(' ').map(|word| word.to_owned().into()).collect();
-    let command = Command::parse(words, database).unwrap();
+async fn send_in(session: &mut RedisSession, database: u16, line: &str) -> Reply {
+    let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
+    let command = Command::parse(args, database).unwrap();
     match session.execute(Request::Commands(vec![command])).await.unwrap() {
         Response::Replies(mut replies) => replies.remove(0),
         _ => panic!("nothing was watched"),
     }
 }
 
-/// One leaderboard has one key, another one has two parts in an ordinary keyspace, and the third one is in several
-/// parts of a keyspace. All give the same replies.
+/// One leaderboard has one key, another one has two shards in an ordinary keyspace, and the third one is in several
+/// shards of a keyspace. All give the same replies.
 #[tokio::test]
-async fn a_leaderboard_with_parts_replies_like_others() {
+async fn a_leaderboard_with_shards_replies_like_others() {
     let fixture = Fixture::with(KEYSPACES).await;
     let redis = RedisStore::new(fixture.node.handle(), 4).unwrap();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let mut session = redis.session(&Client { id: 1, address, certificate_name: None });
     let mut rng = Rng::new(7);
     for merge in ["max", "min"] {
-        assert_eq!(ask(&mut session, &format!("LB.CREATE one MERGE {merge}")).await, Reply::OK);
-        assert_eq!(ask_in(&mut session, 1, &format!("LB.CREATE two MERGE {merge} PARTS 2")).await, Reply::OK);
-        assert_eq!(ask_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
+        assert_eq!(send_request(&mut session, &format!("LB.CREATE one MERGE {merge}")).await, Reply::OK);
+        assert_eq!(
+            send_in(&mut session, 1, &format!("LB.CREATE two MERGE {merge} SHARDS 2")).await,
+            Reply::OK
+        );
+        assert_eq!(send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
         let mut questions = Vec::new();
         for _ in 0..60 {
             let mut player = || format!("{} p{}", rng.below(50), rng.below(200));
@@ -216,33 +223,33 @@ async fn a_leaderboard_with_parts_replies_like_others() {
         questions
             .extend(["LB.REM {} p1 p2 p3 p4 nobody", "LB.ADD {} x p1", "LB.TOP {} 3"].map(str::to_owned));
         for question in questions {
-            let one = ask(&mut session, &question.replace("{}", "one")).await;
+            let one = send_request(&mut session, &question.replace("{}", "one")).await;
             for database in [1, 3] {
-                let reply = ask_in(&mut session, database, &question.replace("{}", "two")).await;
+                let reply = send_in(&mut session, database, &question.replace("{}", "two")).await;
                 assert_eq!(reply, one, "{merge} {question} in {database}");
             }
         }
-        // Each part has fewer players than steps, so nothing is estimated.
+        // Each shard has fewer players than steps, so nothing is estimated.
         for score in 0..50 {
-            let one = ask(&mut session, &format!("LB.ESTIMATE one {score}")).await;
+            let one = send_request(&mut session, &format!("LB.ESTIMATE one {score}")).await;
             let Reply::Array(one) = one else { panic!("{one:?}") };
             for database in [1, 3] {
-                let two = ask_in(&mut session, database, &format!("LB.ESTIMATE two {score}")).await;
+                let two = send_in(&mut session, database, &format!("LB.ESTIMATE two {score}")).await;
                 let Reply::Array(two) = two else { panic!("{two:?}") };
                 assert_eq!(one[..3], two[..3], "{merge} {score} in {database}");
             }
         }
-        assert_eq!(ask_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
+        assert_eq!(send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
         // This deletes only the rules.
-        assert_eq!(ask_in(&mut session, 3, "DEL two").await, Reply::Integer(1));
-        let refused = ask_in(&mut session, 3, "LB.CREATE two").await;
+        assert_eq!(send_in(&mut session, 3, "DEL two").await, Reply::Integer(1));
+        let refused = send_in(&mut session, 3, "LB.CREATE two").await;
         assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"create it again")), "{refused:?}");
-        assert_eq!(ask_in(&mut session, 3, "LB.DROP two").await, Reply::Integer(1));
-        assert_eq!(ask(&mut session, "LB.DROP one").await, Reply::Integer(1));
-        assert_eq!(ask_in(&mut session, 1, "LB.DROP two").await, Reply::Integer(1));
-        assert!(matches!(ask_in(&mut session, 1, "LB.INFO two").await, Reply::Error(_)));
+        assert_eq!(send_in(&mut session, 3, "LB.DROP two").await, Reply::Integer(1));
+        assert_eq!(send_request(&mut session, "LB.DROP one").await, Reply::Integer(1));
+        assert_eq!(send_in(&mut session, 1, "LB.DROP two").await, Reply::Integer(1));
+        assert!(matches!(send_in(&mut session, 1, "LB.INFO two").await, Reply::Error(_)));
     }
-    let create = "LB.CREATE both PARTS 2".split(' ').map(|word| word.to_owned().into()).collect();
+    let create = "LB.CREATE both SHARDS 2".split(' ').map(|arg| arg.to_owned().into()).collect();
     let commands = vec![Command::parse(create, 0).unwrap()];
     let response = session.execute(Request::Transaction { watched: Vec::new(), commands }).await.unwrap();
     let is_refusal =
@@ -251,11 +258,11 @@ async fn a_leaderboard_with_parts_replies_like_others() {
         matches!(&response, Response::Replies(replies) if replies.iter().all(is_refusal)),
         "{response:?}"
     );
-    let refused = ask_in(&mut session, 3, "LB.CREATE far TIES time").await;
+    let refused = send_in(&mut session, 3, "LB.CREATE far TIES time").await;
     assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"call it '{far}'")), "{refused:?}");
-    assert_eq!(ask_in(&mut session, 3, "LB.CREATE {one}").await, Reply::OK);
-    assert_eq!(ask_in(&mut session, 3, "ZADD {one} 5 ann").await, Reply::Integer(1));
-    let left = ask(&mut session, "DBSIZE").await;
+    assert_eq!(send_in(&mut session, 3, "LB.CREATE {one}").await, Reply::OK);
+    assert_eq!(send_in(&mut session, 3, "ZADD {one} 5 ann").await, Reply::Integer(1));
+    let left = send_request(&mut session, "DBSIZE").await;
     assert_eq!(left, Reply::Integer(2), "only the two ids of ONCE are remembered");
     fixture.close().await;
 }

@@ -4,7 +4,7 @@ use super::Fixture;
 use super::json_api::send;
 use http::Request;
 use quorate_client::{Client, Config};
-use quorate_limits::driver::LedgerLimits;
+use quorate_limits::driver::RecordStoreLimits;
 use quorate_proto::ratelimit::rate_limit_descriptor::Entry;
 use quorate_proto::ratelimit::rate_limit_response::Code;
 use quorate_proto::ratelimit::rate_limit_service_client::RateLimitServiceClient;
@@ -72,13 +72,13 @@ async fn any_etcd_cluster_can_count() {
     let fixture = Fixture::with("").await;
     let client = Client::connect(Config::new(&[fixture.front.address.to_string()])).unwrap();
     let client = Arc::new(client);
-    let limits = [client.clone(), client].map(LedgerLimits::new);
+    let limits = [client.clone(), client].map(RecordStoreLimits::new);
     let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).unwrap();
-    assert_eq!(limits[0].answer(&define).await.status(), 200);
+    assert_eq!(limits[0].respond(&define).await.status(), 200);
     let mut statuses = Vec::new();
     for limits in limits.iter().cycle().take(4) {
         let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).unwrap();
-        statuses.push(limits.answer(&request).await.status().as_u16());
+        statuses.push(limits.respond(&request).await.status().as_u16());
     }
     assert_eq!(statuses, [200, 200, 429, 429]);
     fixture.close().await;

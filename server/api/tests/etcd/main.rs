@@ -132,7 +132,7 @@ fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() }
 }
 
-fn check<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str) {
-    let status = answer.unwrap_err();
+fn check<T: std::fmt::Debug>(response: Result<T, Status>, code: Code, text: &str) {
+    let status = response.unwrap_err();
     assert_eq!((status.code(), status.message()), (code, text));
 }

@@ -2,7 +2,9 @@
 
 use super::outside::http_get;
 use super::{Fixture, Front, all, check, put, serve_node};
-use quorate_driver::{AutoCompaction, Member, NodeConfig, Quota, Running, UpkeepOptions, node_id, start};
+use quorate_driver::{
+    AutoCompaction, MaintenanceOptions, Member, NodeConfig, Quota, Running, node_id, start,
+};
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -100,14 +102,14 @@ async fn alarms_refuse_until_they_are_disarmed() {
 }
 
 /// A cluster of one in memory, with what its leader does by itself.
-async fn kept_up(upkeep: UpkeepOptions) -> (Running, Front) {
+async fn kept_up(maintenance: MaintenanceOptions) -> (Running, Front) {
     let id = node_id("t", "a");
     let member = Member::new(id, "a", "");
     let node = start(&NodeConfig {
         name: "a".to_owned(),
         cluster_token: "t".to_owned(),
         members: vec![member],
-        upkeep,
+        maintenance,
         ..NodeConfig::default()
     });
     let node = node.unwrap();
@@ -119,8 +121,9 @@ async fn kept_up(upkeep: UpkeepOptions) -> (Running, Front) {
 
 #[tokio::test]
 async fn a_full_store_takes_deletions_and_then_writes_again() {
-    let upkeep = UpkeepOptions { quota: Quota { len_bytes: 10_000 }, ..UpkeepOptions::default() };
-    let (node, front) = kept_up(upkeep).await;
+    let maintenance =
+        MaintenanceOptions { quota: Quota { len_bytes: 10_000 }, ..MaintenanceOptions::default() };
+    let (node, front) = kept_up(maintenance).await;
     let mut kv = pb::kv_client::KvClient::new(front.channel().await);
     let mut client = MaintenanceClient::new(front.channel().await);
     let large = |key: &'static str| pb::PutRequest {
@@ -154,7 +157,8 @@ async fn a_full_store_takes_deletions_and_then_writes_again() {
 async fn history_is_given_up_in_time() {
     let retention = Duration::from_millis(20);
     let auto_compaction = AutoCompaction::Periodic { retention };
-    let (node, front) = kept_up(UpkeepOptions { auto_compaction, ..UpkeepOptions::default() }).await;
+    let (node, front) =
+        kept_up(MaintenanceOptions { auto_compaction, ..MaintenanceOptions::default() }).await;
     let mut kv = pb::kv_client::KvClient::new(front.channel().await);
     let keyspace = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap();
     let mut compacted = 0;

@@ -16,8 +16,8 @@ fn put(value: &'static str) -> pb::PutRequest {
 
 async fn open(channel: Channel) -> String {
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
-    let answer = maintenance.status(numbered(pb::StatusRequest {}, "open")).await.unwrap();
-    answer.metadata().get(HEADER).unwrap().to_str().unwrap().to_owned()
+    let response = maintenance.status(numbered(pb::StatusRequest {}, "open")).await.unwrap();
+    response.metadata().get(HEADER).unwrap().to_str().unwrap().to_owned()
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The port with TLS: who gets in, who does not, and certificates that change while it serves.
 
-use super::pki::{Authority, Wish, side};
+use super::pki::{Authority, CertificateOptions, side};
 use super::serve_with;
 use quorate_api::ServerOptions;
 use quorate_client::{Client, Config, Error, TlsOptions};
@@ -16,9 +16,9 @@ use tokio::net::TcpStream;
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// How long a call may take that should succeed,
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// and one that should not, or will be made again.
-const IMPATIENCE: Duration = Duration::from_millis(500);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 struct Secured {
     dir: TempDir,
@@ -33,7 +33,7 @@ impl Secured {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(dir.path(), "authority");
         let mut options = TlsOptions {
-            identity: Some(authority.issue("server", &Wish::default())),
+            identity: Some(authority.issue("server", &CertificateOptions::default())),
             ..TlsOptions::default()
         };
         change(&mut options, &authority);
@@ -45,7 +45,7 @@ impl Secured {
     }
 
     fn client(&self, tls: TlsOptions) -> Client {
-        self.client_within(PATIENCE, tls)
+        self.client_within(TIMEOUT, tls)
     }
 
     fn client_within(&self, timeout: Duration, tls: TlsOptions) -> Client {
@@ -56,14 +56,14 @@ impl Secured {
     }
 
     /// A client that shows a certificate.
-    fn with_certificate(&self, wish: &Wish) -> TlsOptions {
-        let identity = self.authority.issue(&format!("client-{}", wish.serial), wish);
+    fn with_certificate(&self, options: &CertificateOptions) -> TlsOptions {
+        let identity = self.authority.issue(&format!("client-{}", options.serial), options);
         side(Some(identity), &self.authority)
     }
 
     /// What a client that should not get in hears. In TLS 1.3 it may send before it hears of it, so the words differ.
     async fn refused(&self, tls: TlsOptions) -> String {
-        let outcome = self.client_within(IMPATIENCE, tls).get("a").await;
+        let outcome = self.client_within(SHORT_TIMEOUT, tls).get("a").await;
         outcome.expect_err("this client must not get in").to_string()
     }
 
@@ -71,7 +71,7 @@ impl Secured {
     async fn until(&self, tls: &TlsOptions, is_as_expected: impl Fn(&Result<(), Error>) -> bool) {
         let deadline = Instant::now() + SEEN_WITHIN;
         loop {
-            let outcome = self.client_within(IMPATIENCE, tls.clone()).get("a").await.map(drop);
+            let outcome = self.client_within(SHORT_TIMEOUT, tls.clone()).get("a").await.map(drop);
             if is_as_expected(&outcome) {
                 return;
             }
@@ -109,13 +109,15 @@ async fn client_certificates_are_demanded_and_judged() {
         options.allowed.hostnames = vec!["localhost".to_owned()];
     })
     .await;
-    let wish = |serial: u64| Wish { serial, ..Wish::default() };
+    let wish = |serial: u64| CertificateOptions { serial, ..CertificateOptions::default() };
     let good = secured.client(secured.with_certificate(&wish(2)));
     good.put("a", "1").await.unwrap();
     secured.refused(side(None, &secured.authority)).await;
     secured.refused(secured.with_certificate(&wish(66))).await;
-    secured.refused(secured.with_certificate(&Wish { until_year: 2001, ..wish(3) })).await;
-    secured.refused(secured.with_certificate(&Wish { hosts: &["elsewhere.example"], ..wish(4) })).await;
+    secured.refused(secured.with_certificate(&CertificateOptions { until_year: 2001, ..wish(3) })).await;
+    secured
+        .refused(secured.with_certificate(&CertificateOptions { hosts: &["elsewhere.example"], ..wish(4) }))
+        .await;
     let other = Authority::new(secured.dir.path(), "other");
     secured.refused(side(Some(other.issue("client", &wish(5))), &secured.authority)).await;
     assert!(good.get("a").await.unwrap().is_some());
@@ -129,18 +131,22 @@ async fn new_files_count_without_a_restart() {
         options.crl = Some(authority.revoke(&[66]));
     })
     .await;
-    let kept = secured.client(secured.with_certificate(&Wish { serial: 2, ..Wish::default() }));
+    let kept = secured
+        .client(secured.with_certificate(&CertificateOptions { serial: 2, ..CertificateOptions::default() }));
     kept.put("a", "1").await.unwrap();
-    let client = secured.with_certificate(&Wish { serial: 3, ..Wish::default() });
+    let client = secured.with_certificate(&CertificateOptions { serial: 3, ..CertificateOptions::default() });
     secured.until(&client, Result::is_ok).await;
     secured.authority.revoke(&[3, 66]);
     secured.until(&client, Result::is_err).await;
     secured.authority.revoke(&[66]);
     secured.until(&client, Result::is_ok).await;
-    secured.authority.issue("server", &Wish { hosts: &["elsewhere.example"], ..Wish::default() });
+    secured.authority.issue(
+        "server",
+        &CertificateOptions { hosts: &["elsewhere.example"], ..CertificateOptions::default() },
+    );
     secured.until(&client, Result::is_err).await;
     // A half-written pair: the last whole one stays.
-    let server = secured.authority.issue("server", &Wish::default());
+    let server = secured.authority.issue("server", &CertificateOptions::default());
     secured.until(&client, Result::is_ok).await;
     std::fs::write(&server.key, "-----BEGIN").unwrap();
     tokio::time::sleep(Duration::from_millis(1200)).await;
@@ -154,10 +160,10 @@ async fn plain_text_is_closed_and_disturbs_nobody() {
     let secured = Secured::start(|_, _| {}).await;
     let mut plain = TcpStream::connect(secured.front.address).await.unwrap();
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // An alert, or the connection's end: nothing that could be taken for an answer.
-    let _ = plain.read_to_end(&mut answer).await;
-    assert!(!answer.starts_with(b"HTTP"));
+    let _ = plain.read_to_end(&mut response).await;
+    assert!(!response.starts_with(b"HTTP"));
     let _silent = TcpStream::connect(secured.front.address).await.unwrap();
     secured.client(side(None, &secured.authority)).put("a", "1").await.unwrap();
     secured.close().await;

@@ -21,7 +21,7 @@ impl Watching {
         Watching { requests, responses }
     }
 
-    fn ask(&self, request: RequestUnion) {
+    fn send_request(&self, request: RequestUnion) {
         self.requests.send(pb::WatchRequest { request_union: Some(request) }).unwrap();
     }
 
@@ -30,7 +30,7 @@ impl Watching {
     }
 
     async fn create(&mut self, request: pb::WatchCreateRequest) -> pb::WatchResponse {
-        self.ask(RequestUnion::CreateRequest(request));
+        self.send_request(RequestUnion::CreateRequest(request));
         self.next().await
     }
 }
@@ -61,10 +61,10 @@ async fn events_arrive_in_order_and_from_the_past() {
     assert_eq!(events[1].prev_kv.as_ref().unwrap().value, "1");
     assert_eq!(events[2].r#type, mvccpb::event::EventType::Delete as i32);
     assert_eq!(events[2].kv.as_ref().unwrap().version, 0);
-    watching.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    watching.send_request(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     let progress = watching.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, 4));
-    watching.ask(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }));
+    watching.send_request(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }));
     let canceled = watching.next().await;
     assert!(canceled.canceled && canceled.watch_id == 0 && canceled.cancel_reason.is_empty());
     fixture.close().await;

@@ -21,7 +21,7 @@ const COMMANDS: [(&str, &[&str]); 4] = [
 ];
 
 /// The reply, if this is an unsupported Redis command.
-pub(crate) fn answer(name: &Bytes) -> Option<Reply> {
+pub(crate) fn respond(name: &Bytes) -> Option<Reply> {
     let is_this = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     let (why, _) = COMMANDS.iter().find(|(_, names)| names.iter().any(is_this))?;
     let name = String::from_utf8_lossy(name);

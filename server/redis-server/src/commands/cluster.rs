@@ -1,11 +1,11 @@
 //! `CLUSTER` and related commands, for clients that connect to the leader directly.
 //!
 //! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with one shard for each
-//! part of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they
+//! shard of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they
 //! can find the leader through any node, and save a hop for each command.
 
 use super::server::position;
-use crate::facts::{Facts, Node, PartFacts};
+use crate::info::{Info, Node, ShardInfo};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::{SLOTS, slot};
@@ -42,17 +42,17 @@ fn name(node: &Node) -> String {
     format!("{:040x}", node.id)
 }
 
-pub(crate) fn myid(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    facts.nodes.iter().find(|node| node.is_me).map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
+pub(crate) fn myid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    info.nodes.iter().find(|node| node.is_me).map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
 }
 
-/// The nodes that serve a part, its leader first. If that is unknown, this node is first, because it can report the
+/// The nodes that serve a shard, its leader first. If that is unknown, this node is first, because it can report the
 /// next leader.
-fn serving<'a>(facts: &'a Facts, part: &PartFacts) -> Vec<&'a Node> {
-    let mut nodes: Vec<&Node> = facts.nodes.iter().filter(|node| node.is_connected).collect();
-    let has_leader = nodes.iter().any(|node| part.leader == Some(node.id));
-    let is_first = |node: &Node| if has_leader { part.leader == Some(node.id) } else { node.is_me };
-    nodes.retain(|node| is_first(node) || part.is_on(node));
+fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a Node> {
+    let mut nodes: Vec<&Node> = info.nodes.iter().filter(|node| node.is_connected).collect();
+    let has_leader = nodes.iter().any(|node| shard.leader == Some(node.id));
+    let is_first = |node: &Node| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
+    nodes.retain(|node| is_first(node) || shard.is_on(node));
     nodes.sort_by_key(|node| (!is_first(node), node.id));
     nodes
 }
@@ -61,7 +61,7 @@ fn first_and_last(slots: &RangeInclusive<u16>) -> [Reply; 2] {
     [slots.start(), slots.end()].map(|slot| Reply::Integer((*slot).into()))
 }
 
-pub(crate) fn slots(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
+pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let node = |node: &Node| {
         Reply::Array(vec![
             Reply::Bulk(node.address.host.clone().into()),
@@ -70,17 +70,19 @@ pub(crate) fn slots(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
             Reply::Map(Vec::new()),
         ])
     };
-    let part = |part: &PartFacts| {
-        let nodes = serving(facts, part);
+    let shard = |shard: &ShardInfo| {
+        let nodes = serving(info, shard);
         let has_nodes = !nodes.is_empty();
         has_nodes.then(|| {
-            Reply::Array(first_and_last(&part.slots).into_iter().chain(nodes.into_iter().map(node)).collect())
+            Reply::Array(
+                first_and_last(&shard.slots).into_iter().chain(nodes.into_iter().map(node)).collect(),
+            )
         })
     };
-    Reply::Array(facts.parts.iter().filter_map(part).collect())
+    Reply::Array(info.shards.iter().filter_map(shard).collect())
 }
 
-pub(crate) fn shards(state: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
+pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let text = |text: &str| Reply::Bulk(text.to_owned().into());
     let port = if state.port.config.tls.is_some() { "tls-port" } else { "port" };
     let node = |node: &Node, leader: Option<u64>| {
@@ -95,59 +97,59 @@ pub(crate) fn shards(state: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Rep
         fields.push(("health", text(if node.is_connected { "online" } else { "fail" })));
         Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
     };
-    let part = |part: &PartFacts| {
-        let nodes = facts.nodes.iter().filter(|node| part.is_on(node));
+    let shard = |shard: &ShardInfo| {
+        let nodes = info.nodes.iter().filter(|node| shard.is_on(node));
         Reply::Map(vec![
-            (text("slots"), Reply::Array(first_and_last(&part.slots).into())),
-            (text("nodes"), Reply::Array(nodes.map(|of| node(of, part.leader)).collect())),
+            (text("slots"), Reply::Array(first_and_last(&shard.slots).into())),
+            (text("nodes"), Reply::Array(nodes.map(|of| node(of, shard.leader)).collect())),
         ])
     };
-    Reply::Array(facts.parts.iter().map(part).collect())
+    Reply::Array(info.shards.iter().map(shard).collect())
 }
 
 /// A node's line in `CLUSTER NODES`. There is no cluster bus port, and there are no ping times.
-fn line(facts: &Facts, node: &Node) -> String {
-    let leader = facts.nodes.iter().find(|node| node.is_leader).map_or("-".to_owned(), name);
+fn line(info: &Info, node: &Node) -> String {
+    let leader = info.nodes.iter().find(|node| node.is_leader).map_or("-".to_owned(), name);
     let (role, above) = if node.is_leader { ("master", "-".to_owned()) } else { ("slave", leader) };
-    let own = facts.parts.iter().filter(|part| part.leader == Some(node.id));
-    let slots: String = own.map(|part| format!(" {}-{}", part.slots.start(), part.slots.end())).collect();
+    let own = info.shards.iter().filter(|shard| shard.leader == Some(node.id));
+    let slots: String = own.map(|shard| format!(" {}-{}", shard.slots.start(), shard.slots.end())).collect();
     let me = if node.is_me { "myself," } else { "" };
     let link = if node.is_connected { "connected" } else { "disconnected" };
-    let (name, address, term) = (name(node), &node.address, facts.term);
+    let (name, address, term) = (name(node), &node.address, info.term);
     format!("{name} {address}@0 {me}{role} {above} 0 0 {term} {link}{slots}")
 }
 
-pub(crate) fn nodes(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    let lines: String = facts.nodes.iter().map(|node| line(facts, node) + "\n").collect();
+pub(crate) fn nodes(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    let lines: String = info.nodes.iter().map(|node| line(info, node) + "\n").collect();
     Reply::Verbatim { kind: *b"txt", text: lines.into() }
 }
 
-pub(crate) fn replicas(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
+pub(crate) fn replicas(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let of = String::from_utf8_lossy(&arguments[2]);
-    match facts.nodes.iter().find(|node| name(node) == of) {
+    match info.nodes.iter().find(|node| name(node) == of) {
         None => Reply::error(format!("ERR Unknown node {of}")),
         Some(node) if !node.is_leader => Reply::error("ERR The specified node is not a master"),
         Some(_) => {
-            let followers = facts.nodes.iter().filter(|node| !node.is_leader);
-            Reply::Array(followers.map(|node| Reply::Bulk(line(facts, node).into())).collect())
+            let followers = info.nodes.iter().filter(|node| !node.is_leader);
+            Reply::Array(followers.map(|node| Reply::Bulk(line(info, node).into())).collect())
         }
     }
 }
 
-pub(crate) fn info(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    let led = facts.parts.iter().filter(|part| part.leader.is_some());
-    let served: u16 = led.map(|part| part.slots.end() - part.slots.start() + 1).sum();
-    let leaders = facts.nodes.iter().filter(|node| node.is_leader).count().max(1);
+pub(crate) fn info(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    let led = info.shards.iter().filter(|shard| shard.leader.is_some());
+    let served: u16 = led.map(|shard| shard.slots.end() - shard.slots.start() + 1).sum();
+    let leaders = info.nodes.iter().filter(|node| node.is_leader).count().max(1);
     let fields = [
         ("cluster_state", if served == SLOTS { "ok" } else { "fail" }.to_owned()),
         ("cluster_slots_assigned", SLOTS.to_string()),
         ("cluster_slots_ok", served.to_string()),
         ("cluster_slots_pfail", "0".to_owned()),
         ("cluster_slots_fail", (SLOTS - served).to_string()),
-        ("cluster_known_nodes", facts.nodes.len().to_string()),
+        ("cluster_known_nodes", info.nodes.len().to_string()),
         ("cluster_size", leaders.to_string()),
-        ("cluster_current_epoch", facts.term.to_string()),
-        ("cluster_my_epoch", facts.term.to_string()),
+        ("cluster_current_epoch", info.term.to_string()),
+        ("cluster_my_epoch", info.term.to_string()),
     ];
     let text: String = fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect();
     Reply::Verbatim { kind: *b"txt", text: text.into() }
@@ -156,10 +158,10 @@ pub(crate) fn info(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::serving;
-    use crate::facts::{Address, Facts, Node, PartFacts};
+    use crate::info::{Address, Info, Node, ShardInfo};
 
     #[test]
-    fn a_part_lists_only_the_nodes_with_a_copy() {
+    fn a_shard_lists_only_the_nodes_with_a_copy() {
         let node = |id| Node {
             id,
             address: Address { host: "localhost".to_owned(), port: 6379 },
@@ -168,10 +170,10 @@ mod tests {
             is_connected: id != 5,
             position: None,
         };
-        let facts = Facts { nodes: (1..=5).map(node).collect(), ..Facts::default() };
+        let info = Info { nodes: (1..=5).map(node).collect(), ..Info::default() };
         let check = |leader, copies: &[u64], expect: &[u64]| {
-            let part = PartFacts { slots: 0..=9, leader, copies: copies.to_vec() };
-            assert_eq!(serving(&facts, &part).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
+            let shard = ShardInfo { slots: 0..=9, leader, copies: copies.to_vec() };
+            assert_eq!(serving(&info, &shard).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
         };
         check(Some(4), &[2, 3, 4], &[4, 2, 3]);
         check(Some(4), &[], &[4, 1, 2, 3]);

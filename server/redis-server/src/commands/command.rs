@@ -124,7 +124,7 @@ impl Catalogue {
     }
 
     /// `COMMAND` and its subcommands.
-    fn answer(&self, arguments: &[Bytes]) -> Reply {
+    fn respond(&self, arguments: &[Bytes]) -> Reply {
         let is_whole = |row: &Row| !row.name.contains('|');
         let names = arguments.get(2..).unwrap_or_default();
         let subcommand = arguments.get(1).map(|name| name.to_ascii_lowercase()).unwrap_or_default();
@@ -205,8 +205,8 @@ impl Catalogue {
     }
 }
 
-pub(crate) fn answer(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {
-    Catalogue(own).answer(arguments)
+pub(crate) fn respond(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {
+    Catalogue(own).respond(arguments)
 }
 
 pub(crate) fn help(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {

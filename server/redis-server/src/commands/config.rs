@@ -4,7 +4,7 @@
 //! supported is rejected with the reason, unless the setting already has the requested value.
 
 use super::syntax_error;
-use crate::facts::{Facts, Synced};
+use crate::info::{Info, Synced};
 use crate::port::{Changeable, Port};
 use crate::state::ConnectionState;
 use bytes::Bytes;
@@ -36,7 +36,7 @@ enum Change {
 
 struct Setting {
     name: &'static str,
-    value: fn(&ConnectionState, &Facts) -> String,
+    value: fn(&ConnectionState, &Info) -> String,
     change: Change,
 }
 
@@ -45,7 +45,7 @@ const LOG_IS_TRUTH: &str = "acknowledged writes are in the cluster's log; there 
 
 const fn setting(
     name: &'static str,
-    value: fn(&ConnectionState, &Facts) -> String,
+    value: fn(&ConnectionState, &Info) -> String,
     change: Change,
 ) -> Setting {
     Setting { name, value, change }
@@ -55,12 +55,12 @@ fn yes(is_so: bool) -> String {
     if is_so { "yes" } else { "no" }.to_owned()
 }
 
-fn fixed<const NUMBER: i64>(_: &ConnectionState, _: &Facts) -> String {
+fn fixed<const NUMBER: i64>(_: &ConnectionState, _: &Info) -> String {
     NUMBER.to_string()
 }
 
-fn synced(facts: &Facts) -> &'static str {
-    match facts.synced {
+fn synced(info: &Info) -> &'static str {
+    match info.synced {
         Synced::First => "always",
         Synced::Soon => "everysec",
         Synced::Never => "no",
@@ -73,8 +73,8 @@ fn changeable(state: &ConnectionState) -> &Changeable {
 
 #[rustfmt::skip]
 static SETTINGS: [Setting; 35] = [
-    setting("appendfsync", |_, facts| synced(facts).to_owned(), Change::Refused(LOG_IS_TRUTH)),
-    setting("appendonly", |_, facts| yes(facts.synced != Synced::Never), Change::Refused(LOG_IS_TRUTH)),
+    setting("appendfsync", |_, info| synced(info).to_owned(), Change::Refused(LOG_IS_TRUTH)),
+    setting("appendonly", |_, info| yes(info.synced != Synced::Never), Change::Refused(LOG_IS_TRUTH)),
     setting("bind", |state, _| state.port.address.ip().to_string(), Change::Never),
     setting("busy-reply-threshold", fixed::<5000>, Change::Never),
     setting("cluster-enabled", |_, _| yes(false), Change::Never),
@@ -93,8 +93,8 @@ static SETTINGS: [Setting; 35] = [
         Change::Clients(|port, value| port.changeable.clients_max.store(usize::try_from(value).unwrap_or(usize::MAX), Ordering::Relaxed))),
     setting("maxmemory", |state, _| state.port.config.memory.max().to_string(),
         Change::Size(|port, value| port.config.memory.set_max(value))),
-    setting("maxmemory-policy", |state, facts| facts.eviction_policy(state.database).to_owned(), Change::Refused(DECLARED)),
-    setting("notify-keyspace-events", |_, facts| facts.notifications.to_string(), Change::Notifications),
+    setting("maxmemory-policy", |state, info| info.eviction_policy(state.database).to_owned(), Change::Refused(DECLARED)),
+    setting("notify-keyspace-events", |_, info| info.notifications.to_string(), Change::Notifications),
     setting("port", |state, _| state.port.address.port().to_string(), Change::Never),
     setting("proto-max-bulk-len", |state, _| state.port.config.limits.argument_len_max_bytes.to_string(), Change::Never),
     setting("save", |_, _| String::new(), Change::Refused(LOG_IS_TRUTH)),
@@ -114,7 +114,7 @@ static SETTINGS: [Setting; 35] = [
     setting("zset-max-ziplist-value", fixed::<64>, Change::Layout),
 ];
 
-pub(crate) fn get(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
+pub(crate) fn get(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let mut settings: Vec<(Reply, Reply)> = Vec::new();
     let patterns: Vec<_> =
         arguments[2..].iter().map(|pattern| (pattern, pattern.to_ascii_lowercase())).collect();
@@ -125,7 +125,7 @@ pub(crate) fn get(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -
         // A complete name is returned as the client wrote it.
         let is_whole = pattern.eq_ignore_ascii_case(setting.name.as_bytes());
         let name = if is_whole { Reply::Bulk(pattern.clone()) } else { Reply::text(setting.name) };
-        settings.push((name, Reply::Bulk((setting.value)(state, facts).into())));
+        settings.push((name, Reply::Bulk((setting.value)(state, info).into())));
     }
     Reply::Map(settings)
 }
@@ -136,7 +136,7 @@ pub(crate) fn get(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -
 /// The error reply; nothing has changed.
 pub(crate) fn set(
     state: &ConnectionState,
-    facts: &Facts,
+    info: &Info,
     arguments: &[Bytes],
 ) -> Result<Option<Notifications>, Reply> {
     let (mut changes, mut notifications): (Vec<(Apply, u64)>, _) = (Vec::new(), None);
@@ -157,11 +157,11 @@ pub(crate) fn set(
             let parsed = Notifications::parse(value);
             let parsed = parsed
                 .ok_or_else(|| refused(setting, "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."))?;
-            notifications = Some(parsed).filter(|parsed| *parsed != facts.notifications);
+            notifications = Some(parsed).filter(|parsed| *parsed != info.notifications);
         } else if matches!(setting.change, Change::Layout) {
             parse_integer(value)
                 .ok_or_else(|| refused(setting, "argument couldn't be parsed into an integer"))?;
-        } else if !value.eq_ignore_ascii_case((setting.value)(state, facts).as_bytes()) {
+        } else if !value.eq_ignore_ascii_case((setting.value)(state, info).as_bytes()) {
             changes.push(number(&state.port, setting, value)?);
         }
     }

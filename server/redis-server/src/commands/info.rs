@@ -3,7 +3,7 @@
 //! Exporters and `redis-cli --stat` read them. All values are real; fields that do not apply are left out.
 
 use super::server::{COMPATIBILITY_VERSION, last_save};
-use crate::facts::{Address, Facts, Node, Synced};
+use crate::info::{Address, Info, Node, Synced};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_os::{Process, machine_memory_bytes};
@@ -36,7 +36,7 @@ fn for_people(size: u64) -> String {
     }
 }
 
-type Section = fn(&ConnectionState, &Facts, &mut Lines);
+type Section = fn(&ConnectionState, &Info, &mut Lines);
 
 /// In the order of the output.
 const SECTIONS: [(&str, Section); 11] = [
@@ -55,7 +55,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Keyspace", keyspace),
 ];
 
-pub(crate) fn info(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
+pub(crate) fn info(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let wanted = &arguments[1..];
     let is = |name: &Bytes, text: &str| name.eq_ignore_ascii_case(text.as_bytes());
     let is_any = |names: &[&str]| wanted.iter().any(|name| names.iter().any(|known| is(name, known)));
@@ -68,19 +68,19 @@ pub(crate) fn info(state: &ConnectionState, facts: &Facts, arguments: &[Bytes]) 
                 text += "\r\n";
             }
             let mut lines = Lines(format!("# {name}\r\n"));
-            write_section(state, facts, &mut lines);
+            write_section(state, info, &mut lines);
             text += &lines.0;
         }
     }
     Reply::Verbatim { kind: *b"txt", text: text.into() }
 }
 
-fn server(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
+fn server(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     let uptime = state.port.since.elapsed().as_secs();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     lines.put("redis_version", COMPATIBILITY_VERSION);
     lines.put("quorate_version", env!("CARGO_PKG_VERSION"));
-    lines.put("quorate_node", &facts.node);
+    lines.put("quorate_node", &info.node);
     lines.put("redis_mode", state.port.config.mode());
     lines.put("os", format!("{} {}", std::env::consts::OS, std::env::consts::ARCH));
     lines.put("arch_bits", usize::BITS);
@@ -92,7 +92,7 @@ fn server(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
     lines.put("config_file", "");
 }
 
-fn clients(state: &ConnectionState, _: &Facts, lines: &mut Lines) {
+fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
     let counts = state.port.clients.counts();
     lines.put("connected_clients", counts.open);
     lines.put("maxclients", state.port.changeable.clients_max.load(Ordering::Relaxed));
@@ -101,32 +101,32 @@ fn clients(state: &ConnectionState, _: &Facts, lines: &mut Lines) {
 }
 
 /// The memory of the process, and of the data alone. The limit of the process is Redis' `maxmemory`.
-fn memory(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
+fn memory(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     if let Ok(memory) = Process::current().memory() {
         lines.put_size("used_memory", memory.resident_bytes);
         lines.put_size("used_memory_rss", memory.resident_bytes);
         lines.put_size("used_memory_peak", memory.resident_peak_bytes.unwrap_or(memory.resident_bytes));
     }
-    lines.put("used_memory_dataset", facts.data_memory_bytes);
+    lines.put("used_memory_dataset", info.data_memory_bytes);
     if let Some(size) = machine_memory_bytes() {
         lines.put_size("total_system_memory", size);
     }
     lines.put_size("maxmemory", state.port.config.memory.max());
-    lines.put("maxmemory_policy", facts.eviction_policy(state.database));
-    if let Some(eviction) = facts.eviction(state.database) {
+    lines.put("maxmemory_policy", info.eviction_policy(state.database));
+    if let Some(eviction) = info.eviction(state.database) {
         lines.put("quorate_keyspace_maxmemory", eviction.max_memory_bytes);
     }
 }
 
-fn persistence(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
+fn persistence(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("loading", 0);
     lines.put("rdb_bgsave_in_progress", 0);
-    lines.put("rdb_last_save_time", last_save(state, facts));
-    lines.put("aof_enabled", u8::from(facts.synced != Synced::Never));
+    lines.put("rdb_last_save_time", last_save(state, info));
+    lines.put("aof_enabled", u8::from(info.synced != Synced::Never));
     lines.put("aof_rewrite_in_progress", 0);
 }
 
-fn stats(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
+fn stats(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     let counts = state.port.clients.counts();
     lines.put("total_connections_received", counts.accepted);
     lines.put("total_commands_processed", counts.traffic.commands);
@@ -135,18 +135,18 @@ fn stats(state: &ConnectionState, facts: &Facts, lines: &mut Lines) {
     lines.put("total_net_output_bytes", counts.traffic.sent_len_bytes);
     lines.put("rejected_connections", counts.refused);
     lines.put("total_error_replies", state.port.statistics.error_count());
-    lines.put("evicted_keys", facts.evicted);
-    lines.put("keyspace_hits", facts.lookups.hits);
-    lines.put("keyspace_misses", facts.lookups.misses);
-    lines.put("pubsub_channels", facts.channels);
-    lines.put("pubsub_patterns", facts.patterns);
+    lines.put("evicted_keys", info.evicted);
+    lines.put("keyspace_hits", info.lookups.hits);
+    lines.put("keyspace_misses", info.lookups.misses);
+    lines.put("pubsub_channels", info.channels);
+    lines.put("pubsub_patterns", info.patterns);
 }
 
-fn replication(_: &ConnectionState, facts: &Facts, lines: &mut Lines) {
-    lines.put("quorate_nodes", facts.nodes.len());
-    lines.put("quorate_reachable_nodes", facts.nodes.iter().filter(|node| node.is_connected).count());
-    if facts.is_leader {
-        let followers: Vec<&Node> = facts.others().filter(|node| node.position.is_some()).collect();
+fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
+    lines.put("quorate_nodes", info.nodes.len());
+    lines.put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
+    if info.is_leader {
+        let followers: Vec<&Node> = info.others().filter(|node| node.position.is_some()).collect();
         lines.put("role", "master");
         lines.put("connected_slaves", followers.len());
         for (number, follower) in followers.iter().enumerate() {
@@ -156,7 +156,7 @@ fn replication(_: &ConnectionState, facts: &Facts, lines: &mut Lines) {
         }
     } else {
         lines.put("role", "slave");
-        let leader = facts.leader();
+        let leader = info.leader();
         if let Some(Node { address: Address { host, port }, .. }) = leader {
             lines.put("master_host", host);
             lines.put("master_port", port);
@@ -165,23 +165,23 @@ fn replication(_: &ConnectionState, facts: &Facts, lines: &mut Lines) {
         // A leader that sends no heartbeats for a second does not count as connected.
         lines.put("master_last_io_seconds_ago", if leader.is_some() { 0 } else { -1 });
         lines.put("master_sync_in_progress", 0);
-        lines.put("slave_read_repl_offset", facts.position);
-        lines.put("slave_repl_offset", facts.position);
+        lines.put("slave_read_repl_offset", info.position);
+        lines.put("slave_repl_offset", info.position);
         lines.put("slave_read_only", 0);
         lines.put("connected_slaves", 0);
     }
-    lines.put("master_repl_offset", facts.position);
+    lines.put("master_repl_offset", info.position);
 }
 
-fn processor(_: &ConnectionState, _: &Facts, lines: &mut Lines) {
+fn processor(_: &ConnectionState, _: &Info, lines: &mut Lines) {
     if let Ok(time) = Process::current().cpu_time() {
         lines.put("used_cpu_sys", format!("{:.6}", time.system.as_secs_f64()));
         lines.put("used_cpu_user", format!("{:.6}", time.user.as_secs_f64()));
     }
 }
 
-fn keyspace(_: &ConnectionState, facts: &Facts, lines: &mut Lines) {
-    for database in &facts.databases {
+fn keyspace(_: &ConnectionState, info: &Info, lines: &mut Lines) {
+    for database in &info.databases {
         lines.put(
             &format!("db{}", database.number),
             format!("keys={},expires={}", database.keys, database.expiring),

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 
 /// Compares without regard to case.
-pub(crate) fn is(text: &Bytes, word: &str) -> bool {
-    text.eq_ignore_ascii_case(word.as_bytes())
+pub(crate) fn is(text: &Bytes, arg: &str) -> bool {
+    text.eq_ignore_ascii_case(arg.as_bytes())
 }
 
 /// The reply to invalid options.

@@ -3,7 +3,7 @@
 //! Every node answers as a sentinel. The leader is the only master, and all other nodes are its replicas.
 
 use super::server::position;
-use crate::facts::{Facts, Node};
+use crate::info::{Info, Node};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -11,16 +11,16 @@ use quorate_resp::Reply;
 /// The name of the only master, which is the usual one.
 pub const MASTER_NAME: &str = "mymaster";
 
-fn leader(facts: &Facts) -> Option<&Node> {
-    facts.nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
+fn leader(info: &Info) -> Option<&Node> {
+    info.nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
 }
 
 /// The leader, if the client asks for the right name and it is known.
-fn named<'a>(facts: &'a Facts, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
+fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
     if arguments[2] != MASTER_NAME {
         return Err(Reply::error(format!("ERR No such master with that name: use {MASTER_NAME}")));
     }
-    leader(facts).ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
+    leader(info).ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
 }
 
 /// A node's fields, with the names that clients read.
@@ -43,30 +43,30 @@ fn fields(node: &Node, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
     )
 }
 
-fn master_fields(facts: &Facts, leader: &Node) -> Reply {
-    let others = facts.nodes.len() - 1;
+fn master_fields(info: &Info, leader: &Node) -> Reply {
+    let others = info.nodes.len() - 1;
     let numbers =
-        [("num-slaves", others), ("num-other-sentinels", others), ("quorum", facts.nodes.len() / 2 + 1)];
+        [("num-slaves", others), ("num-other-sentinels", others), ("quorum", info.nodes.len() / 2 + 1)];
     fields(leader, "master", numbers.map(|(name, number)| (name, number.to_string())).into())
 }
 
-pub(crate) fn masters(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    Reply::Array(leader(facts).into_iter().map(|leader| master_fields(facts, leader)).collect())
+pub(crate) fn masters(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    Reply::Array(leader(info).into_iter().map(|leader| master_fields(info, leader)).collect())
 }
 
-pub(crate) fn master(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
-    named(facts, arguments).map_or_else(|refusal| refusal, |leader| master_fields(facts, leader))
+pub(crate) fn master(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
+    named(info, arguments).map_or_else(|refusal| refusal, |leader| master_fields(info, leader))
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME`.
-pub(crate) fn address(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
-    let Ok(leader) = named(facts, arguments) else { return Reply::NullArray };
+pub(crate) fn address(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
+    let Ok(leader) = named(info, arguments) else { return Reply::NullArray };
     let address = &leader.address;
     Reply::Array([address.host.clone(), address.port.to_string()].map(|text| Reply::Bulk(text.into())).into())
 }
 
-pub(crate) fn replicas(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
-    let leader = match named(facts, arguments) {
+pub(crate) fn replicas(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
+    let leader = match named(info, arguments) {
         Ok(leader) => leader,
         Err(refusal) => return refusal,
     };
@@ -79,20 +79,20 @@ pub(crate) fn replicas(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) 
         ];
         fields(node, "slave", more)
     };
-    Reply::Array(facts.nodes.iter().filter(|node| node.id != leader.id).map(replica).collect())
+    Reply::Array(info.nodes.iter().filter(|node| node.id != leader.id).map(replica).collect())
 }
 
 /// The other nodes.
-pub(crate) fn sentinels(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
+pub(crate) fn sentinels(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let sentinel = |node: &Node| fields(node, "sentinel", Vec::new());
-    let others = || facts.nodes.iter().filter(|node| !node.is_me).map(sentinel).collect();
-    named(facts, arguments).map_or_else(|refusal| refusal, |_| Reply::Array(others()))
+    let others = || info.nodes.iter().filter(|node| !node.is_me).map(sentinel).collect();
+    named(info, arguments).map_or_else(|refusal| refusal, |_| Reply::Array(others()))
 }
 
-pub(crate) fn ckquorum(_: &ConnectionState, facts: &Facts, arguments: &[Bytes]) -> Reply {
-    match named(facts, arguments) {
+pub(crate) fn ckquorum(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
+    match named(info, arguments) {
         Ok(_) => {
-            let usable = facts.nodes.iter().filter(|node| node.is_me || node.is_connected).count();
+            let usable = info.nodes.iter().filter(|node| node.is_me || node.is_connected).count();
             Reply::Status(
                 format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
                     .into(),

@@ -1,6 +1,6 @@
 //! Commands that concern the node.
 
-use crate::facts::{Address, Facts, Node, Synced};
+use crate::info::{Address, Info, Node, Synced};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -17,13 +17,13 @@ pub(crate) fn time(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
 }
 
 /// When all acknowledged writes were last known to be on disk: now, or the start of the node. In seconds since 1970.
-pub(crate) fn last_save(state: &ConnectionState, facts: &Facts) -> i64 {
-    let at = if facts.synced == Synced::First { SystemTime::now() } else { state.port.since_date };
+pub(crate) fn last_save(state: &ConnectionState, info: &Info) -> i64 {
+    let at = if info.synced == Synced::First { SystemTime::now() } else { state.port.since_date };
     i64::try_from(at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn lastsave(state: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
-    Reply::Integer(last_save(state, facts))
+pub(crate) fn lastsave(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
+    Reply::Integer(last_save(state, info))
 }
 
 /// A log index in the protocol's type.
@@ -31,18 +31,18 @@ pub(crate) fn position(position: u64) -> i64 {
     i64::try_from(position).unwrap_or(i64::MAX)
 }
 
-pub(crate) fn role(_: &ConnectionState, facts: &Facts, _: &[Bytes]) -> Reply {
+pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let text = |text: String| Reply::Bulk(text.into());
-    let own = Reply::Integer(position(facts.position));
-    if facts.is_leader {
+    let own = Reply::Integer(position(info.position));
+    if info.is_leader {
         let follower = |node: &Node| {
             let Address { host, port } = node.address.clone();
             Some(Reply::Array(vec![text(host), text(port.to_string()), text(node.position?.to_string())]))
         };
-        let followers = facts.others().filter_map(follower).collect();
+        let followers = info.others().filter_map(follower).collect();
         return Reply::Array(vec![Reply::text("master"), own, Reply::Array(followers)]);
     }
-    let (link, host, port) = match facts.leader() {
+    let (link, host, port) = match info.leader() {
         Some(Node { address: Address { host, port }, .. }) => ("connected", host.clone(), *port),
         None => ("connect", String::new(), 0),
     };

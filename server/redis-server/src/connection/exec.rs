@@ -7,7 +7,7 @@ use crate::state::Wanted;
 use crate::store::{Session, Store};
 use crate::transaction::{Queued, Transaction};
 use bytes::Bytes;
-use quorate_redis_data::{Command, Request, Response, Shortage, Watched};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Watched};
 use quorate_resp::Reply;
 use std::io;
 use std::time::Instant;
@@ -102,7 +102,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         // The memory may have become full since they were queued.
         if commands.iter().any(|command| command.spec().may_take_memory() && self.is_full(command.database()))
         {
-            return Some(Shortage::Memory.transaction_refusal());
+            return Some(ResourceLimit::Memory.transaction_refusal());
         }
         self.note("exec", commands.len());
         self.show(&commands);
@@ -127,14 +127,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.port.statistics.executed(&self.specs, started_at.elapsed());
         // If the client has disconnected, the next write fails.
         self.is_in_exec = true;
-        let _ = self.answer_all(&server_commands, replies).await;
+        let _ = self.respond_to_all(&server_commands, replies).await;
         self.is_in_exec = false;
-        self.show_words(&[Bytes::from_static(b"exec")]);
+        self.show_args(&[Bytes::from_static(b"exec")]);
         None
     }
 
     /// Writes the replies of the data commands, and executes the connection's own commands, in the order of the queue.
-    async fn answer_all(
+    async fn respond_to_all(
         &mut self,
         queued: &[Option<(&'static ServerCommand, Vec<Bytes>)>],
         replies: Vec<Reply>,

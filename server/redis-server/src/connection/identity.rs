@@ -1,6 +1,6 @@
 //! Authentication and protocol version: `AUTH`, `HELLO`, `RESET`.
 
-use super::{Connection, limits, room};
+use super::{Connection, buffer_limits, limits};
 use crate::commands::server::COMPATIBILITY_VERSION;
 use crate::commands::{client, is, syntax_error};
 use crate::store::{AuthFailure, Session, Store};
@@ -67,7 +67,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     pub(super) fn begin_session(&mut self) {
         self.wire.input.set_limits(limits(&self.state, &self.session));
-        self.wire.room = room(&self.session);
+        self.wire.buffer_limits = buffer_limits(&self.session);
         self.note_user();
     }
 
@@ -126,8 +126,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     async fn introduction(&mut self) -> Reply {
-        let facts = self.store.facts(self.state.database).await;
-        let role = if facts.is_leader { "master" } else { "replica" };
+        let info = self.store.info(self.state.database).await;
+        let role = if info.is_leader { "master" } else { "replica" };
         let protocol = if self.state.protocol == Protocol::Resp3 { 3 } else { 2 };
         let id = i64::try_from(self.client.id).unwrap_or(i64::MAX);
         let fields = [

@@ -11,18 +11,18 @@ mod subscriptions;
 mod tracking;
 mod waiting;
 
+use crate::client_memory::Held;
 use crate::commands::{absent, client, cluster, config, is};
 use crate::failure::CommandFailure;
-use crate::held::Held;
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::state::{ConnectionState, Wanted};
 use crate::store::{Client, Session, Store};
 use crate::table::{self, Found};
 use crate::transaction::{Queued, Transaction};
 use crate::visible_topics::VisibleTopics;
-use crate::wire::{Room, Wire};
+use crate::wire::{BufferLimits, Wire};
 use bytes::Bytes;
-use quorate_redis_data::{Command, Request, Response, Shortage, Spec, Watched, slot};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Spec, Watched, slot};
 use quorate_resp::{Reply, RequestLimits, RequestParser};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -50,7 +50,7 @@ pub(crate) struct Connection<S: Store, T> {
     batch: Vec<Command>,
     /// What is being executed.
     specs: Vec<&'static Spec>,
-    piece_len_bytes: usize,
+    chunk_len_bytes: usize,
     transaction: Option<Transaction>,
     /// By database and key.
     watched: BTreeMap<(u16, Bytes), Watched>,
@@ -74,7 +74,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             state,
             batch,
             specs: Vec::new(),
-            piece_len_bytes: 0,
+            chunk_len_bytes: 0,
             transaction: None,
             watched,
             subscriptions: None,
@@ -93,7 +93,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let buffered = self.wire.input.buffer().len();
             match self.wire.input.next_request() {
                 Ok(Some(request)) => {
-                    self.piece_len_bytes += buffered - self.wire.input.buffer().len();
+                    self.chunk_len_bytes += buffered - self.wire.input.buffer().len();
                     self.take(request).await?;
                     self.send_much().await?;
                 }
@@ -141,7 +141,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Measures the memory of the process, if that is due.
     fn measure_memory(&self) {
-        self.state.port.config.memory.look(|| self.store.usage());
+        self.state.port.config.memory.poll(|| self.store.usage());
     }
 
     /// Whether this node has no memory for more data in this database.
@@ -169,9 +169,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         if self.is_full(database) {
             if spec.may_take_memory() {
-                return self.refuse(&Shortage::Memory.refusal()).await;
+                return self.refuse(&ResourceLimit::Memory.refusal()).await;
             }
-            command.note_shortage(Shortage::Memory);
+            command.note_resource_limit(ResourceLimit::Memory);
         }
         if self.transaction.is_some() {
             self.queue(Queued::Data(command));
@@ -181,7 +181,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return self.wait(command).await;
         }
         self.batch.push(command);
-        if self.batch.len() >= BATCH_MAX || self.piece_len_bytes >= BATCH_LEN_MAX_BYTES {
+        if self.batch.len() >= BATCH_MAX || self.chunk_len_bytes >= BATCH_LEN_MAX_BYTES {
             self.execute_batch().await?;
         }
         Ok(())
@@ -206,7 +206,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 if ["post", "host:"].iter().any(|name| is(&request[0], name)) {
                     return self.end_attack().await;
                 }
-                if let Some(absent) = absent::answer(&request[0]) {
+                if let Some(absent) = absent::respond(&request[0]) {
                     return self.refuse(&absent).await;
                 }
                 let Err(unknown) = Command::parse(request, 0) else {
@@ -288,18 +288,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Some(cluster::disabled());
         }
         Some(match command.run {
-            Run::Here(answer) => answer(&mut self.state, arguments),
-            Run::Informed(answer) => {
-                let facts = self.store.facts(self.state.database).await;
-                answer(&self.state, &facts, arguments)
+            Run::Here(respond) => respond(&mut self.state, arguments),
+            Run::Informed(respond) => {
+                let info = self.store.info(self.state.database).await;
+                respond(&self.state, &info, arguments)
             }
-            Run::Subscribed(answer) => self.store.broker(|broker| {
-                answer(
+            Run::Subscribed(respond) => self.store.broker(|broker| {
+                respond(
                     &VisibleTopics { broker, may_see: &|topic| self.session.may_subscribe(topic) },
                     arguments,
                 )
             }),
-            Run::Listed(answer) => answer(table::commands(), arguments),
+            Run::Listed(respond) => respond(table::commands(), arguments),
             Run::Container => unreachable!("a container alone has too few arguments"),
             Run::Step(step) => return self.step(step, arguments).await,
             Run::Subscribe(kind) => return self.subscribe(command.name, kind, &arguments[1..]).await,
@@ -343,8 +343,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// `CONFIG SET`.
     async fn set_config(&mut self, arguments: &[Bytes]) -> Reply {
-        let facts = self.store.facts(self.state.database).await;
-        match config::set(&self.state, &facts, arguments) {
+        let info = self.store.info(self.state.database).await;
+        match config::set(&self.state, &info, arguments) {
             Ok(notifications) => {
                 self.measure_memory();
                 if let Some(notifications) = notifications {
@@ -374,7 +374,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Executes the batch and writes the replies.
     async fn execute_batch(&mut self) -> io::Result<()> {
-        self.piece_len_bytes = 0;
+        self.chunk_len_bytes = 0;
         let Some(last) = self.batch.last() else { return Ok(()) };
         let (name, count) = (last.spec().name, self.batch.len());
         if !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
@@ -429,7 +429,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.collect_messages();
         let len_bytes = replies.iter().map(Reply::memory_bytes).sum();
         self.wire.keep_beside(len_bytes);
-        let are_short = len_bytes < self.wire.room.output_len_bytes;
+        let are_short = len_bytes < self.wire.buffer_limits.output_len_bytes;
         for reply in &replies {
             self.state.port.statistics.replied(reply);
             match self.state.wanted {
@@ -446,8 +446,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Writes a reply of any length, and sends the output whenever it is large enough.
     async fn write(&mut self, reply: &Reply) -> io::Result<()> {
-        let mut pieces = reply.pieces(self.state.protocol);
-        while pieces.write(&mut self.wire.output, self.wire.room.output_len_bytes) {
+        let mut chunks = reply.chunks(self.state.protocol);
+        while chunks.write(&mut self.wire.output, self.wire.buffer_limits.output_len_bytes) {
             self.wire.flush().await?;
         }
         self.send_much().await
@@ -466,7 +466,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Sends the output if it is large enough.
     async fn send_much(&mut self) -> io::Result<()> {
-        if self.wire.output.len() >= self.wire.room.output_len_bytes {
+        if self.wire.output.len() >= self.wire.buffer_limits.output_len_bytes {
             self.wire.flush().await
         } else {
             Ok(())
@@ -490,8 +490,8 @@ fn limits(state: &ConnectionState, session: &impl Session) -> RequestLimits {
 }
 
 /// The limits for the memory of the client.
-fn room(session: &impl Session) -> Room {
-    if session.user().is_some() { Room::AUTHENTICATED } else { Room::UNAUTHENTICATED }
+fn buffer_limits(session: &impl Session) -> BufferLimits {
+    if session.user().is_some() { BufferLimits::AUTHENTICATED } else { BufferLimits::UNAUTHENTICATED }
 }
 
 fn unauthenticated() -> Reply {

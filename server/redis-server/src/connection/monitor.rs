@@ -52,18 +52,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let mut shown = arguments.to_vec();
         let first = match command.name {
             "auth" => 1,
-            "hello" => shown.iter().position(|word| is(word, "AUTH")).map_or(shown.len(), |at| at + 1),
+            "hello" => shown.iter().position(|arg| is(arg, "AUTH")).map_or(shown.len(), |at| at + 1),
             _ => shown.len(),
         };
-        shown.iter_mut().skip(first).for_each(|word| *word = REDACTED);
-        self.show_words(&shown);
+        shown.iter_mut().skip(first).for_each(|arg| *arg = REDACTED);
+        self.show_args(&shown);
     }
 
     /// Shows these words as a command.
-    pub(super) fn show_words(&self, words: &[Bytes]) {
+    pub(super) fn show_args(&self, args: &[Bytes]) {
         let monitors = &self.state.port.monitors;
         if monitors.are_there() {
-            monitors.show(self.client.address, self.state.database, words);
+            monitors.show(self.client.address, self.state.database, args);
         }
     }
 }

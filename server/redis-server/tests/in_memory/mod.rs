@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{
-    Audience, Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, Topic, TrackedKeys,
+    Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, SubscriberInterest, Topic, TrackedKeys,
 };
 use quorate_redis_data::{
-    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, PartUsage, Request, Response, SLOTS,
+    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, Request, Response, SLOTS, ShardUsage,
     Transaction, UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, DatabaseFacts, DumpFile, Facts, Login, Node, PartFacts,
-    Quorum, Session, Store,
+    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, Node, Quorum, Session,
+    ShardInfo, Store,
 };
 use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
@@ -33,7 +33,7 @@ impl fmt::Debug for Subscribers {
     }
 }
 
-impl Audience for Subscribers {
+impl SubscriberInterest for Subscribers {
     fn count(&self, message: &Message) -> usize {
         self.0.read().unwrap_or_else(PoisonError::into_inner).count(message)
     }
@@ -83,7 +83,7 @@ impl InMemory {
         let tracked_keys = broker.tracked_keys().clone();
         let broker = Arc::new(Subscribers(RwLock::new(broker), script_monitors, tracked_keys));
         let mut dataset = Dataset::new(DATABASES_DEFAULT);
-        dataset.set_audience(Some(broker.clone()));
+        dataset.set_interest(Some(broker.clone()));
         let inner = Inner {
             dataset,
             broker: broker.clone(),
@@ -123,11 +123,11 @@ impl Inner {
         }
         let seed = self.seed();
         for served in self.waiting.serve(&mut self.dataset, now(), seed, effects) {
-            if let (Outcome::Reply(reply), Some((_, answer))) =
+            if let (Outcome::Reply(reply), Some((_, response))) =
                 (served.evaluated.outcome, self.waiters.remove(&served.client))
             {
                 // It may have gone: then `Waiter` puts this back.
-                let _ = answer.send(reply);
+                let _ = response.send(reply);
             }
         }
     }
@@ -150,14 +150,14 @@ impl Inner {
 
     /// Answers a client that waits as if its time were up; false if it does not wait, or no longer.
     fn end_waiting(&mut self, client: u64) -> bool {
-        let Some((command, answer)) = self.waiters.remove(&client) else { return false };
+        let Some((command, response)) = self.waiters.remove(&client) else { return false };
         assert!(self.waiting.leave(client), "who waits has an answer to come");
         // Within a transaction nobody waits: the answer is that of a command that found nothing.
         let Reply::Array(mut replies) = self.transaction(&[], vec![command]) else {
             unreachable!("nothing is watched")
         };
         let reply = replies.pop().expect("one command has one answer");
-        let _ = answer.send(if reply == Reply::Null { Reply::NullArray } else { reply });
+        let _ = response.send(if reply == Reply::Null { Reply::NullArray } else { reply });
         true
     }
 }
@@ -181,7 +181,7 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         let mut inner = self.session.store.inner.hold();
         inner.end_waiting(self.session.client);
-        if let Ok(reply) = self.waits.answer.try_recv() {
+        if let Ok(reply) = self.waits.response.try_recv() {
             inner.put_back(&self.waits.command, &reply);
         }
     }
@@ -204,9 +204,9 @@ impl InMemorySession {
                     if !waiting.wait(dataset, self.client, command.clone()) {
                         return Err(RequestFailure::Overloaded.into());
                     }
-                    let (sender, answer) = oneshot::channel();
+                    let (sender, response) = oneshot::channel();
                     inner.waiters.insert(self.client, (command.clone(), sender));
-                    return Ok((replies, Some(Waits { command: command.clone(), timeout_ms, answer })));
+                    return Ok((replies, Some(Waits { command: command.clone(), timeout_ms, response })));
                 }
             }
         }
@@ -216,14 +216,14 @@ impl InMemorySession {
     async fn wait(&self, waits: Waits) -> Reply {
         let mut waiter = Waiter { session: self, waits };
         if let Some(ms) = waiter.waits.timeout_ms {
-            let in_time = tokio::time::timeout(Duration::from_millis(ms), &mut waiter.waits.answer).await;
+            let in_time = tokio::time::timeout(Duration::from_millis(ms), &mut waiter.waits.response).await;
             if let Ok(reply) = in_time {
                 return reply.expect("who waits is answered");
             }
             // Somebody may have served the client at the last moment; then that is its answer.
             self.store.inner.hold().end_waiting(self.client);
         }
-        (&mut waiter.waits.answer).await.expect("who waits is answered")
+        (&mut waiter.waits.response).await.expect("who waits is answered")
     }
 }
 
@@ -231,7 +231,7 @@ impl InMemorySession {
 struct Waits {
     command: Command,
     timeout_ms: Option<u64>,
-    answer: oneshot::Receiver<Reply>,
+    response: oneshot::Receiver<Reply>,
 }
 
 impl Session for InMemorySession {
@@ -319,9 +319,9 @@ impl Session for InMemorySession {
             Request::Session { .. }
             | Request::ReadRows { .. }
             | Request::Optimistic(_)
-            | Request::Across(_)
-            | Request::Part(_)
-            | Request::Cut(_)
+            | Request::CrossShard(_)
+            | Request::Shard(_)
+            | Request::Barrier(_)
             | Request::Shrink(_) => {
                 unreachable!("only nodes send these")
             }
@@ -400,19 +400,19 @@ impl Store for InMemory {
         Ok(DumpFile { file, len_bytes: 5, permit })
     }
 
-    fn usage(&self) -> Vec<PartUsage> {
-        vec![PartUsage { len_bytes: self.inner.hold().dataset.memory_bytes(), cache: None }]
+    fn usage(&self) -> Vec<ShardUsage> {
+        vec![ShardUsage { len_bytes: self.inner.hold().dataset.memory_bytes(), cache: None }]
     }
 
     fn evicts(&self, _database: u16) -> bool {
         false
     }
 
-    async fn facts(&self, _database: u16) -> Facts {
+    async fn info(&self, _database: u16) -> Info {
         let inner = self.inner.hold();
         let databases = (0..DATABASES_DEFAULT).map(|number| {
             let keys = inner.dataset.keys(number, now()).count() as u64;
-            DatabaseFacts { number, keys, expiring: 0 }
+            DatabaseInfo { number, keys, expiring: 0 }
         });
         let leader = self.leader.clone().map(|address| Node {
             id: 10,
@@ -422,10 +422,10 @@ impl Store for InMemory {
             is_connected: true,
             position: None,
         });
-        Facts {
+        Info {
             node: "in-memory".to_owned(),
             is_leader: leader.is_none(),
-            parts: vec![PartFacts {
+            shards: vec![ShardInfo {
                 slots: 0..=SLOTS - 1,
                 leader: leader.as_ref().map(|node| node.id),
                 copies: Vec::new(),
@@ -433,7 +433,7 @@ impl Store for InMemory {
             nodes: leader.into_iter().collect(),
             databases: databases.filter(|one| one.keys > 0).collect(),
             notifications: self.broker(Broker::notifications),
-            ..Facts::default()
+            ..Info::default()
         }
     }
 }

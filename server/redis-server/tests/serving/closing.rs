@@ -31,7 +31,7 @@ fn with_the_server() {
     let (mut silent, mut waiter, mut other) = (server.connect(), server.connect(), server.connect());
     silent.check("PING\r\n", "+PONG\r\n");
     waiter.check("CLIENT ID\r\nBLPOP l 0\r\n", ":2\r\n");
-    other.ask_until("CLIENT UNBLOCK 2\r\n", ":1\r\n");
+    other.send_until("CLIENT UNBLOCK 2\r\n", ":1\r\n");
     waiter.check("BLPOP l 0\r\n", "*-1\r\n");
     server.until_waiting(1);
     server.stop();

@@ -52,15 +52,15 @@ fn comparable(reply: Reply) -> Reply {
     }
 }
 
-fn ask(connection: &mut Connection, words: &[&[u8]]) -> Reply {
-    connection.ask(&words.iter().map(|word| Bytes::copy_from_slice(word)).collect::<Vec<_>>())
+fn send_request(connection: &mut Connection, args: &[&[u8]]) -> Reply {
+    connection.send_request(&args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect::<Vec<_>>())
 }
 
 /// Compares what is told of each command that there is here.
 pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
     let (mut theirs, mut ours) =
         (Connection::open(redis, Protocol::Resp3), Connection::open(endpoint, Protocol::Resp3));
-    let Reply::Array(names) = ask(&mut ours, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    let Reply::Array(names) = send_request(&mut ours, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
     let mut compared = 0;
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
@@ -69,8 +69,10 @@ pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
         }
         for what in [&b"INFO"[..], b"DOCS"] {
             let request = [b"COMMAND", what, &name];
-            let (theirs, ours) =
-                (comparable(ask(&mut theirs, &request)), comparable(ask(&mut ours, &request)));
+            let (theirs, ours) = (
+                comparable(send_request(&mut theirs, &request)),
+                comparable(send_request(&mut ours, &request)),
+            );
             assert_eq!(theirs, ours, "{name:?}");
         }
         compared += 1;
@@ -86,24 +88,24 @@ pub fn check_missing(redis: SocketAddr, endpoint: SocketAddr) {
     let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(", ")).collect();
     let mut missing = BTreeSet::new();
     let mut theirs = Connection::open(redis, Protocol::Resp2);
-    let Reply::Array(names) = ask(&mut theirs, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    let Reply::Array(names) = send_request(&mut theirs, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
-        let words: Vec<&[u8]> = name.split(|byte| *byte == b'|').collect();
+        let args: Vec<&[u8]> = name.split(|byte| *byte == b'|').collect();
         let mut ours = Connection::open(endpoint, Protocol::Resp2);
-        let is_missing = match &words[..] {
+        let is_missing = match &args[..] {
             [name] => {
-                let info = ask(&mut ours, &[b"COMMAND", b"INFO", name]);
+                let info = send_request(&mut ours, &[b"COMMAND", b"INFO", name]);
                 matches!(&info, Reply::Array(rows) if matches!(rows[..], [Reply::Null | Reply::NullArray]))
             }
             // Without arguments, most are refused for that.
-            words => {
-                let Reply::Error(text) = ask(&mut ours, words) else { continue };
+            args => {
+                let Reply::Error(text) = send_request(&mut ours, args) else { continue };
                 text.starts_with(b"ERR unknown subcommand")
             }
         };
         if is_missing {
-            missing.insert(String::from_utf8(words.join(&b' ')).unwrap());
+            missing.insert(String::from_utf8(args.join(&b' ')).unwrap());
         }
     }
     assert_eq!(listed, missing.iter().map(String::as_str).collect());

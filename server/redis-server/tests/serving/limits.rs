@@ -62,7 +62,7 @@ fn memory() {
     let server = Server::start(Config { memory: Memory::new(1), ..Config::default() }, None);
     let mut client = server.connect();
     let refusal = "-OOM command not allowed when used memory > 'maxmemory'.\r\n";
-    client.ask_until("SET a 1\r\n", refusal);
+    client.send_until("SET a 1\r\n", refusal);
     client.check("GET a\r\nDEL a\r\n", "$-1\r\n:0\r\n");
     client.check("MULTI\r\nINCR a\r\n", &format!("+OK\r\n{refusal}"));
     client.check("EXEC\r\n", "-EXECABORT Transaction discarded because of previous errors.\r\n");
@@ -105,8 +105,8 @@ fn who_speaks_http_is_closed() {
     for request in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: 127.0.0.1:6379\r\n", "host: a\r\n"] {
         let mut client = server.connect();
         client.send(&format!("{request}\r\nSET a 1\r\n"));
-        let answer = client.rest();
-        assert!(!answer.contains("OK"), "{request}: {answer}");
+        let response = client.rest();
+        assert!(!response.contains("OK"), "{request}: {response}");
     }
     server.connect().check("EXISTS a\r\n", ":0\r\n");
 }

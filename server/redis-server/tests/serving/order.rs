@@ -29,14 +29,14 @@ fn where_input_is_cut_changes_nothing() {
     let server = Server::start(Config { threads: 1, ..Config::default() }, None);
     let (mut client, mut other) = (server.connect(), server.connect());
     let input: String = REQUESTS.iter().map(|(request, _)| *request).collect();
-    let expect: String = REQUESTS.iter().map(|(_, answer)| *answer).collect();
-    for cut in 0..input.len() {
-        client.send(&input[..cut]);
+    let expect: String = REQUESTS.iter().map(|(_, response)| *response).collect();
+    for barrier in 0..input.len() {
+        client.send(&input[..barrier]);
         // The first answer may be given in the same round as the reading.
         other.check("PING\r\n", "+PONG\r\n");
         other.check("PING\r\n", "+PONG\r\n");
-        client.send(&input[cut..]);
-        assert_eq!(client.read(expect.len()), expect, "cut at {cut}");
+        client.send(&input[barrier..]);
+        assert_eq!(client.read(expect.len()), expect, "cut at {barrier}");
     }
 }
 

@@ -22,7 +22,7 @@ fn a_subscriber_that_does_not_read_is_disconnected_and_others_get_everything() {
         assert!([":1\r\n", ":2\r\n"].contains(&&*publisher.read(4)));
         assert!(good.read(message.len()) == message);
     }
-    publisher.ask_until("PUBSUB NUMSUB news\r\n", "*2\r\n$4\r\nnews\r\n:1\r\n");
+    publisher.send_until("PUBSUB NUMSUB news\r\n", "*2\r\n$4\r\nnews\r\n:1\r\n");
     assert!(slow.rest().len() < MESSAGES * message.len());
 }
 

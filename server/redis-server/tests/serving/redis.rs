@@ -65,14 +65,14 @@ fn tool(server: &Server, name: &str, arguments: &[&str]) -> Option<String> {
 #[test]
 fn the_command_line_client_works() {
     let server = Server::open();
-    let ask = |arguments: &[&str]| tool(&server, "redis-cli", arguments);
-    let Some(text) = ask(&["SET", "a", "1"]) else { return };
+    let send_request = |arguments: &[&str]| tool(&server, "redis-cli", arguments);
+    let Some(text) = send_request(&["SET", "a", "1"]) else { return };
     assert_eq!(text, "OK\n");
-    assert_eq!(ask(&["-3", "INCR", "a"]).unwrap(), "2\n");
-    assert_eq!(ask(&["--scan"]).unwrap(), "a\n");
-    assert_eq!(ask(&["-n", "1", "DBSIZE"]).unwrap(), "0\n");
-    assert!(ask(&["--bigkeys"]).unwrap().contains("Sampled 1 keys"));
-    assert!(ask(&["INFO", "keyspace"]).unwrap().contains("db0:keys=1,expires=0"));
+    assert_eq!(send_request(&["-3", "INCR", "a"]).unwrap(), "2\n");
+    assert_eq!(send_request(&["--scan"]).unwrap(), "a\n");
+    assert_eq!(send_request(&["-n", "1", "DBSIZE"]).unwrap(), "0\n");
+    assert!(send_request(&["--bigkeys"]).unwrap().contains("Sampled 1 keys"));
+    assert!(send_request(&["INFO", "keyspace"]).unwrap().contains("db0:keys=1,expires=0"));
 }
 
 /// All that it does by default and that there is here.

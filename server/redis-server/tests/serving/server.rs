@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// How long an answer may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often another client asks for something before a test gives up.
 const ASKED_MAX: u32 = 1_000_000;
 
@@ -50,8 +50,8 @@ impl Server {
 
     pub fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Client(stream)
     }
@@ -61,7 +61,7 @@ impl Server {
         let line = format!("blocked_clients:{count}\r\n");
         let mut asker = Connection::open(self.address, Protocol::Resp2);
         let is_so = (0..ASKED_MAX).any(|_| {
-            let Reply::Bulk(text) = asker.ask(&["INFO", "clients"].map(Bytes::from)) else {
+            let Reply::Bulk(text) = asker.send_request(&["INFO", "clients"].map(Bytes::from)) else {
                 panic!("INFO tells a string")
             };
             text.windows(line.len()).any(|part| part == line.as_bytes())
@@ -112,7 +112,7 @@ impl Client {
     }
 
     /// Asks until the answer is `expect`, which is as long as the others are.
-    pub fn ask_until(&mut self, input: &str, expect: &str) {
+    pub fn send_until(&mut self, input: &str, expect: &str) {
         let is_so = (0..ASKED_MAX).any(|_| {
             self.send(input);
             self.read(expect.len()) == expect

@@ -13,10 +13,10 @@ fn who_waits_is_served_or_told_off() {
     waiter.check("BLPOP l 0.01\r\n", "*-1\r\n");
     // What is sent meanwhile waits as well.
     waiter.check("PING\r\nBLPOP l 0\r\nPING\r\n", "+PONG\r\n");
-    other.ask_until("CLIENT UNBLOCK 1 ERROR\r\n", ":1\r\n");
+    other.send_until("CLIENT UNBLOCK 1 ERROR\r\n", ":1\r\n");
     waiter.check("", "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n+PONG\r\n");
     waiter.send("BLMOVE l m LEFT LEFT 0\r\n");
-    other.ask_until("CLIENT UNBLOCK 1\r\n", ":1\r\n");
+    other.send_until("CLIENT UNBLOCK 1\r\n", ":1\r\n");
     waiter.check("", "*-1\r\n");
 }
 
@@ -45,7 +45,7 @@ fn who_left_before_the_push_takes_nothing() {
         server.until_closed_by(left);
         other.check("RPUSH l x\r\n", ":1\r\n");
         server.until_waiting(0);
-        other.ask_until("LLEN l\r\n", ":1\r\n");
+        other.send_until("LLEN l\r\n", ":1\r\n");
         other.check("DEL l\r\n", ":1\r\n");
     }
 }

@@ -34,10 +34,10 @@ pub(crate) fn request(service_name: &str, spans: impl Iterator<Item = Span>) -> 
 }
 
 fn message(span: Span) -> otlp::Span {
-    let kind = if span.answers_call { SpanKind::Server } else { SpanKind::Internal };
+    let kind = if span.responses_call { SpanKind::Server } else { SpanKind::Internal };
     let attributes = span.attributes.into_iter().map(|(key, value)| match value {
         SpanValue::Number(number) => number_of(key, number),
-        SpanValue::Text(value) => text(key, &value),
+        SpanValue::String(value) => text(key, &value),
     });
     let parent = span.parent.map(|parent| parent.0.to_be_bytes().to_vec());
     otlp::Span {

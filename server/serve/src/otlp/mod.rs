@@ -96,8 +96,8 @@ impl Exporter {
         while spans.recv_many(&mut batch, BATCH_LEN).await > 0 {
             let until = tokio::time::Instant::now() + GATHER;
             while batch.len() < BATCH_LEN {
-                let room = BATCH_LEN - batch.len();
-                match tokio::time::timeout_at(until, spans.recv_many(&mut batch, room)).await {
+                let capacity = BATCH_LEN - batch.len();
+                match tokio::time::timeout_at(until, spans.recv_many(&mut batch, capacity)).await {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => break,
                 }

@@ -4,7 +4,7 @@ use super::{IdempotencyLayer, Idempotent, key_of};
 use crate::{Attempt, Keys};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Either, Full};
-use quorate_ledger::MemoryLedger;
+use quorate_record_store::MemoryRecordStore;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -50,7 +50,7 @@ impl Service<Request<Body>> for Payments {
     }
 }
 
-type Tested = Idempotent<MemoryLedger, Payments>;
+type Tested = Idempotent<MemoryRecordStore, Payments>;
 
 fn service(payments: &Payments) -> Tested {
     let caller =

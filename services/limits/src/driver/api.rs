@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
 use quorate_http::{JSON, Query, Request, Response, json_error, json_response, response};
 use quorate_idempotency::api::failed;
-use quorate_ledger::{Commit, Ledger, Write};
+use quorate_record_store::{Commit, RecordStore, Write};
 use quorate_types::Bytes;
 use serde_json::json;
 use std::time::Duration;
@@ -61,11 +61,11 @@ pub fn parse(method: &Method, uri: &Uri) -> Result<Target, Response> {
 }
 
 /// Reads or changes the rules of a domain. The caller has checked that the client may do so.
-pub async fn rules(ledger: &impl Ledger, domain: &str, request: &Request) -> Response {
+pub async fn rules(record_store: &impl RecordStore, domain: &str, request: &Request) -> Response {
     let key = format!("{KEYS}{domain}");
     let write = match *request.method() {
         Method::GET => {
-            return match ledger.get(&key).await {
+            return match record_store.get(&key).await {
                 Ok(Some(rules)) => response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat()),
                 Ok(None) => no_rules(),
                 Err(error) => failed(&error),
@@ -84,7 +84,7 @@ pub async fn rules(ledger: &impl Ledger, domain: &str, request: &Request) -> Res
             return json_error(StatusCode::METHOD_NOT_ALLOWED, text);
         }
     };
-    match ledger.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
+    match record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await {
         Ok(_) => json_response(StatusCode::OK, &json!({})),
         Err(error) => failed(&error),
     }
@@ -102,7 +102,7 @@ pub fn no_rules() -> Response {
 /// [`Uncounted`].
 pub fn counted(result: Result<Option<Verdict>, Uncounted>) -> Result<Response, Uncounted> {
     Ok(match result? {
-        Some(verdict) => verdict_answer(&verdict),
+        Some(verdict) => verdict_response(&verdict),
         None => json_response(StatusCode::OK, &json!({ "admitted": true })),
     })
 }
@@ -112,7 +112,7 @@ fn seconds(time: Duration) -> u64 {
     time.as_secs() + u64::from(time.subsec_nanos() > 0)
 }
 
-fn verdict_answer(verdict: &Verdict) -> Response {
+fn verdict_response(verdict: &Verdict) -> Response {
     let Verdict { limit, is_admitted, left, reset, retry } = verdict;
     let (name, window_s) = (limit.unit.name(), limit.unit.duration().as_secs());
     let policy = format!("\"{name}\";q={};w={window_s}", limit.requests_per_unit);
@@ -141,7 +141,7 @@ fn verdict_answer(verdict: &Verdict) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::{Target, parse, verdict_answer};
+    use super::{Target, parse, verdict_response};
     use crate::driver::limits::Verdict;
     use http::Method;
     use std::time::Duration;
@@ -152,8 +152,8 @@ mod tests {
         let limit = serde_json::from_str(r#"{"unit": "minute", "requests_per_unit": 100}"#).expect("valid");
         let verdict =
             Verdict { limit, is_admitted: false, left: 100, reset: Some(Duration::ZERO), retry: None };
-        let answer = verdict_answer(&verdict);
-        assert_eq!(answer.headers()["ratelimit"], "\"minute\";r=100;t=0");
+        let response = verdict_response(&verdict);
+        assert_eq!(response.headers()["ratelimit"], "\"minute\";r=100;t=0");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Counters in a ledger: the value of a key is the time at which the next request is due.
+//! Counters in a record store: the value of a key is the time at which the next request is due.
 //!
 //! Each change costs a transaction. So all requests for a key that arrive during one transaction are decided by the
 //! next one. The time is that of the machines that count, whose clocks must agree: if one is ahead by a second, it
@@ -7,7 +7,7 @@
 use crate::driver::limits::{Counter, Uncounted};
 use crate::{Count, Limit};
 use quorate_idempotency::Leases;
-use quorate_ledger::{Commit, Committed, Condition, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
 use quorate_types::{Lock, Time, bug};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ const KEYS_MAX: usize = 50_000;
 /// How often to count again if others change the same key.
 const ROUNDS_MAX: u32 = 32;
 /// A counter is deleted when it no longer matters, at the latest after the first of these times that is long enough.
-const LIVES: [Duration; 4] = [
+const LIFETIMES: [Duration; 4] = [
     Duration::from_secs(60),
     Duration::from_secs(60 * 60),
     Duration::from_secs(24 * 60 * 60),
@@ -30,9 +30,9 @@ const LIVES: [Duration; 4] = [
 const UNKNOWN: i64 = -1;
 
 pub(crate) struct Counts<L> {
-    ledger: Arc<L>,
+    record_store: Arc<L>,
     keys: Mutex<BTreeMap<String, Arc<Key>>>,
-    leases: [Leases; LIVES.len()],
+    leases: [Leases; LIFETIMES.len()],
 }
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ struct Key {
     known: TurnMutex<Known>,
 }
 
-/// What the ledger contained last.
+/// What the record store contained last.
 #[derive(Default)]
 struct Known {
     due: Time,
@@ -59,18 +59,18 @@ fn now() -> Time {
     Time::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-pub(crate) fn uncounted(error: &LedgerError) -> Uncounted {
-    // A client that sends what the ledger refuses must not make this process decide alone.
-    Uncounted { reason: error.to_string(), is_unavailable: !matches!(error, LedgerError::Refused(_)) }
+pub(crate) fn uncounted(error: &RecordStoreError) -> Uncounted {
+    // A client that sends what the record store refuses must not make this process decide alone.
+    Uncounted { reason: error.to_string(), is_unavailable: !matches!(error, RecordStoreError::Refused(_)) }
 }
 
-impl<L: Ledger> Counts<L> {
-    pub(crate) fn new(ledger: Arc<L>) -> Counts<L> {
-        Counts { ledger, keys: Mutex::default(), leases: LIVES.map(Leases::new) }
+impl<L: RecordStore> Counts<L> {
+    pub(crate) fn new(record_store: Arc<L>) -> Counts<L> {
+        Counts { record_store, keys: Mutex::default(), leases: LIFETIMES.map(Leases::new) }
     }
 
-    pub(crate) fn ledger(&self) -> &L {
-        &self.ledger
+    pub(crate) fn record_store(&self) -> &L {
+        &self.record_store
     }
 
     fn key(&self, key: &str) -> Arc<Key> {
@@ -87,7 +87,7 @@ impl<L: Ledger> Counts<L> {
         name: &str,
         known: &mut Known,
         waiting: &[Waiting],
-    ) -> Result<Vec<Count>, LedgerError> {
+    ) -> Result<Vec<Count>, RecordStoreError> {
         for _ in 0..ROUNDS_MAX {
             let (now, mut due) = (now(), known.due);
             let count = |Waiting { limit, tokens, .. }: &Waiting| {
@@ -108,7 +108,7 @@ impl<L: Ledger> Counts<L> {
                 Ok(Committed::Conflict(_)) => *known = self.read(name).await?,
                 Err(error) => {
                     bug!(UnknownIsCounted, {
-                        if let LedgerError::Unknown(_) = error {
+                        if let RecordStoreError::Unknown(_) = error {
                             return Ok(counts);
                         }
                     });
@@ -117,37 +117,43 @@ impl<L: Ledger> Counts<L> {
                 }
             }
         }
-        Err(LedgerError::Unavailable(
+        Err(RecordStoreError::Unavailable(
             "too many others change the same counter; make the limit `fast`".to_owned(),
         ))
     }
 
-    async fn save(&self, key: &str, revision: i64, now: Time, due: Time) -> Result<Committed, LedgerError> {
-        let leases = LIVES.iter().zip(&self.leases).find(|(life, _)| **life >= due.since(now));
+    async fn save(
+        &self,
+        key: &str,
+        revision: i64,
+        now: Time,
+        due: Time,
+    ) -> Result<Committed, RecordStoreError> {
+        let leases = LIFETIMES.iter().zip(&self.leases).find(|(lifetime, _)| **lifetime >= due.since(now));
         let lease = match leases {
-            Some((_, leases)) => Some(leases.take(&*self.ledger).await?),
+            Some((_, leases)) => Some(leases.take(&*self.record_store).await?),
             None => None,
         };
         let key = key.to_owned();
         let mut conditions = vec![Condition { key: key.clone(), revision }];
         bug!(CountOverwritten, conditions.clear());
         let writes = vec![Write::Put { key, value: due.0.to_string().into(), lease }];
-        let committed = self.ledger.commit(Commit { conditions, writes }).await;
-        if let (Err(LedgerError::Unavailable(_)), Some((_, leases))) = (&committed, leases) {
+        let committed = self.record_store.commit(Commit { conditions, writes }).await;
+        if let (Err(RecordStoreError::Unavailable(_)), Some((_, leases))) = (&committed, leases) {
             leases.forget().await;
         }
         committed
     }
 
-    async fn read(&self, key: &str) -> Result<Known, LedgerError> {
-        let Some(entry) = self.ledger.get(key).await? else { return Ok(Known::default()) };
+    async fn read(&self, key: &str) -> Result<Known, RecordStoreError> {
+        let Some(entry) = self.record_store.get(key).await? else { return Ok(Known::default()) };
         let due = str::from_utf8(&entry.value).ok().and_then(|due| due.parse().ok());
-        let due = due.ok_or_else(|| LedgerError::Refused(format!("{key} contains no counter")))?;
+        let due = due.ok_or_else(|| RecordStoreError::Refused(format!("{key} contains no counter")))?;
         Ok(Known { due: Time(due), revision: entry.revision })
     }
 }
 
-impl<L: Ledger> Counter for &Counts<L> {
+impl<L: RecordStore> Counter for &Counts<L> {
     async fn count(&mut self, name: &str, limit: &Limit, tokens: u32) -> Result<Count, Uncounted> {
         let key = self.key(name);
         loop {
@@ -179,7 +185,7 @@ mod tests {
     use super::Counts;
     use crate::Limit;
     use crate::driver::limits::Counter;
-    use quorate_ledger::{Ledger, MemoryLedger};
+    use quorate_record_store::{MemoryRecordStore, RecordStore};
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -187,8 +193,8 @@ mod tests {
     async fn processes_share_a_counter() {
         let limit = r#"{"unit": "day", "requests_per_unit": 100}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
-        let ledger = Arc::new(MemoryLedger::default());
-        let processes = [Counts::new(ledger.clone()), Counts::new(ledger.clone())].map(Arc::new);
+        let record_store = Arc::new(MemoryRecordStore::default());
+        let processes = [Counts::new(record_store.clone()), Counts::new(record_store.clone())].map(Arc::new);
         let request = |number: usize| {
             let counts = processes[number % 2].clone();
             tokio::spawn(async move { (&*counts).count("k", &limit, 1).await.expect("it works").is_admitted })
@@ -205,7 +211,7 @@ mod tests {
         while !(&*processes[0]).count("k", &raised, 1).await.expect("it works").is_admitted {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let lease = ledger.lease_of("k").expect("the counter is deleted one day");
-        assert!(ledger.renew(lease).await.expect("it works"));
+        let lease = record_store.lease_of("k").expect("the counter is deleted one day");
+        assert!(record_store.renew(lease).await.expect("it works"));
     }
 }

@@ -11,7 +11,7 @@ pub const KEYS: &str = "limits/";
 /// The longest counter key.
 const COUNTER_LEN_MAX_BYTES: usize = 1 << 10;
 /// How long a request waits for the counter, if its rule has a fallback.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Counts exactly.
 pub trait Counter {
@@ -87,7 +87,7 @@ impl Limits {
             return self.decide(counter, &key, limit, hits).await.map(Some);
         }
         if !self.with_loans(|loans, now| loans.is_leader_silent(now)) {
-            match timeout(PATIENCE, self.decide(counter, &key, limit, hits)).await {
+            match timeout(TIMEOUT, self.decide(counter, &key, limit, hits)).await {
                 Ok(Err(uncounted)) if !uncounted.is_unavailable => return Err(uncounted),
                 Ok(Ok(verdict)) => return Ok(Some(verdict)),
                 Ok(Err(_)) | Err(_) => self.with_loans(|loans, now| loans.on_silence(now)),
@@ -107,17 +107,17 @@ impl Limits {
         let tokens = match self.with_loans(|loans, now| loans.decide(now, key, limit, hits)) {
             Decision::Admit { left } => return Ok(alone(limit, true, left)),
             Decision::Refuse => return Ok(alone(limit, false, 0)),
-            Decision::Ask { tokens } => tokens,
+            Decision::Query { tokens } => tokens,
         };
-        if let Some(verdict) = self.ask(counter, key, limit, tokens, hits).await? {
+        if let Some(verdict) = self.send_request(counter, key, limit, tokens, hits).await? {
             return Ok(verdict);
         }
-        let verdict = self.ask(counter, key, limit, hits, hits).await?;
+        let verdict = self.send_request(counter, key, limit, hits, hits).await?;
         Ok(verdict.unwrap_or_else(|| alone(limit, false, 0)))
     }
 
     /// Asks the counter for tokens. Returns `None` if there are fewer than a block.
-    async fn ask(
+    async fn send_request(
         &self,
         counter: &mut impl Counter,
         key: &str,
@@ -128,7 +128,7 @@ impl Limits {
         let count = counter.count(key, limit, tokens).await;
         let mut is_admitted = count.as_ref().ok().map(|count| count.is_admitted);
         bug!(SilenceLends, is_admitted = is_admitted.or(Some(true)));
-        let ask_again = self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
+        let request_again = self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
         let Count { is_admitted, left, reset, retry } = count?;
         let verdict = Verdict {
             limit: *limit,
@@ -137,7 +137,7 @@ impl Limits {
             reset: Some(reset),
             retry,
         };
-        Ok((!ask_again).then_some(verdict))
+        Ok((!request_again).then_some(verdict))
     }
 }
 

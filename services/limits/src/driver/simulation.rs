@@ -1,8 +1,8 @@
 //! Several processes count requests, while their store loses requests and responses.
 
-use crate::driver::LedgerLimits;
+use crate::driver::RecordStoreLimits;
 use http::Request;
-use quorate_ledger::FaultyLedger;
+use quorate_record_store::FaultyRecordStore;
 use quorate_types::bug::missed;
 use quorate_types::{Bug, Bytes, Rng};
 use std::sync::Arc;
@@ -15,18 +15,18 @@ const BUGS: [Bug; 3] = [Bug::CountOverwritten, Bug::UnknownIsCounted, Bug::Silen
 
 async fn run(seed: u64) {
     let mut rng = Rng::new(seed);
-    let ledger = Arc::new(FaultyLedger::new(seed));
-    let processes = [(); PROCESSES].map(|()| Arc::new(LedgerLimits::new(ledger.clone())));
+    let record_store = Arc::new(FaultyRecordStore::new(seed));
+    let processes = [(); PROCESSES].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));
     let fast = rng.chance(1, 2);
     let limit = format!(r#"{{"unit": "day", "requests_per_unit": {LIMIT}, "fast": {fast}}}"#);
     let rules = format!(r#"{{"descriptors": [{{"key": "user", "rate_limit": {limit}}}]}}"#);
     let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
-    while !processes[0].answer(&define).await.status().is_success() {}
+    while !processes[0].respond(&define).await.status().is_success() {}
     let mut request = || {
         let process = processes[rng.below(PROCESSES as u64) as usize].clone();
         tokio::spawn(async move {
             let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).expect("valid");
-            process.answer(&request).await.status() == 200
+            process.respond(&request).await.status() == 200
         })
     };
     let mut admitted = 0;
@@ -36,7 +36,7 @@ async fn run(seed: u64) {
             admitted += usize::from(request.await.expect("no request panics"));
         }
         if !is_healed {
-            ledger.heal();
+            record_store.heal();
         }
     }
     assert!((1..=LIMIT).contains(&admitted), "seed {seed}, fast: {fast}: {admitted} requests were admitted");

@@ -40,13 +40,13 @@ impl Service {
             let (socket, _) = listener.next().await;
             let service = self.clone();
             tokio::spawn(async move {
-                let answer = service_fn(|request| service.answer(request));
-                drop(http1::Builder::new().serve_connection(TokioIo::new(socket), answer).await);
+                let response = service_fn(|request| service.respond(request));
+                drop(http1::Builder::new().serve_connection(TokioIo::new(socket), response).await);
             });
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
+    async fn respond(&self, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
         let (parts, body) = request.into_parts();
         let Some(key) = key_of(&parts.headers) else { return Ok(Problem::NoKey.response()) };
         let Ok(body) = Limited::new(body, BODY_LEN_MAX_BYTES).collect().await else {

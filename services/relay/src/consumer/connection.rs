@@ -22,13 +22,13 @@ impl Connection {
     }
 
     /// Sends a request. After an error, the server may have executed it.
-    pub async fn ask(&mut self, request: &[&[u8]]) -> Result<Reply, Failure> {
+    pub async fn send_request(&mut self, request: &[&[u8]]) -> Result<Reply, Failure> {
         let exchange = timeout(TIMEOUT, async {
             let mut link = match self.link.take() {
                 Some(link) => link,
                 None => self.server.connect().await?,
             };
-            let reply = link.ask(request).await?;
+            let reply = link.send_request(request).await?;
             Ok::<_, io::Error>((link, reply))
         });
         let exchange =

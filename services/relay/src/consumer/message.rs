@@ -35,10 +35,10 @@ impl Message {
 
 /// A word of a command. See [`Template::parse`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Template(Vec<Piece>);
+pub struct Template(Vec<Chunk>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Piece {
+enum Chunk {
     Text(String),
     Id,
     Key,
@@ -55,25 +55,25 @@ impl Template {
     /// # Errors
     /// The name, if it looks like a placeholder and is none.
     pub fn parse(text: &str) -> Result<Template, String> {
-        let (mut pieces, mut rest) = (Vec::new(), text);
+        let (mut chunks, mut rest) = (Vec::new(), text);
         while let Some((before, name, after)) = braces(rest) {
-            let piece = match name.split_once('.') {
-                Some(("value", path)) => Piece::Value(path.split('.').map(str::to_owned).collect()),
-                Some(("header", name)) => Piece::Header(name.to_owned()),
+            let chunk = match name.split_once('.') {
+                Some(("value", path)) => Chunk::Value(path.split('.').map(str::to_owned).collect()),
+                Some(("header", name)) => Chunk::Header(name.to_owned()),
                 Some(_) => return Err(name.to_owned()),
                 None => match name {
-                    "value" => Piece::Value(Vec::new()),
-                    "id" => Piece::Id,
-                    "key" => Piece::Key,
-                    "timestamp" => Piece::Timestamp,
-                    tag => Piece::Text(format!("{{{tag}}}")),
+                    "value" => Chunk::Value(Vec::new()),
+                    "id" => Chunk::Id,
+                    "key" => Chunk::Key,
+                    "timestamp" => Chunk::Timestamp,
+                    tag => Chunk::Text(format!("{{{tag}}}")),
                 },
             };
-            pieces.extend([Piece::Text(before.to_owned()), piece]);
+            chunks.extend([Chunk::Text(before.to_owned()), chunk]);
             rest = after;
         }
-        pieces.push(Piece::Text(rest.to_owned()));
-        Ok(Template(pieces))
+        chunks.push(Chunk::Text(rest.to_owned()));
+        Ok(Template(chunks))
     }
 }
 
@@ -91,25 +91,25 @@ fn braces(text: &str) -> Option<(&str, &str, &str)> {
 pub fn fill(words: &[Template], message: &Message) -> Result<Vec<Bytes>, String> {
     let json = OnceCell::new();
     let value = || json.get_or_init(|| serde_json::from_slice(&message.value).unwrap_or(Value::Null));
-    let piece = |piece: &Piece| -> Result<Bytes, String> {
-        let found = match piece {
-            Piece::Text(text) => Some(text.clone().into()),
-            Piece::Id => Some(message.id.clone().into()),
-            Piece::Timestamp => Some(message.timestamp_ms.to_string().into()),
-            Piece::Key => message.key.clone(),
-            Piece::Header(name) => message.header(name).cloned(),
-            Piece::Value(path) if path.is_empty() => Some(message.value.clone()),
-            Piece::Value(path) => find(value(), path).map(Bytes::from),
+    let chunk = |chunk: &Chunk| -> Result<Bytes, String> {
+        let found = match chunk {
+            Chunk::Text(text) => Some(text.clone().into()),
+            Chunk::Id => Some(message.id.clone().into()),
+            Chunk::Timestamp => Some(message.timestamp_ms.to_string().into()),
+            Chunk::Key => message.key.clone(),
+            Chunk::Header(name) => message.header(name).cloned(),
+            Chunk::Value(path) if path.is_empty() => Some(message.value.clone()),
+            Chunk::Value(path) => find(value(), path).map(Bytes::from),
         };
-        found.ok_or_else(|| match piece {
-            Piece::Header(name) => format!("it has no header {name:?}"),
-            Piece::Value(path) => format!("its value is not JSON with the field {:?}", path.join(".")),
+        found.ok_or_else(|| match chunk {
+            Chunk::Header(name) => format!("it has no header {name:?}"),
+            Chunk::Value(path) => format!("its value is not JSON with the field {:?}", path.join(".")),
             _ => "it has no key".to_owned(),
         })
     };
-    let word = |Template(pieces): &Template| match &pieces[..] {
-        [Piece::Text(text)] => Ok(text.clone().into()),
-        pieces => Ok(pieces.iter().map(piece).collect::<Result<Vec<_>, _>>()?.concat().into()),
+    let word = |Template(chunks): &Template| match &chunks[..] {
+        [Chunk::Text(text)] => Ok(text.clone().into()),
+        chunks => Ok(chunks.iter().map(chunk).collect::<Result<Vec<_>, _>>()?.concat().into()),
     };
     words.iter().map(word).collect()
 }

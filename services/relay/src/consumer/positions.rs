@@ -93,7 +93,7 @@ impl Positions {
             request.extend([position.as_bytes(), count.as_bytes()]);
             request.extend(command.iter().map(|word| &word[..]));
         }
-        match self.connection.ask(&request).await? {
+        match self.connection.send_request(&request).await? {
             Reply::Array(replies) => match &replies[..] {
                 [Reply::Integer(-1), Reply::Bulk(saved)] => {
                     Ok(Applied::Elsewhere(String::from_utf8_lossy(saved).into_owned()))

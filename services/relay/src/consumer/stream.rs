@@ -38,7 +38,7 @@ impl Stream {
             return Ok(START.to_owned());
         }
         let request = [b"XREVRANGE", self.key.as_bytes(), b"+", b"-", b"COUNT", b"1"];
-        let last = self.connection.ask(&request).await?;
+        let last = self.connection.send_request(&request).await?;
         let Reply::Array(entries) = last else { return Ok(START.to_owned()) };
         Ok(entries.into_iter().find_map(entry).map_or_else(|| START.to_owned(), |(id, _)| id))
     }
@@ -48,7 +48,7 @@ impl Stream {
         let reply = loop {
             let count = self.read_max.to_string();
             let request = [b"XREAD", b"COUNT", count.as_bytes(), b"BLOCK", WAIT_MS, b"STREAMS", key, from];
-            match self.connection.ask(&request).await {
+            match self.connection.send_request(&request).await {
                 Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) && self.read_max > 1 => {
                     self.read_max /= 2;
                 }

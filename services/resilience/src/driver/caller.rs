@@ -64,7 +64,7 @@ pub struct Try {
 
 /// Why there is no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unanswered {
+pub enum NoResponse {
     /// The request was not sent.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -98,7 +98,7 @@ impl Caller {
         &self,
         options: Options,
         mut attempt: impl FnMut(Try) -> F,
-    ) -> Result<T, Unanswered>
+    ) -> Result<T, NoResponse>
     where
         F: Future<Output = (T, Outcome)>,
     {
@@ -119,7 +119,7 @@ impl Caller {
             };
             // The next attempt prefers another host.
             let host = if call.may_repeat { sent.host() } else { None };
-            let (answer, outcome) = match slow {
+            let (response, outcome) = match slow {
                 None => sent.end().await,
                 Some(slow) => {
                     let second = || self.send(&mut attempt, Instant::now(), host.as_ref(), &mut call);
@@ -138,12 +138,12 @@ impl Caller {
                     self.upstream().retry(now, call.deadline, call.attempts, outcome, operation)
                 })
                 .flatten();
-            let Some(pause) = pause else { return answer };
+            let Some(pause) = pause else { return response };
             sleep(pause).await;
             sent = match self.send(&mut attempt, Instant::now(), host.as_ref(), &mut call) {
                 Ok(sent) => sent,
                 // The reason why the first attempts failed says more.
-                Err(_) => return answer,
+                Err(_) => return response,
             };
         }
     }
@@ -164,10 +164,10 @@ impl Caller {
         let deadline = now + time_left;
         let in_flight = InFlight { caller: self, attempt: Some(admitted) };
         let (number, may_repeat) = (call.attempts, call.may_repeat);
-        let answer = attempt(Try { host, number, deadline, time_left, may_repeat });
+        let response = attempt(Try { host, number, deadline, time_left, may_repeat });
         let is_cut_short = call.is_callers_deadline && self.time(deadline) >= call.deadline;
         let upload = upload.clone().map(|upload| (upload, *latest));
-        Ok(Sent { deadline, time_left, is_cut_short, upload, in_flight, answer })
+        Ok(Sent { deadline, time_left, is_cut_short, upload, in_flight, response })
     }
 
     /// Waits for an attempt. If that takes longer than `slow`, makes a second one, and returns the first success.
@@ -176,7 +176,7 @@ impl Caller {
         first: Sent<'a, F>,
         slow: Duration,
         second: impl FnOnce() -> Result<Sent<'a, F>, Refusal>,
-    ) -> (Result<T, Unanswered>, Outcome) {
+    ) -> (Result<T, NoResponse>, Outcome) {
         let mut first = pin!(first.end());
         let is_slow_at = Instant::now() + slow;
         if let Some(ended) = self.hedge_timers.wait_until(is_slow_at, first.as_mut()).await {
@@ -194,24 +194,24 @@ impl Caller {
         }
     }
 
-    /// Waits for the answer to a request while its body is sent. Returns `None` if nothing has moved for `patience`, or
+    /// Waits for the answer to a request while its body is sent. Returns `None` if nothing has moved for `timeout`, or
     /// at the `latest` time.
-    async fn answer_to<T>(
+    async fn response_to<T>(
         &self,
         upload: &Upload,
-        patience: Duration,
+        timeout: Duration,
         latest: Option<Instant>,
-        answer: impl Future<Output = T>,
+        response: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut answer = pin!(answer);
+        let mut response = pin!(response);
         loop {
-            let deadline = upload.deadline(patience);
+            let deadline = upload.deadline(timeout);
             let deadline = latest.map_or(deadline, |latest| deadline.min(latest));
             if deadline <= Instant::now() {
                 return None;
             }
-            if let Some(answer) = self.timers.wait_until(deadline, answer.as_mut()).await {
-                return Some(answer);
+            if let Some(response) = self.timers.wait_until(deadline, response.as_mut()).await {
+                return Some(response);
             }
         }
     }
@@ -244,7 +244,7 @@ struct Sent<'a, F> {
     /// The rest of the request, and how long the caller waits in any case.
     upload: Option<(Arc<Upload>, Option<Instant>)>,
     in_flight: InFlight<'a>,
-    answer: F,
+    response: F,
 }
 
 impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
@@ -252,22 +252,22 @@ impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
         self.in_flight.attempt.as_ref().map(|attempt| attempt.host.clone())
     }
 
-    async fn end(self) -> (Result<T, Unanswered>, Outcome) {
-        let Sent { deadline, time_left, mut is_cut_short, upload, mut in_flight, answer } = self;
+    async fn end(self) -> (Result<T, NoResponse>, Outcome) {
+        let Sent { deadline, time_left, mut is_cut_short, upload, mut in_flight, response } = self;
         let (caller, upload) = (in_flight.caller, upload.as_ref());
-        let answer = match upload {
-            None => caller.timers.wait_until(deadline, answer).await,
+        let response = match upload {
+            None => caller.timers.wait_until(deadline, response).await,
             Some((upload, latest)) => {
                 // Boxed, so that the future of a call without an upload is small.
-                let answer = Box::pin(caller.answer_to(upload, time_left, *latest, answer)).await;
+                let response = Box::pin(caller.response_to(upload, time_left, *latest, response)).await;
                 is_cut_short = latest.is_some_and(|latest| Instant::now() >= latest);
                 in_flight.attempt.as_mut().expect("it has not ended").on_sent(caller.time(upload.moved_at()));
-                answer
+                response
             }
         };
-        let (answer, outcome) = match answer {
-            Some((answer, outcome)) => (Ok(answer), outcome),
-            None => (Err(Unanswered::TimedOut), Outcome::TimedOut),
+        let (response, outcome) = match response {
+            Some((response, outcome)) => (Ok(response), outcome),
+            None => (Err(NoResponse::TimedOut), Outcome::TimedOut),
         };
         let outcome = match outcome {
             Outcome::Succeeded => outcome,
@@ -276,7 +276,7 @@ impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
             _ => outcome,
         };
         in_flight.end(outcome);
-        (answer, outcome)
+        (response, outcome)
     }
 }
 
@@ -306,7 +306,7 @@ impl Drop for InFlight<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Caller, Options, Repeat, Unanswered, Upload};
+    use super::{Caller, NoResponse, Options, Repeat, Upload};
     use crate::{HedgePolicy, Outcome, Policy};
     use std::sync::Arc;
     use std::time::Duration;
@@ -319,11 +319,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_request_is_sent_again() {
         let caller = caller();
-        let answer = caller.call(Options::default(), async |attempt| match attempt.number {
+        let response = caller.call(Options::default(), async |attempt| match attempt.number {
             1 => ("bad", Outcome::Failed),
             _ => ("good", Outcome::Succeeded),
         });
-        assert_eq!(answer.await, Ok("good"));
+        assert_eq!(response.await, Ok("good"));
     }
 
     #[tokio::test(start_paused = true)]
@@ -348,11 +348,11 @@ mod tests {
         let call = async |slow_ms, repeat| {
             let start = Instant::now();
             let options = Options { repeat, ..Options::default() };
-            let answer = caller.call(options, async |attempt| {
+            let response = caller.call(options, async |attempt| {
                 sleep(Duration::from_millis(if attempt.number == 1 { slow_ms } else { 10 })).await;
                 (attempt.host, Outcome::Succeeded)
             });
-            answer.await.expect("an answer");
+            response.await.expect("an answer");
             start.elapsed()
         };
         for _ in 0..100 {
@@ -375,11 +375,11 @@ mod tests {
         let caller = caller();
         let start = Instant::now();
         let options = Options { deadline: Some(start + Duration::from_millis(70)), ..Options::default() };
-        let answer = caller.call(options, async |_| {
+        let response = caller.call(options, async |_| {
             sleep(Duration::from_secs(60)).await;
             ((), Outcome::Succeeded)
         });
-        assert_eq!(answer.await, Err(Unanswered::TimedOut));
+        assert_eq!(response.await, Err(NoResponse::TimedOut));
         assert_eq!(start.elapsed(), Duration::from_millis(70));
     }
 
@@ -387,7 +387,7 @@ mod tests {
     async fn an_upload_may_take_long_but_must_not_get_stuck() {
         let second = Duration::from_secs(1);
         // The body takes 60 s. Then the upstream answers after so many seconds.
-        for (answers_after_s, deadline_s, expect) in [
+        for (responses_after_s, deadline_s, expect) in [
             (4, None, Ok(64)),
             (6, None, Err((65, Outcome::TimedOut))),
             (4, Some(30), Err((30, Outcome::Canceled))),
@@ -401,7 +401,7 @@ mod tests {
                 upload: Some(upload.clone()),
                 ..Options::default()
             };
-            let answer = caller.call(options, async |_| {
+            let response = caller.call(options, async |_| {
                 // The client pauses for longer than an attempt may take.
                 upload.on_owed();
                 sleep(second * 20).await;
@@ -409,13 +409,13 @@ mod tests {
                     sleep(second * 2).await;
                     upload.on_part();
                 }
-                sleep(second * answers_after_s).await;
+                sleep(second * responses_after_s).await;
                 ((), Outcome::Succeeded)
             });
-            let answer = answer.await.map(|()| start.elapsed().as_secs());
+            let response = response.await.map(|()| start.elapsed().as_secs());
             let counts = caller.upstream().counts();
             let outcome = if counts.timed_out > 0 { Outcome::TimedOut } else { Outcome::Canceled };
-            assert_eq!(answer.map_err(|_| (start.elapsed().as_secs(), outcome)), expect);
+            assert_eq!(response.map_err(|_| (start.elapsed().as_secs(), outcome)), expect);
         }
     }
 
@@ -428,7 +428,7 @@ mod tests {
                 std::future::pending::<()>().await;
                 ((), Outcome::Succeeded)
             });
-            assert_eq!(hurried.await, Err(Unanswered::TimedOut));
+            assert_eq!(hurried.await, Err(NoResponse::TimedOut));
             let upload = Upload::default();
             upload.on_owed();
             let options =
@@ -443,7 +443,7 @@ mod tests {
             std::future::pending::<()>().await;
             ((), Outcome::Succeeded)
         });
-        assert_eq!(stuck.await, Err(Unanswered::TimedOut));
+        assert_eq!(stuck.await, Err(NoResponse::TimedOut));
         assert!(caller.upstream().counts().timed_out > 0);
     }
 

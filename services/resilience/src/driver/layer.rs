@@ -1,7 +1,7 @@
 //! The policies around a `tower` service.
 
 use crate::Outcome;
-use crate::driver::caller::{Caller, Options, Unanswered};
+use crate::driver::caller::{Caller, NoResponse, Options};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub struct Resilient<S, C> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ServiceError<E> {
     #[error(transparent)]
-    Unanswered(#[from] Unanswered),
+    NoResponse(#[from] NoResponse),
     /// The service's own error.
     #[error(transparent)]
     Service(E),
@@ -96,7 +96,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::{Classify, ResilienceLayer, ServiceError};
-    use crate::driver::caller::{Caller, Options, Unanswered};
+    use crate::driver::caller::{Caller, NoResponse, Options};
     use crate::{Outcome, Policy, Refusal};
     use std::future::{Ready, ready};
     use std::sync::Arc;
@@ -147,7 +147,7 @@ mod tests {
         let refused = service.call(1).await;
         assert!(matches!(
             refused,
-            Err(ServiceError::Unanswered(Unanswered::Refused(Refusal::BreakerOpen { .. })))
+            Err(ServiceError::NoResponse(NoResponse::Refused(Refusal::BreakerOpen { .. })))
         ));
     }
 }

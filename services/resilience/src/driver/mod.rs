@@ -11,7 +11,7 @@ mod layer;
 mod timers;
 mod upload;
 
-pub use caller::{Caller, Options, Repeat, Try, Unanswered};
+pub use caller::{Caller, NoResponse, Options, Repeat, Try};
 pub use coalescer::Coalescer;
 pub use config::ConfigError;
 pub use layer::{Classify, ResilienceLayer, Resilient, ServiceError};

@@ -43,10 +43,10 @@ impl Upload {
         self.0.hold().moved_at
     }
 
-    /// Until when the upstream has time, if it has `patience` for each part. The body itself limits how long the next
+    /// Until when the upstream has time, if it has `timeout` for each part. The body itself limits how long the next
     /// part may take.
-    pub(crate) fn deadline(&self, patience: Duration) -> Instant {
+    pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
         let Progress { is_owed, moved_at } = *self.0.hold();
-        if is_owed { Instant::now() + patience } else { moved_at + patience }
+        if is_owed { Instant::now() + timeout } else { moved_at + timeout }
     }
 }

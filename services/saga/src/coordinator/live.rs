@@ -3,15 +3,15 @@
 use super::messages::check_input;
 use super::siblings::Siblings;
 use super::{Effect, Order, Refusal, ServiceCall};
-use crate::answer::{Answer, Meaning, Unknown, meaning};
 use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::{Saga, Status};
+use crate::response::{CallResult, Meaning, Unknown, meaning};
 use crate::signal::Signal;
 use crate::sizes::shortened;
 use crate::step::{Operation, StepRecord, StepState};
 use crate::template;
-use quorate_ledger::{Commit, Condition, Write};
+use quorate_record_store::{Commit, Condition, Write};
 use quorate_resilience::Backoff;
 use quorate_types::{Bytes, Rng, Time, bug};
 use serde_json::Value;
@@ -175,9 +175,9 @@ impl Live {
 
     /// What the answer to a call means. A response without a value that is needed later does not count: otherwise, the
     /// saga would go on to a step that can never be called.
-    pub(super) fn meaning(&self, at: usize, operation: Operation, answer: Answer) -> Meaning {
+    pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> Meaning {
         let refusals = self.saga.refusals(&self.definition, at, operation);
-        let meaning = meaning(answer, refusals, self.definition.result_len_max_bytes());
+        let meaning = meaning(response, refusals, self.definition.result_len_max_bytes());
         let Meaning::Done(result) = &meaning else { return meaning };
         match self.check_result(at, operation, result) {
             Ok(()) => meaning,
@@ -404,7 +404,7 @@ impl Live {
     }
 
     /// The call of the next step, if it was made before its turn.
-    pub(super) fn take_sibling(&mut self) -> Option<(u64, Option<Answer>)> {
+    pub(super) fn take_sibling(&mut self) -> Option<(u64, Option<CallResult>)> {
         match self.saga.next(&self.definition)? {
             (at, Operation::Action) => self.siblings.take(at),
             _ => None,

@@ -1,14 +1,14 @@
 //! What goes in and out of the coordinator.
 
-use crate::answer::Answer;
 use crate::definition::Definition;
 use crate::record::Saga;
+use crate::response::CallResult;
 use crate::signal::{NoSignal, Signal};
 use crate::sizes::{
     INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer, memory_len_bytes,
 };
 use crate::step::{HalfDone, Operation};
-use quorate_ledger::Commit;
+use quorate_record_store::Commit;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use std::time::Duration;
 pub enum Input {
     /// The time has come that [`next_deadline`](super::Coordinator::next_deadline) named.
     Tick,
-    /// A version of a definition that the ledger contains.
+    /// A version of a definition that the record store contains.
     Definition { definition: Definition, version: u32 },
     /// A lease for the records of ended sagas that are kept for this time.
     Retention { time: Duration, lease: i64 },
@@ -30,7 +30,7 @@ pub enum Input {
     /// The running sagas that this node drives, as far as their records say. They can be slightly old.
     Driven { ids: BTreeSet<String> },
     /// The response to [`Effect::Call`].
-    Answered { saga: String, call: u64, answer: Answer },
+    Answered { saga: String, call: u64, response: CallResult },
     /// The results of [`Effect::Commit`]: it took effect;
     Committed { revision: i64 },
     /// nothing was changed, because others have changed these keys;

@@ -4,9 +4,9 @@
 //! service repeats work instead of doing it.
 
 use super::{Coordinator, Effect, Input};
-use crate::answer::Answer;
 use crate::definition::Definition;
-use quorate_ledger::{Committed, MemoryLedger};
+use crate::response::CallResult;
+use quorate_record_store::{Committed, MemoryRecordStore};
 use quorate_types::Time;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ struct World {
     events: BTreeMap<(Time, u64), (usize, Input)>,
     sequence: u64,
     nodes: Vec<Coordinator>,
-    ledger: MemoryLedger,
+    record_store: MemoryRecordStore,
     /// When the service has done all that it was asked for.
     busy_until: Time,
     /// During this time, it refuses everything.
@@ -54,7 +54,7 @@ impl World {
                 .take(NODES)
                 .map(|node| Coordinator::new(node.to_string(), node, node as u64))
                 .collect(),
-            ledger: MemoryLedger::default(),
+            record_store: MemoryRecordStore::default(),
             busy_until: Time::default(),
             outage,
             requests: 0,
@@ -85,15 +85,17 @@ impl World {
             for effect in out {
                 match effect {
                     Effect::Commit(commit) => {
-                        let Committed::At(revision) = self.ledger.apply(commit) else { panic!("a conflict") };
+                        let Committed::At(revision) = self.record_store.apply(commit) else {
+                            panic!("a conflict")
+                        };
                         self.after(COMMIT, node, Input::Committed { revision });
                     }
                     Effect::Call(call) => {
-                        let (pause, answer) = self.serve(call.timeout);
+                        let (pause, response) = self.serve(call.timeout);
                         self.after(
                             pause,
                             node,
-                            Input::Answered { saga: call.saga, call: call.number, answer },
+                            Input::Answered { saga: call.saga, call: call.number, response },
                         );
                     }
                     Effect::Ended(_) => self.ended.push(self.now),
@@ -109,16 +111,16 @@ impl World {
     }
 
     /// When the caller knows what, if the service gets a request now.
-    fn serve(&mut self, timeout: Duration) -> (Duration, Answer) {
+    fn serve(&mut self, timeout: Duration) -> (Duration, CallResult) {
         self.requests += 1;
         if self.outage.contains(&self.now) {
-            let answer = Answer::Response { status: 500, retry_after: None, body: Value::Null };
-            return (Duration::from_millis(1), answer);
+            let response = CallResult::Response { status: 500, retry_after: None, body: Value::Null };
+            return (Duration::from_millis(1), response);
         }
         self.busy_until = self.busy_until.max(self.now) + WORK;
         match self.busy_until.since(self.now) {
-            late if late > timeout => (timeout, Answer::Lost("timeout".to_owned())),
-            pause => (pause, Answer::Response { status: 200, retry_after: None, body: Value::Null }),
+            late if late > timeout => (timeout, CallResult::Lost("timeout".to_owned())),
+            pause => (pause, CallResult::Response { status: 200, retry_after: None, body: Value::Null }),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::focus::Focus;
 use super::live::Live;
-use quorate_ledger::Commit;
+use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

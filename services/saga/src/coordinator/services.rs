@@ -7,7 +7,7 @@
 //!
 //! There is no budget for retries. Each saga must learn the outcome of its call, so it would only delay them.
 
-use crate::answer::{Answer, Unknown, failure};
+use crate::response::{CallResult, Unknown, failure};
 use quorate_resilience::{
     Attempt, LimitPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream,
 };
@@ -121,13 +121,13 @@ impl Services {
     }
 
     /// The call with this number has ended; without an answer, it was never made. Returns the host.
-    pub(super) fn end(&mut self, now: Time, number: u64, answer: Option<&Answer>) -> Option<String> {
+    pub(super) fn end(&mut self, now: Time, number: u64, response: Option<&CallResult>) -> Option<String> {
         let (host, attempt) = self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
-        if let Some(why) = answer.and_then(failure) {
+        if let Some(why) = response.and_then(failure) {
             service.failure = why;
         }
-        service.upstream.on_end(now, attempt, answer.map_or(Outcome::Canceled, Answer::outcome));
+        service.upstream.on_end(now, attempt, response.map_or(Outcome::Canceled, CallResult::outcome));
         Some(host)
     }
 

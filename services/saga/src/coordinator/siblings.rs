@@ -4,12 +4,12 @@
 //! once, because the record says that all of them have started. An answer waits here until it is the turn of its step.
 //! If this node dies, another one calls these services again, one after another.
 
-use crate::answer::Answer;
+use crate::response::CallResult;
 use std::collections::BTreeMap;
 
 /// The calls by the places of their steps: their numbers, and their answers.
 #[derive(Default)]
-pub(super) struct Siblings(BTreeMap<usize, (u64, Option<Answer>)>);
+pub(super) struct Siblings(BTreeMap<usize, (u64, Option<CallResult>)>);
 
 impl Siblings {
     pub(super) fn is_empty(&self) -> bool {
@@ -25,14 +25,14 @@ impl Siblings {
     }
 
     /// Keeps an answer, if it belongs to one of these calls.
-    pub(super) fn on_answered(&mut self, number: u64, answer: Answer) {
+    pub(super) fn on_answered(&mut self, number: u64, response: CallResult) {
         if let Some((_, kept)) = self.0.values_mut().find(|(own, _)| *own == number) {
-            *kept = Some(answer);
+            *kept = Some(response);
         }
     }
 
     /// It is the turn of this step.
-    pub(super) fn take(&mut self, step: usize) -> Option<(u64, Option<Answer>)> {
+    pub(super) fn take(&mut self, step: usize) -> Option<(u64, Option<CallResult>)> {
         self.0.remove(&step)
     }
 }

@@ -1,13 +1,13 @@
 //! What operators do, and what happens if two nodes drive the same saga.
 
 use super::{Coordinator, Effect, Input, Order, Refusal, ServiceCall};
-use crate::answer::Answer;
 use crate::definition::Definition;
 use crate::keys::{ended_key, running_key};
 use crate::record::{Saga, Status};
+use crate::response::CallResult;
 use crate::signal::{NoSignal, Signal};
 use crate::step::HalfDone;
-use quorate_ledger::{Commit, Committed, MemoryLedger, Write};
+use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
 use quorate_types::Time;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -44,7 +44,7 @@ const USE: &str = r#"
 struct Node<'a> {
     coordinator: Coordinator,
     now_ms: u64,
-    ledger: &'a MemoryLedger,
+    record_store: &'a MemoryRecordStore,
     calls: Vec<ServiceCall>,
     /// The refusal of the last request, if it was refused.
     refusal: Option<Refusal>,
@@ -52,12 +52,12 @@ struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    fn new(name: &str, epoch: i64, ledger: &'a MemoryLedger) -> Self {
+    fn new(name: &str, epoch: i64, record_store: &'a MemoryRecordStore) -> Self {
         let coordinator = Coordinator::new(name.to_owned(), epoch, 1);
         let mut node = Node {
             coordinator,
             now_ms: 1_000,
-            ledger,
+            record_store,
             calls: Vec::new(),
             refusal: None,
             has_released: false,
@@ -76,7 +76,7 @@ impl<'a> Node<'a> {
                     Effect::Commit(commit) if is_refused(&commit) => {
                         inputs.push(Input::CommitRefused { why: "too large".to_owned() });
                     }
-                    Effect::Commit(commit) => inputs.push(match self.ledger.apply(commit) {
+                    Effect::Commit(commit) => inputs.push(match self.record_store.apply(commit) {
                         Committed::At(revision) => Input::Committed { revision },
                         Committed::Conflict(keys) => Input::Conflict { keys },
                     }),
@@ -91,7 +91,8 @@ impl<'a> Node<'a> {
     }
 
     fn record(&self, id: &str) -> Option<(Saga, i64)> {
-        let entry = self.ledger.entry(&running_key(id)).or_else(|| self.ledger.entry(&ended_key(id)))?;
+        let entry =
+            self.record_store.entry(&running_key(id)).or_else(|| self.record_store.entry(&ended_key(id)))?;
         Some((serde_json::from_slice(&entry.value).expect("a record"), entry.revision))
     }
 
@@ -106,13 +107,13 @@ impl<'a> Node<'a> {
     }
 
     /// Answers the last call.
-    fn answer(&mut self, status: u16) {
-        self.answer_with(Answer::Response { status, retry_after: None, body: Value::Null });
+    fn respond(&mut self, status: u16) {
+        self.respond_with(CallResult::Response { status, retry_after: None, body: Value::Null });
     }
 
-    fn answer_with(&mut self, answer: Answer) {
+    fn respond_with(&mut self, response: CallResult) {
         let call = self.calls.last().expect("a call").number;
-        self.step(Input::Answered { saga: "t".to_owned(), call, answer });
+        self.step(Input::Answered { saga: "t".to_owned(), call, response });
     }
 
     fn order(&mut self, order: Order) -> Option<Refusal> {
@@ -130,7 +131,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// The ledger accepts no record with this text.
+/// The record store accepts no record with this text.
 const POISON: &str = "poison";
 
 fn is_refused(commit: &Commit) -> bool {
@@ -147,42 +148,42 @@ fn cancel() -> Order {
 
 #[test]
 fn a_saga_can_be_canceled_until_its_pivot_starts() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
     assert_eq!(node.order(cancel()), None);
     assert_eq!(node.last_step(), "http://a/hotel", "its outcome is unknown");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.last_step(), "http://a/cancel");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.order(cancel()), Some(Refusal::PastPivot));
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Completed, "the refused order has changed nothing");
 }
 
 #[test]
 fn a_short_call_is_followed_by_the_next_one_without_a_record() {
-    let ledger = MemoryLedger::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &ledger), Node::new("n2", 2, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
     first.start(json!({ "city": "Oslo" }));
     let (_, created) = first.record("t").expect("it exists");
-    first.answer(200);
+    first.respond(200);
     assert_eq!(first.last_step(), "http://a/flight/Oslo");
     assert_eq!(first.record("t").expect("it exists").1, created, "the record allowed both calls");
     assert_eq!(second.order(cancel()), Some(Refusal::Busy), "the flight may be booked");
-    first.answer(200);
+    first.respond(200);
     assert_eq!(first.status(), Status::Completed);
 
-    let ledger = MemoryLedger::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &ledger), Node::new("n2", 2, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
     first.start(json!({ "city": "Oslo" }));
-    first.answer(503);
+    first.respond(503);
     let saga = first.record("t").expect("it exists").0;
     assert_eq!(saga.repeated_because.as_deref(), Some("hotel: HTTP status 503"));
     assert_eq!(second.order(cancel()), None, "the record says that the flight was not booked");
@@ -190,16 +191,16 @@ fn a_short_call_is_followed_by_the_next_one_without_a_record() {
 
 #[test]
 fn an_order_moves_the_saga_to_the_node_that_gets_it() {
-    let ledger = MemoryLedger::default();
-    let (mut first, mut second) = (Node::new("n1", 7, &ledger), Node::new("n2", 2, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut first, mut second) = (Node::new("n1", 7, &record_store), Node::new("n2", 2, &record_store));
     first.start(json!({ "city": "Oslo" }));
     assert_eq!(second.order(Order::Pause), Some(Refusal::Busy), "the flight may be booked at this moment");
-    first.answer(503);
+    first.respond(503);
     first.now_ms += 1_000;
     first.step(Input::Tick);
     assert_eq!((first.calls.len(), second.order(Order::Pause)), (2, None));
     assert!(second.calls.is_empty());
-    first.answer(200);
+    first.respond(200);
     assert!(first.has_released && first.coordinator.is_idle());
     assert_eq!(second.order(Order::Resume), None);
     assert_eq!(second.last_step(), "http://a/hotel");
@@ -214,8 +215,8 @@ fn an_order_moves_the_saga_to_the_node_that_gets_it() {
 
 #[test]
 fn a_record_with_other_steps_than_its_definition_is_not_driven() {
-    let ledger = MemoryLedger::default();
-    let (mut first, mut second) = (Node::new("n1", 7, &ledger), Node::new("n2", 8, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut first, mut second) = (Node::new("n1", 7, &record_store), Node::new("n2", 8, &record_store));
     first.start(json!({ "city": "Oslo" }));
     let (saga, revision) = first.record("t").expect("it exists");
     for steps in [Vec::new(), saga.steps[1..].to_vec(), [&saga.steps[..], &saga.steps[..]].concat()] {
@@ -229,11 +230,11 @@ fn a_record_with_other_steps_than_its_definition_is_not_driven() {
 /// Otherwise, a node would call the service for ever, although another node has ended the saga.
 #[test]
 fn a_node_notices_that_a_stuck_saga_was_moved() {
-    let ledger = MemoryLedger::default();
-    let (mut first, mut second) = (Node::new("n1", 1, &ledger), Node::new("n2", 2, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut first, mut second) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
     first.start(json!({ "city": "Oslo" }));
     for _ in 0..2 {
-        first.answer(400);
+        first.respond(400);
         first.now_ms += 60_000;
         first.step(Input::Tick);
     }
@@ -247,15 +248,15 @@ fn a_node_notices_that_a_stuck_saga_was_moved() {
 
 #[test]
 fn an_input_can_be_corrected() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     let missing = "{input.city} has no value, and the step flight needs it";
     let missing = Some(Refusal::NoValue(missing.to_owned()));
     node.start(json!({}));
     assert_eq!(node.refusal, missing);
     node.start(json!({ "city": "Olso" }));
-    node.answer(200);
-    node.answer(404);
+    node.respond(200);
+    node.respond(404);
     let edit = |input| Order::Edit { reason: "a typo".to_owned(), input };
     assert_eq!(node.order(edit(json!({}))), missing);
     assert_eq!(node.order(edit(json!({ "city": "Oslo" }))), None);
@@ -268,27 +269,27 @@ fn an_input_can_be_corrected() {
 /// Otherwise, the saga would be stuck at its pivot, and nobody could undo it.
 #[test]
 fn a_response_without_a_value_that_is_needed_later_does_not_count() {
-    let begin = |ledger| {
-        let mut node = Node::new("n1", 1, ledger);
+    let begin = |record_store| {
+        let mut node = Node::new("n1", 1, record_store);
         node.step(Input::Definition { definition: Definition::parse(USE).expect("valid"), version: 2 });
         node.start(json!({}));
-        node.answer(200);
+        node.respond(200);
         let needs_operator = node.record("t").expect("it exists").0.needs_operator;
         let why =
             "hotel: the response is incomplete: {hotel.place} has no value, and the step flight needs it";
         assert_eq!((node.calls.len(), needs_operator.as_deref()), (1, Some(why)));
         node
     };
-    let ledger = MemoryLedger::default();
-    let mut node = begin(&ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = begin(&record_store);
     assert_eq!(node.order(cancel()), None);
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.last_step(), "http://a/cancel", "the hotel may be booked");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 
-    let ledger = MemoryLedger::default();
-    let mut node = begin(&ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = begin(&record_store);
     let done = |result| Order::Done { step: "hotel".to_owned(), reason: "by phone".to_owned(), result };
     assert!(matches!(node.order(done(Value::Null)), Some(Refusal::NoValue(_))));
     assert_eq!(node.order(done(json!({ "place": "Oslo" }))), None);
@@ -297,34 +298,36 @@ fn a_response_without_a_value_that_is_needed_later_does_not_count() {
 
 #[test]
 fn a_saga_can_be_canceled_while_the_service_of_its_pivot_was_never_reached() {
-    let ledger = MemoryLedger::default();
-    let (mut node, mut other) = (Node::new("n1", 1, &ledger), Node::new("n2", 2, &ledger));
+    let record_store = MemoryRecordStore::default();
+    let (mut node, mut other) = (Node::new("n1", 1, &record_store), Node::new("n2", 2, &record_store));
     node.start(json!({ "city": "Oslo" }));
-    node.answer(200);
-    node.answer_with(Answer::Unreached("connection refused".to_owned()));
+    node.respond(200);
+    node.respond_with(CallResult::Unreached("connection refused".to_owned()));
     assert_eq!(other.order(cancel()), Some(Refusal::PastPivot), "only the driver knows it");
     assert_eq!(node.order(cancel()), None);
     assert_eq!(node.last_step(), "http://a/cancel");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 
-    for last in [Answer::Unreached("connection refused".to_owned()), Answer::Lost("timeout".to_owned())] {
-        let ledger = MemoryLedger::default();
-        let mut node = Node::new("n1", 1, &ledger);
+    for last in
+        [CallResult::Unreached("connection refused".to_owned()), CallResult::Lost("timeout".to_owned())]
+    {
+        let record_store = MemoryRecordStore::default();
+        let mut node = Node::new("n1", 1, &record_store);
         node.start(json!({ "city": "Oslo" }));
-        node.answer(200);
-        node.answer_with(Answer::Lost("timeout".to_owned()));
+        node.respond(200);
+        node.respond_with(CallResult::Lost("timeout".to_owned()));
         node.now_ms += 1_000;
         node.step(Input::Tick);
-        node.answer_with(last);
+        node.respond_with(last);
         assert_eq!(node.order(cancel()), Some(Refusal::PastPivot), "the first request may have arrived");
     }
 }
 
 #[test]
 fn only_the_current_step_can_be_declared_done() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
     let done = |step: &str| {
         let reason = "by phone".to_owned();
@@ -345,17 +348,17 @@ fn not_done(step: &str, undone: &[&str]) -> Order {
 /// Otherwise, a service that refuses with a status that the definition does not list would be called for ever.
 #[test]
 fn an_operator_can_say_that_a_step_did_not_happen() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.order(not_done("flight", &[])), Some(Refusal::Busy), "it is being called");
-    node.answer(400);
+    node.respond(400);
     assert_eq!(node.order(cancel()), Some(Refusal::PastPivot));
     assert_eq!(node.order(not_done("hotel", &[])), Some(Refusal::OtherStep));
     assert_eq!(node.order(not_done("flight", &[])), None);
     assert_eq!(node.last_step(), "http://a/cancel");
-    node.answer(200);
+    node.respond(200);
     let saga = node.record("t").expect("it exists").0;
     assert_eq!(saga.status, Status::Compensated);
     assert_eq!(saga.reason.as_deref(), Some("flight did not happen: the service has no such flight"));
@@ -364,37 +367,37 @@ fn an_operator_can_say_that_a_step_did_not_happen() {
 #[test]
 fn what_the_saga_cannot_undo_must_be_undone_by_hand() {
     const REST: &str = "[[step]]\nname = \"mail\"\nkind = \"retriable\"\ncall = \"http://a/mail\"";
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     let definition = Definition::parse(&format!("{TRIP}\n{REST}")).expect("valid");
     node.step(Input::Definition { definition, version: 2 });
     node.start(json!({ "city": "Oslo" }));
-    [200, 200, 503].into_iter().for_each(|status| node.answer(status));
+    [200, 200, 503].into_iter().for_each(|status| node.respond(status));
     let refused = |refusal| Some(Refusal::HalfDone(refusal));
     assert_eq!(node.order(not_done("mail", &[])), refused(HalfDone::NotUndone("flight".to_owned())));
     let other = refused(HalfDone::NothingToUndo("hotel".to_owned()));
     assert_eq!(node.order(not_done("mail", &["flight", "hotel"])), other);
     assert_eq!(node.order(not_done("mail", &["flight"])), None);
     assert_eq!(node.last_step(), "http://a/cancel", "the hotel has a service that can undo it");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 }
 
 /// Otherwise, sagas would call the old address of a service for ever.
 #[test]
 fn a_saga_can_continue_with_a_newer_definition() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     let define = |node: &mut Node<'_>, text: &str, version| {
         node.step(Input::Definition { definition: Definition::parse(text).expect("valid"), version });
     };
     node.start(json!({ "city": "Oslo" }));
-    node.answer(200);
-    node.answer_with(Answer::Unreached("connection refused".to_owned()));
+    node.respond(200);
+    node.respond_with(CallResult::Unreached("connection refused".to_owned()));
     define(&mut node, &TRIP.replace("http://a/flight/{input.city}", "http://b/{saga.id}"), 2);
     assert_eq!(node.order(Order::Upgrade), None);
     assert_eq!(node.last_step(), "http://b/t");
-    node.answer(503);
+    node.respond(503);
     define(&mut node, &TRIP.replace("pivot", "retriable"), 3);
     assert_eq!(node.order(Order::Upgrade), Some(Refusal::OtherSteps { version: 3 }));
     define(&mut node, &TRIP.replace("{input.city}", "{input.day}"), 4);
@@ -429,8 +432,8 @@ const LOAN: &str = r#"
     call = "http://a/remind"
 "#;
 
-fn loan(ledger: &MemoryLedger) -> Node<'_> {
-    let mut node = Node::new("n1", 1, ledger);
+fn loan(record_store: &MemoryRecordStore) -> Node<'_> {
+    let mut node = Node::new("n1", 1, record_store);
     node.step(Input::Definition { definition: Definition::parse(LOAN).expect("valid"), version: 2 });
     node.start(json!({}));
     node
@@ -442,16 +445,16 @@ fn signal(signal: Signal) -> Order {
 
 #[test]
 fn a_saga_waits_for_a_signal_and_for_a_time() {
-    let ledger = MemoryLedger::default();
-    let mut node = loan(&ledger);
-    node.answer(200);
+    let record_store = MemoryRecordStore::default();
+    let mut node = loan(&record_store);
+    node.respond(200);
     assert_eq!(node.calls.len(), 1, "it waits");
     assert!(matches!(node.order(signal(Signal::Done(json!({})))), Some(Refusal::NoValue(_))));
     let approved = || signal(Signal::Done(json!({ "by": "eve" })));
     assert_eq!(node.order(approved()), None);
     assert_eq!(node.last_step(), "http://a/pay/eve");
     assert_eq!(node.order(approved()), None, "the same signal can come again");
-    node.answer(200);
+    node.respond(200);
     let later = signal(Signal::Refused("too late".to_owned()));
     assert_eq!(node.order(later), Some(Refusal::NoSignal(NoSignal::TooLate)));
     node.now_ms += 172_799_000;
@@ -460,16 +463,16 @@ fn a_saga_waits_for_a_signal_and_for_a_time() {
     node.now_ms += 1_001;
     node.step(Input::Tick);
     assert_eq!(node.last_step(), "http://a/remind");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Completed);
 }
 
 #[test]
 fn a_signal_can_come_early_or_refuse_or_be_missing() {
-    let ledger = MemoryLedger::default();
-    let mut node = loan(&ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = loan(&record_store);
     assert_eq!(node.order(signal(Signal::Done(json!({ "by": "eve" })))), None);
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.last_step(), "http://a/pay/eve");
 
     for (order, why) in [
@@ -477,9 +480,9 @@ fn a_signal_can_come_early_or_refuse_or_be_missing() {
         (None, "approve refused: no signal came in time"),
         (Some(cancel()), "approve: canceled: too expensive"),
     ] {
-        let ledger = MemoryLedger::default();
-        let mut node = loan(&ledger);
-        node.answer(200);
+        let record_store = MemoryRecordStore::default();
+        let mut node = loan(&record_store);
+        node.respond(200);
         match order {
             Some(order) => assert_eq!(node.order(order), None),
             None => {
@@ -488,7 +491,7 @@ fn a_signal_can_come_early_or_refuse_or_be_missing() {
             }
         }
         assert_eq!(node.last_step(), "http://a/forget");
-        node.answer(200);
+        node.respond(200);
         let saga = node.record("t").expect("it exists").0;
         assert_eq!((saga.status, saga.reason.as_deref()), (Status::Compensated, Some(why)));
     }
@@ -514,8 +517,8 @@ const BUNDLE: &str = r#"
     call = "http://a/flight"
 "#;
 
-fn bundle(ledger: &MemoryLedger) -> Node<'_> {
-    let mut node = Node::new("n1", 1, ledger);
+fn bundle(record_store: &MemoryRecordStore) -> Node<'_> {
+    let mut node = Node::new("n1", 1, record_store);
     node.step(Input::Definition { definition: Definition::parse(BUNDLE).expect("valid"), version: 2 });
     node.start(json!({}));
     assert_eq!((node.calls.len(), node.last_step()), (2, "http://a/car"));
@@ -524,36 +527,36 @@ fn bundle(ledger: &MemoryLedger) -> Node<'_> {
 
 #[test]
 fn steps_can_run_at_the_same_time() {
-    let answer = |node: &mut Node<'_>, at: usize, status| {
+    let respond = |node: &mut Node<'_>, at: usize, status| {
         let call = node.calls[at].number;
-        let answer = Answer::Response { status, retry_after: None, body: Value::Null };
-        node.step(Input::Answered { saga: "t".to_owned(), call, answer });
+        let response = CallResult::Response { status, retry_after: None, body: Value::Null };
+        node.step(Input::Answered { saga: "t".to_owned(), call, response });
     };
     for order in [[0, 1], [1, 0]] {
-        let ledger = MemoryLedger::default();
-        let mut node = bundle(&ledger);
-        answer(&mut node, order[0], 200);
+        let record_store = MemoryRecordStore::default();
+        let mut node = bundle(&record_store);
+        respond(&mut node, order[0], 200);
         assert_eq!(node.calls.len(), 2, "the other one is missing");
-        answer(&mut node, order[1], 200);
+        respond(&mut node, order[1], 200);
         assert_eq!(node.last_step(), "http://a/flight");
     }
 
     // The car is undone although the hotel was refused before anybody knew about the car.
-    let ledger = MemoryLedger::default();
-    let mut node = bundle(&ledger);
-    answer(&mut node, 0, 409);
+    let record_store = MemoryRecordStore::default();
+    let mut node = bundle(&record_store);
+    respond(&mut node, 0, 409);
     assert_eq!(node.calls.len(), 2);
-    answer(&mut node, 1, 200);
+    respond(&mut node, 1, 200);
     assert_eq!(node.last_step(), "http://a/no-car");
-    node.answer(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 
     // A hotel that was never reached says nothing about the car.
-    let ledger = MemoryLedger::default();
-    let mut node = bundle(&ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = bundle(&record_store);
     let call = node.calls[0].number;
-    let answer = Answer::Unreached("connection refused".to_owned());
-    node.step(Input::Answered { saga: "t".to_owned(), call, answer });
+    let response = CallResult::Unreached("connection refused".to_owned());
+    node.step(Input::Answered { saga: "t".to_owned(), call, response });
     assert_eq!(node.order(cancel()), None);
     let calls: Vec<&str> = node.calls[2..].iter().map(|call| &*call.url).collect();
     assert_eq!(calls, ["http://a/hotel", "http://a/car"], "their outcomes are unknown");
@@ -567,8 +570,8 @@ fn start(coordinator: &mut Coordinator, request: u64, id: &str, city: &str, out:
 
 #[test]
 fn only_the_same_start_joins_one_that_is_being_saved() {
-    let ledger = MemoryLedger::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &ledger).coordinator, Vec::new());
+    let record_store = MemoryRecordStore::default();
+    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
     for (request, city) in [(1, "Oslo"), (2, "Rome"), (3, "Oslo")] {
         start(&mut node, request, "t", city, &mut out);
     }
@@ -582,8 +585,8 @@ fn only_the_same_start_joins_one_that_is_being_saved() {
 
 #[test]
 fn a_record_that_is_always_refused_holds_up_no_others() {
-    let ledger = MemoryLedger::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &ledger).coordinator, Vec::new());
+    let record_store = MemoryRecordStore::default();
+    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
     for (request, id) in ["a", "b", "bad", "c", "d"].into_iter().enumerate() {
         start(&mut node, request as u64, id, "Oslo", &mut out);
     }
@@ -593,7 +596,7 @@ fn a_record_that_is_always_refused_holds_up_no_others() {
         let is_refused = commit.conditions.iter().any(|condition| condition.key == running_key("bad"));
         let input = match is_refused {
             true => Input::NotCommitted,
-            false => match ledger.apply(commit) {
+            false => match record_store.apply(commit) {
                 Committed::At(revision) => Input::Committed { revision },
                 Committed::Conflict(keys) => Input::Conflict { keys },
             },
@@ -601,14 +604,14 @@ fn a_record_that_is_always_refused_holds_up_no_others() {
         node.step(Time::from_millis(2), input, &mut out);
         node.check_invariants();
     }
-    let is_saved = ["a", "b", "bad", "c", "d"].map(|id| ledger.entry(&running_key(id)).is_some());
+    let is_saved = ["a", "b", "bad", "c", "d"].map(|id| record_store.entry(&running_key(id)).is_some());
     assert_eq!(is_saved, [true, true, false, true, true]);
 }
 
 #[test]
 fn a_commit_is_not_longer_than_the_store_allows() {
-    let ledger = MemoryLedger::default();
-    let (mut node, mut out) = (Node::new("n1", 1, &ledger).coordinator, Vec::new());
+    let record_store = MemoryRecordStore::default();
+    let (mut node, mut out) = (Node::new("n1", 1, &record_store).coordinator, Vec::new());
     let city = "x".repeat(250 << 10);
     for (request, id) in ["a", "b", "c", "d", "e", "f"].into_iter().enumerate() {
         start(&mut node, request as u64, id, &city, &mut out);
@@ -623,10 +626,10 @@ fn a_commit_is_not_longer_than_the_store_allows() {
 
 #[test]
 fn a_changed_input_that_was_not_saved_does_not_make_it_another_saga() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
-    node.answer(503);
+    node.respond(503);
     let (saga, revision) = node.record("t").expect("it exists");
     let found = Some((saga.clone(), revision));
     let order = Order::Edit { reason: "a typo".to_owned(), input: json!({ "city": "Rome" }) };
@@ -642,31 +645,31 @@ fn a_changed_input_that_was_not_saved_does_not_make_it_another_saga() {
 
 #[test]
 fn a_start_or_an_order_that_the_store_refuses_has_an_answer() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     let refusal = Some(Refusal::Store("too large".to_owned()));
     node.start(json!({ "city": POISON }));
     assert_eq!(node.refusal, refusal);
     assert!(node.coordinator.is_idle() && node.calls.is_empty());
     node.start(json!({ "city": "Oslo" }));
-    node.answer(503);
+    node.respond(503);
     let edit = Order::Edit { reason: "a test".to_owned(), input: json!({ "city": POISON }) };
     assert_eq!(node.order(edit), refusal);
-    node.answer(200);
-    node.answer(200);
+    node.respond(200);
+    node.respond(200);
     assert_eq!(node.status(), Status::Completed, "the refused order has changed nothing");
     assert!(node.calls.iter().all(|call| !call.url.contains(POISON)));
 }
 
 #[test]
 fn a_saga_whose_record_is_refused_waits_for_an_operator() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
-    node.answer(200);
+    node.respond(200);
     let call = node.calls.last().expect("a call").number;
-    let answer = Answer::Response { status: 200, retry_after: None, body: POISON.into() };
-    node.step(Input::Answered { saga: "t".to_owned(), call, answer });
+    let response = CallResult::Response { status: 200, retry_after: None, body: POISON.into() };
+    node.step(Input::Answered { saga: "t".to_owned(), call, response });
     let why = node.record("t").expect("it exists").0.needs_operator.expect("it is stuck");
     assert_eq!(why, "the store refuses the next record of this saga: too large");
     let calls = node.calls.len();
@@ -675,7 +678,7 @@ fn a_saga_whose_record_is_refused_waits_for_an_operator() {
     node.now_ms += 60_000;
     node.step(Input::Tick);
     assert_eq!(node.last_step(), "http://a/hotel", "it continues from its record");
-    node.answer(200);
+    node.respond(200);
     let done =
         Order::Done { step: "flight".to_owned(), reason: "a long response".to_owned(), result: json!({}) };
     assert_eq!(node.order(done), None);
@@ -684,10 +687,10 @@ fn a_saga_whose_record_is_refused_waits_for_an_operator() {
 
 #[test]
 fn what_an_operator_adds_to_a_record_has_limits() {
-    let ledger = MemoryLedger::default();
-    let mut node = Node::new("n1", 1, &ledger);
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
     node.start(json!({ "city": "Oslo" }));
-    node.answer(503);
+    node.respond(503);
     let mut check = |order: Order, expect: &str| match node.order(order) {
         Some(Refusal::TooLong { what, .. }) => assert_eq!(what, expect),
         other => panic!("{expect}: {other:?}"),

@@ -7,7 +7,7 @@ use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use quorate_http::{Query, Request, Response, json_error, json_response};
 use quorate_idempotency::{api, fingerprint, optional_key_of};
-use quorate_ledger::Ledger;
+use quorate_record_store::RecordStore;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ const NO_SAGA: &str = "there is no such saga; the records of ended ones are dele
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Answers a request whose path starts with [`PATH`]. The caller has checked that the client may send it.
-pub async fn answer(sagas: &Sagas<impl Ledger>, request: &Request) -> Response {
+pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Response {
     let (method, body) = (request.method(), request.body());
     let path = request.uri().path().strip_prefix(PATH).unwrap_or_default().trim_start_matches('/');
     let segments = path.split('/').map(|segment| percent_decode_str(segment).decode_utf8_lossy());
@@ -58,7 +58,7 @@ pub async fn answer(sagas: &Sagas<impl Ledger>, request: &Request) -> Response {
     };
     match (method.as_str(), segments.as_slice()) {
         (_, ["choreographies", path @ ..]) => {
-            sagas.choreographies.answer(&*sagas.ledger, path, query.has("late"), request).await
+            sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await
         }
         // Filters tell what the records contain.
         ("POST", [""]) if !sagas.may_read => json_error(
@@ -94,7 +94,7 @@ pub async fn answer(sagas: &Sagas<impl Ledger>, request: &Request) -> Response {
     }
 }
 
-async fn define(sagas: &Sagas<impl Ledger>, name: &str, body: &[u8]) -> Response {
+async fn define(sagas: &Sagas<impl RecordStore>, name: &str, body: &[u8]) -> Response {
     let definition = match Definition::parse(&String::from_utf8_lossy(body)) {
         Ok(definition) => definition,
         Err(error) => return json_error(StatusCode::BAD_REQUEST, &error.to_string()),
@@ -118,7 +118,7 @@ fn id_of(definition: &str, key: &str) -> String {
 }
 
 async fn begin(
-    sagas: &Sagas<impl Ledger>,
+    sagas: &Sagas<impl RecordStore>,
     definition: &str,
     id: Option<String>,
     query: &Query,
@@ -152,8 +152,8 @@ async fn begin(
     }
 }
 
-async fn get(sagas: &Sagas<impl Ledger>, id: &str) -> Response {
-    match sagas.look(id).await {
+async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Response {
+    match sagas.poll(id).await {
         Ok(Some((saga, is_exact))) => {
             let mut record = json!(saga);
             record["has_exact_attempts"] = is_exact.into();
@@ -199,7 +199,7 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
 }
 
 /// The sagas that the query selects, without their steps, or their number.
-async fn list(sagas: &Sagas<impl Ledger>, query: &Query) -> Result<Response, Response> {
+async fn list(sagas: &Sagas<impl RecordStore>, query: &Query) -> Result<Response, Response> {
     let (filter, page) = selection(query).map_err(invalid)?;
     if query.has("count") {
         let (summary, next) = sagas.count(&filter, &page.after).await.map_err(|error| failed(&error))?;
@@ -226,7 +226,7 @@ async fn list(sagas: &Sagas<impl Ledger>, query: &Query) -> Result<Response, Res
 }
 
 /// What an operator wants, from the name of the operation and the body of the request.
-async fn order(sagas: &Sagas<impl Ledger>, operation: &str, body: &[u8]) -> Result<Order, String> {
+async fn order(sagas: &Sagas<impl RecordStore>, operation: &str, body: &[u8]) -> Result<Order, String> {
     let refuse = |text: &str| Err(text.to_owned());
     let body: Value = match body {
         [] => json!({}),
@@ -278,7 +278,7 @@ async fn order(sagas: &Sagas<impl Ledger>, operation: &str, body: &[u8]) -> Resu
 
 /// Carries out an operator's order for one saga.
 async fn operate(
-    sagas: &Sagas<impl Ledger>,
+    sagas: &Sagas<impl RecordStore>,
     id: &str,
     operation: &str,
     body: &[u8],
@@ -286,7 +286,7 @@ async fn operate(
     carry_out(sagas, id, &order(sagas, operation, body).await.map_err(invalid)?).await
 }
 
-async fn carry_out(sagas: &Sagas<impl Ledger>, id: &str, order: &Order) -> Result<Response, Response> {
+async fn carry_out(sagas: &Sagas<impl RecordStore>, id: &str, order: &Order) -> Result<Response, Response> {
     match sagas.operate(id, &Filter::default(), order).await {
         Ok(true) if sagas.may_read => Ok(get(sagas, id).await),
         Ok(true) => Ok(json_response(StatusCode::OK, &json!({ "id": id }))),
@@ -301,7 +301,11 @@ async fn carry_out(sagas: &Sagas<impl Ledger>, id: &str, order: &Order) -> Resul
 }
 
 /// Carries out an order for a page of the sagas that the query selects.
-async fn operate_all(sagas: &Sagas<impl Ledger>, query: &Query, body: &[u8]) -> Result<Response, Response> {
+async fn operate_all(
+    sagas: &Sagas<impl RecordStore>,
+    query: &Query,
+    body: &[u8],
+) -> Result<Response, Response> {
     let options = ["definition", "step", "status", "because", "search"];
     if let Some(name) = options.iter().find(|name| query.value(name) == Some("")) {
         // Perhaps a variable of a shell script was not set. All sagas are certainly not meant.
@@ -338,7 +342,7 @@ fn failed(error: &SagaError) -> Response {
             | Refusal::Locked,
         ) => StatusCode::CONFLICT,
         SagaError::Refused(Refusal::Overloaded) | SagaError::Contended => StatusCode::SERVICE_UNAVAILABLE,
-        SagaError::Ledger(error) => return api::failed(error),
+        SagaError::RecordStore(error) => return api::failed(error),
         SagaError::Unknown => StatusCode::GATEWAY_TIMEOUT,
     };
     json_error(status, &error.to_string())

@@ -1,6 +1,6 @@
 //! Sends the requests of sagas to their services.
 
-use crate::{Answer, ServiceCall};
+use crate::{CallResult, ServiceCall};
 use http::{HeaderName, Request, Uri, header};
 use quorate_http::{HttpClient, HttpError, retry_after};
 use quorate_types::Bytes;
@@ -24,27 +24,29 @@ impl Caller {
         Caller { client: HttpClient::default(), allowed }
     }
 
-    pub(crate) async fn call(&self, call: ServiceCall) -> Answer {
+    pub(crate) async fn call(&self, call: ServiceCall) -> CallResult {
         let uri: Uri = match call.url.parse() {
             Ok(uri) => uri,
-            Err(error) => return Answer::Unreached(format!("{}: {error}", call.url)),
+            Err(error) => return CallResult::Unreached(format!("{}: {error}", call.url)),
         };
         let name = uri.host().unwrap_or_default();
         if !self.allowed.iter().any(|allowed| allowed == "*" || allowed == name) {
-            return Answer::Unreached(format!("this node may not call {name}: add it to its --saga-hosts"));
+            return CallResult::Unreached(format!(
+                "this node may not call {name}: add it to its --saga-hosts"
+            ));
         }
         let request = match request(&call, uri) {
             Ok(request) => request,
-            Err(error) => return Answer::Unreached(error.to_string()),
+            Err(error) => return CallResult::Unreached(error.to_string()),
         };
         match self.client.send(request, call.timeout, call.result_len_max_bytes).await {
-            Ok(response) => Answer::Response {
+            Ok(response) => CallResult::Response {
                 status: response.status().as_u16(),
                 retry_after: retry_after(response.headers()),
                 body: serde_json::from_slice(response.body()).unwrap_or(Value::Null),
             },
-            Err(HttpError::Unreached(reason)) => Answer::Unreached(reason),
-            Err(error) => Answer::Lost(error.to_string()),
+            Err(HttpError::Unreached(reason)) => CallResult::Unreached(reason),
+            Err(error) => CallResult::Lost(error.to_string()),
         }
     }
 }

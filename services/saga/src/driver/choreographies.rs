@@ -5,7 +5,9 @@ use crate::{CHOREOGRAPHIES, Choreography, Happened, INSTANCES, Instance, Missing
 use http::{HeaderMap, StatusCode};
 use quorate_http::{Request, Response, json_error, json_response};
 use quorate_idempotency::{Leases, api};
-use quorate_ledger::{Commit, Committed, Condition, Entry, Freshness, Ledger, LedgerError, Write};
+use quorate_record_store::{
+    Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
+};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -33,8 +35,8 @@ fn json_of(value: &impl serde::Serialize) -> Bytes {
     serde_json::to_vec(value).expect("it is plain data").into()
 }
 
-fn read<T: serde::de::DeserializeOwned>(entry: &Entry) -> Result<T, LedgerError> {
-    let unreadable = |error| LedgerError::Refused(format!("cannot read {}: {error}", entry.key));
+fn read<T: serde::de::DeserializeOwned>(entry: &Entry) -> Result<T, RecordStoreError> {
+    let unreadable = |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
     serde_json::from_slice(&entry.value).map_err(unreadable)
 }
 
@@ -53,30 +55,30 @@ impl Choreographies {
     }
 
     /// Answers a request for `choreographies/NAME` or `choreographies/NAME/ID`.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
-        ledger: &impl Ledger,
+        record_store: &impl RecordStore,
         path: &[&str],
         only_late: bool,
         request: &Request,
     ) -> Response {
-        let answer = match (request.method().as_str(), path) {
-            ("PUT", [name]) => define(ledger, name, request.body()).await,
-            ("POST", [name]) => self.add(ledger, name, request.headers()).await,
-            ("GET", [name]) => list(ledger, name, only_late).await,
-            ("GET", [name, id]) => show(ledger, name, id).await,
+        let response = match (request.method().as_str(), path) {
+            ("PUT", [name]) => define(record_store, name, request.body()).await,
+            ("POST", [name]) => self.add(record_store, name, request.headers()).await,
+            ("GET", [name]) => list(record_store, name, only_late).await,
+            ("GET", [name, id]) => show(record_store, name, id).await,
             _ => Ok(json_error(StatusCode::NOT_FOUND, "use /v1/sagas/choreographies/NAME or .../NAME/ID")),
         };
-        answer.unwrap_or_else(|error| api::failed(&error))
+        response.unwrap_or_else(|error| api::failed(&error))
     }
 
     /// Adds an event to its instance.
     async fn add(
         &self,
-        ledger: &impl Ledger,
+        record_store: &impl RecordStore,
         name: &str,
         headers: &HeaderMap,
-    ) -> Result<Response, LedgerError> {
+    ) -> Result<Response, RecordStoreError> {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let (Some(subject), Some(kind), Some(id)) =
             (header("ce-subject"), header("ce-type"), header("ce-id"))
@@ -91,16 +93,16 @@ impl Choreographies {
         let key = format!("{INSTANCES}{name}/{}", escaped(subject));
         let event = Happened { name: kind.to_owned(), id: id.to_owned(), at_ms: now_ms() };
         for _ in 0..ROUNDS_MAX {
-            let found = ledger.get(&key).await?;
+            let found = record_store.get(&key).await?;
             let revision = found.as_ref().map_or(0, |entry| entry.revision);
             let mut instance: Instance = found.as_ref().map(read).transpose()?.unwrap_or_default();
             if !instance.add(event.clone()) {
                 return Ok(json_response(StatusCode::OK, &json!({ "is_new": false })));
             }
             let conditions = vec![Condition { key: key.clone(), revision }];
-            let lease = Some(self.leases.take(ledger).await?);
+            let lease = Some(self.leases.take(record_store).await?);
             let writes = vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
-            match ledger.commit(Commit { conditions, writes }).await {
+            match record_store.commit(Commit { conditions, writes }).await {
                 Ok(Committed::At(_)) => return Ok(json_response(StatusCode::OK, &json!({ "is_new": true }))),
                 Ok(Committed::Conflict(_)) => {}
                 Err(error) => {
@@ -109,45 +111,56 @@ impl Choreographies {
                 }
             }
         }
-        Err(LedgerError::Unavailable("too many others change this instance at once".to_owned()))
+        Err(RecordStoreError::Unavailable("too many others change this instance at once".to_owned()))
     }
 }
 
-async fn define(ledger: &impl Ledger, name: &str, body: &[u8]) -> Result<Response, LedgerError> {
+async fn define(
+    record_store: &impl RecordStore,
+    name: &str,
+    body: &[u8],
+) -> Result<Response, RecordStoreError> {
     let choreography = match Choreography::parse(&String::from_utf8_lossy(body)) {
         Ok(choreography) => choreography,
         Err(error) => return Ok(json_error(StatusCode::BAD_REQUEST, &error.to_string())),
     };
     let key = format!("{CHOREOGRAPHIES}{name}");
     let writes = vec![Write::Put { key, value: json_of(&choreography), lease: None }];
-    ledger.commit(Commit { conditions: Vec::new(), writes }).await?;
+    record_store.commit(Commit { conditions: Vec::new(), writes }).await?;
     Ok(json_response(StatusCode::OK, &json!({ "name": name })))
 }
 
 /// The events that should follow each other. Without a definition, nothing is expected.
-async fn choreography(ledger: &impl Ledger, name: &str) -> Result<Option<Choreography>, LedgerError> {
-    ledger.get(&format!("{CHOREOGRAPHIES}{name}")).await?.as_ref().map(read).transpose()
+async fn choreography(
+    record_store: &impl RecordStore,
+    name: &str,
+) -> Result<Option<Choreography>, RecordStoreError> {
+    record_store.get(&format!("{CHOREOGRAPHIES}{name}")).await?.as_ref().map(read).transpose()
 }
 
-async fn show(ledger: &impl Ledger, name: &str, id: &str) -> Result<Response, LedgerError> {
-    let Some(entry) = ledger.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
+async fn show(record_store: &impl RecordStore, name: &str, id: &str) -> Result<Response, RecordStoreError> {
+    let Some(entry) = record_store.get(&format!("{INSTANCES}{name}/{}", escaped(id))).await? else {
         return Ok(json_error(StatusCode::NOT_FOUND, "there was no event about this"));
     };
-    let (choreography, instance): (_, Instance) = (choreography(ledger, name).await?, read(&entry)?);
+    let (choreography, instance): (_, Instance) = (choreography(record_store, name).await?, read(&entry)?);
     let missing = choreography.map(|choreography| instance.missing(&choreography, now_ms()));
     Ok(json_response(StatusCode::OK, &view(id, &instance, &missing.unwrap_or_default())))
 }
 
 /// The instances that wait for an event.
-async fn list(ledger: &impl Ledger, name: &str, only_late: bool) -> Result<Response, LedgerError> {
-    let Some(choreography) = choreography(ledger, name).await? else {
+async fn list(
+    record_store: &impl RecordStore,
+    name: &str,
+    only_late: bool,
+) -> Result<Response, RecordStoreError> {
+    let Some(choreography) = choreography(record_store, name).await? else {
         return Ok(json_error(StatusCode::NOT_FOUND, "there is no such choreography"));
     };
     let (prefix, now_ms) = (format!("{INSTANCES}{name}/"), now_ms());
     let (mut found, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
     'pages: loop {
         tokio::task::yield_now().await;
-        let page = ledger.scan(&prefix, &after, PAGE_LEN, Freshness::Local).await?;
+        let page = record_store.scan(&prefix, &after, PAGE_LEN, Freshness::Local).await?;
         let Some(last) = page.last() else { break };
         after.clone_from(&last.key);
         for entry in &page {
@@ -169,28 +182,35 @@ async fn list(ledger: &impl Ledger, name: &str, only_late: bool) -> Result<Respo
 mod tests {
     use super::Choreographies;
     use http::Request;
-    use quorate_ledger::MemoryLedger;
+    use quorate_record_store::MemoryRecordStore;
     use quorate_types::Bytes;
 
     #[tokio::test]
     async fn events_about_one_thing_are_an_instance() {
-        let (ledger, choreographies) = (MemoryLedger::default(), Choreographies::new());
-        let ask = async |method: &str, path: &[&str], headers: &[(&str, &str)], body: &'static str| {
-            let request = Request::builder().method(method);
-            let request =
-                headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-            let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
-            let response = choreographies.answer(&ledger, path, true, &request).await;
-            (response.status().as_u16(), String::from_utf8_lossy(response.body()).trim_end().to_owned())
-        };
+        let (record_store, choreographies) = (MemoryRecordStore::default(), Choreographies::new());
+        let send_request =
+            async |method: &str, path: &[&str], headers: &[(&str, &str)], body: &'static str| {
+                let request = Request::builder().method(method);
+                let request =
+                    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+                let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
+                let response = choreographies.respond(&record_store, path, true, &request).await;
+                (response.status().as_u16(), String::from_utf8_lossy(response.body()).trim_end().to_owned())
+            };
         let event = [("ce-subject", "7"), ("ce-type", "paid"), ("ce-id", "e1")];
-        assert_eq!(ask("POST", &["order"], &event, "").await, (200, r#"{"is_new":true}"#.to_owned()));
-        assert_eq!(ask("POST", &["order"], &event, "").await, (200, r#"{"is_new":false}"#.to_owned()));
-        assert_eq!(ask("POST", &["order"], &event[..2], "").await.0, 400);
-        assert_eq!(ask("GET", &["order"], &[], "").await.0, 404, "it is not defined yet");
+        assert_eq!(
+            send_request("POST", &["order"], &event, "").await,
+            (200, r#"{"is_new":true}"#.to_owned())
+        );
+        assert_eq!(
+            send_request("POST", &["order"], &event, "").await,
+            (200, r#"{"is_new":false}"#.to_owned())
+        );
+        assert_eq!(send_request("POST", &["order"], &event[..2], "").await.0, 400);
+        assert_eq!(send_request("GET", &["order"], &[], "").await.0, 404, "it is not defined yet");
         let defined = r#"{"event": [{"name": "paid"}, {"name": "sent", "after": "paid", "within_s": 0}]}"#;
-        assert_eq!(ask("PUT", &["order"], &[], defined).await.0, 200);
-        let (status, shown) = ask("GET", &["order", "7"], &[], "").await;
+        assert_eq!(send_request("PUT", &["order"], &[], defined).await.0, 200);
+        let (status, shown) = send_request("GET", &["order", "7"], &[], "").await;
         assert!(status == 200 && shown.contains(r#""name":"sent""#), "{shown}");
     }
 }

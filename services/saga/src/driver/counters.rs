@@ -3,7 +3,7 @@
 use crate::{Saga, Status};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters since the start of the process, and the state at the last round of upkeep.
+/// Counters since the start of the process, and the state at the last round of maintenance.
 #[derive(Default, Debug)]
 pub struct Counters {
     pub completed: AtomicU64,

@@ -14,7 +14,7 @@
 use crate::coordinator::SagaRecorder;
 use crate::driver::choreographies::now_ms;
 use crate::{Driver, Saga, is_valid_id, running_key};
-use quorate_ledger::{Commit, Committed, Condition, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
 use quorate_types::Lock;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -71,14 +71,18 @@ impl Crashes {
     /// Parks the sagas at which this `node` has crashed often enough.
     ///
     /// # Errors
-    /// [`LedgerError`]; some of them may not be parked yet.
-    pub(crate) async fn park(&self, ledger: &impl Ledger, node: &str) -> Result<(), LedgerError> {
+    /// [`RecordStoreError`]; some of them may not be parked yet.
+    pub(crate) async fn park(
+        &self,
+        record_store: &impl RecordStore,
+        node: &str,
+    ) -> Result<(), RecordStoreError> {
         let earlier = self.earlier.hold().clone();
         let is_due = |id: &&String| earlier.iter().filter(|other| other == id).count() >= PARKED_AFTER;
         for id in earlier.iter().filter(is_due).collect::<BTreeSet<_>>() {
-            match park(ledger, node, id).await {
+            match park(record_store, node, id).await {
                 // Waiting would not help, and would stop all other sagas.
-                Err(LedgerError::Refused(why)) => tracing::error!(saga = id, why, "cannot park a saga"),
+                Err(RecordStoreError::Refused(why)) => tracing::error!(saga = id, why, "cannot park a saga"),
                 parked => parked?,
             }
             self.earlier.hold().retain(|other| other != id);
@@ -114,9 +118,9 @@ impl SagaRecorder for Crashes {
 }
 
 /// Changes the record without the coordinator, which may have the bug.
-async fn park(ledger: &impl Ledger, node: &str, id: &str) -> Result<(), LedgerError> {
+async fn park(record_store: &impl RecordStore, node: &str, id: &str) -> Result<(), RecordStoreError> {
     let key = running_key(id);
-    let Some(entry) = ledger.get(&key).await? else { return Ok(()) };
+    let Some(entry) = record_store.get(&key).await? else { return Ok(()) };
     let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(()) };
     let why = format!("parked, because node {node} has crashed at this saga again and again");
     let through = saga.drivers.first().map(|driver| driver.node.clone());
@@ -127,8 +131,8 @@ async fn park(ledger: &impl Ledger, node: &str, id: &str) -> Result<(), LedgerEr
     let value = serde_json::to_vec(&saga).expect("a record is plain data").into();
     let conditions = vec![Condition { key: key.clone(), revision: entry.revision }];
     let commit = Commit { conditions, writes: vec![Write::Put { key, value, lease: None }] };
-    if let Committed::Conflict(_) = ledger.commit(commit).await? {
-        return Err(LedgerError::Unavailable(format!("saga {id} has changed before it was parked")));
+    if let Committed::Conflict(_) = record_store.commit(commit).await? {
+        return Err(RecordStoreError::Unavailable(format!("saga {id} has changed before it was parked")));
     }
     tracing::error!(
         saga = id,
@@ -146,7 +150,7 @@ mod tests {
     use super::*;
     use crate::driver::Sagas;
     use crate::{Definition, Filter, Order};
-    use quorate_ledger::MemoryLedger;
+    use quorate_record_store::MemoryRecordStore;
     use serde_json::{Value, json};
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
@@ -156,8 +160,11 @@ mod tests {
     const DEFINITION: &str =
         "[saga]\nname = \"o\"\n[[step]]\nname = \"a\"\nkind = \"pivot\"\ncall = \"http://a/\"";
 
-    async fn start(ledger: &Arc<MemoryLedger>, inputs: [(&str, Value); 2]) -> Sagas<MemoryLedger> {
-        let sagas = Sagas::start("n1".to_owned(), ledger.clone(), Vec::new(), None).unwrap();
+    async fn start(
+        record_store: &Arc<MemoryRecordStore>,
+        inputs: [(&str, Value); 2],
+    ) -> Sagas<MemoryRecordStore> {
+        let sagas = Sagas::start("n1".to_owned(), record_store.clone(), Vec::new(), None).unwrap();
         sagas.define(&Definition::parse(DEFINITION).unwrap()).await.unwrap();
         let sagas = sagas.for_user(Some("ann".to_owned()), true);
         for (id, input) in inputs {
@@ -195,8 +202,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_second_kill_at_the_same_saga_parks_it() {
-        let (dir, ledger) = (tempfile::tempdir().unwrap(), Arc::default());
-        let sagas = start(&ledger, [("a", json!({})), ("b", json!({}))]).await;
+        let (dir, record_store) = (tempfile::tempdir().unwrap(), Arc::default());
+        let sagas = start(&record_store, [("a", json!({})), ("b", json!({}))]).await;
         let get = async |id| sagas.get(id).await.unwrap().unwrap();
         // Then their records do not change for a long time.
         until(async || {
@@ -205,7 +212,7 @@ mod tests {
         .await;
         for (killed_at, expect) in [("a", false), ("", false), ("b", false), ("a", true)] {
             Crashes::open(Some(dir.path())).record(killed_at);
-            Crashes::open(Some(dir.path())).park(&*ledger, "n2").await.unwrap();
+            Crashes::open(Some(dir.path())).park(&*record_store, "n2").await.unwrap();
             assert_eq!(
                 (get("a").await.is_parked(), get("b").await.is_parked()),
                 (expect, false),

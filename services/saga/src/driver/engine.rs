@@ -7,7 +7,7 @@ use crate::driver::sweep;
 use crate::{
     Coordinator, Definition, Effect, Input, Order, Refusal, Saga, driver_key, ended_key, running_key,
 };
-use quorate_ledger::{Commit, Committed, Entry, Freshness, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
 use quorate_types::{Bytes, Time};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -23,13 +23,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 /// Other nodes take over the sagas of a node that has not renewed its lease for this time.
 const LEASE: Duration = Duration::from_secs(3);
 /// How often a driver renews its lease, and looks for changes that others made.
-const UPKEEP: Duration = Duration::from_secs(1);
+const MAINTENANCE: Duration = Duration::from_secs(1);
 /// After a change of drivers, each of them looks several times for sagas to take over, because they notice it at
 /// different moments,
 const SWEEPS: u32 = 5;
 /// and otherwise now and then.
 const SWEEP_EVERY: u32 = 30;
-/// A driver without sagas gives up its lease after this many rounds of upkeep.
+/// A driver without sagas gives up its lease after this many rounds of maintenance.
 const IDLE_ROUNDS_MAX: u32 = 60;
 /// The records of ended sagas share leases, which live this much longer than needed,
 const RETENTION_SLACK: Duration = Duration::from_secs(120);
@@ -62,7 +62,7 @@ pub(crate) enum Request {
 }
 
 /// The id of a saga, and why the request was refused, if it was. An error means that nothing was changed.
-pub(crate) type Saved = Result<(String, Option<Refusal>), LedgerError>;
+pub(crate) type Saved = Result<(String, Option<Refusal>), RecordStoreError>;
 
 /// Who waits for a request.
 pub(crate) struct Pending {
@@ -75,15 +75,15 @@ pub(crate) struct Pending {
 /// What a task of a driver reports.
 enum Event {
     Input(Input),
-    Upkeep(Upkeep),
+    MaintenanceResult(MaintenanceResult),
     /// The definitions for those who sent [`Request::Refresh`] before they were read.
     Definitions(Vec<(Definition, u32)>, Vec<oneshot::Sender<()>>),
     /// A lease for the records of ended sagas that are kept for this time.
-    Retention(Duration, Result<i64, LedgerError>),
+    Retention(Duration, Result<i64, RecordStoreError>),
 }
 
-/// The results of a round of upkeep.
-struct Upkeep {
+/// The results of a round of maintenance.
+struct MaintenanceResult {
     has_lease: bool,
     definitions: Vec<(Definition, u32)>,
     drivers: Vec<i64>,
@@ -93,7 +93,7 @@ struct Upkeep {
 
 pub(crate) struct Engine<L> {
     pub(crate) node: String,
-    pub(crate) ledger: Arc<L>,
+    pub(crate) record_store: Arc<L>,
     pub(crate) caller: Arc<Caller>,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) counters: Arc<Counters>,
@@ -102,7 +102,7 @@ pub(crate) struct Engine<L> {
 
 /// This node as a registered driver. When it is dropped, everything that it was doing is forgotten.
 struct Driver<L> {
-    ledger: Arc<L>,
+    record_store: Arc<L>,
     caller: Arc<Caller>,
     counters: Arc<Counters>,
     coordinator: Coordinator,
@@ -119,7 +119,7 @@ struct Driver<L> {
     idle_rounds: u32,
     /// See [`sweep::Found::parked`].
     parked: usize,
-    is_upkeep_running: bool,
+    is_maintenance_running: bool,
     /// While the definitions are being read, who waits for the next read. One at a time limits their memory.
     refreshing: Option<Vec<oneshot::Sender<()>>>,
     /// When to replace the leases for ended sagas.
@@ -147,7 +147,7 @@ impl Clock {
     }
 }
 
-impl<L: Ledger> Engine<L> {
+impl<L: RecordStore> Engine<L> {
     /// Runs until nobody can send requests anymore. After a panic, it forgets its sagas and begins again.
     pub(crate) fn run(mut self, runtime: &Runtime) {
         while catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.serve()))).is_err() {
@@ -185,23 +185,23 @@ impl<L: Ledger> Engine<L> {
                     Some(Request::Look { .. }) => {}
                     request => return request.map(Some),
                 },
-                () = sleep(UPKEEP) => if sweep::is_needed(&*self.ledger).await {
+                () = sleep(MAINTENANCE) => if sweep::is_needed(&*self.record_store).await {
                     return Some(None);
                 }
             }
         }
     }
 
-    async fn register(&self) -> Result<Driver<L>, LedgerError> {
-        self.crashes.park(&*self.ledger, &self.node).await?;
-        let lease = self.ledger.lease(LEASE).await?;
+    async fn register(&self) -> Result<Driver<L>, RecordStoreError> {
+        self.crashes.park(&*self.record_store, &self.node).await?;
+        let lease = self.record_store.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
         let commit = Commit { conditions: Vec::new(), writes: vec![write] };
-        let Committed::At(epoch) = self.ledger.commit(commit).await? else {
-            return Err(LedgerError::Refused("a commit without conditions was rejected".to_owned()));
+        let Committed::At(epoch) = self.record_store.commit(commit).await? else {
+            return Err(RecordStoreError::Refused("a commit without conditions was rejected".to_owned()));
         };
         let mut driver = Driver {
-            ledger: self.ledger.clone(),
+            record_store: self.record_store.clone(),
             caller: self.caller.clone(),
             counters: self.counters.clone(),
             coordinator: Coordinator::new(self.node.clone(), epoch, getrandom::u64().unwrap_or_default()),
@@ -217,16 +217,16 @@ impl<L: Ledger> Engine<L> {
             round: 0,
             idle_rounds: 0,
             parked: 0,
-            is_upkeep_running: false,
+            is_maintenance_running: false,
             refreshing: None,
             retention_due: Instant::now() + RETENTION_RENEWAL,
         };
         driver.coordinator.set_recorder(self.crashes.clone());
-        for (definition, version) in sweep::definitions(&*self.ledger, Freshness::Linearizable).await? {
+        for (definition, version) in sweep::definitions(&*self.record_store, Freshness::Linearizable).await? {
             driver.step(Input::Definition { definition, version });
         }
         for time in driver.coordinator.retention() {
-            let lease = self.ledger.lease(time + RETENTION_SLACK).await?;
+            let lease = self.record_store.lease(time + RETENTION_SLACK).await?;
             driver.step(Input::Retention { time, lease });
         }
         Ok(driver)
@@ -234,7 +234,7 @@ impl<L: Ledger> Engine<L> {
 
     /// Drives sagas until the lease is lost, or there is nothing left to do.
     async fn drive(&mut self, driver: &mut Driver<L>) {
-        let mut rounds = interval(UPKEEP);
+        let mut rounds = interval(MAINTENANCE);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let deadline = driver.coordinator.next_deadline().map(|deadline| driver.clock.instant(deadline));
@@ -244,7 +244,7 @@ impl<L: Ledger> Engine<L> {
                     None => return,
                 },
                 Some(event) = driver.tasks.join_next() => match event {
-                    Ok(Event::Upkeep(upkeep)) if !upkeep.has_lease => {
+                    Ok(Event::MaintenanceResult(maintenance)) if !maintenance.has_lease => {
                         tracing::warn!("the lease as a driver of sagas has expired; other nodes take over");
                         return;
                     }
@@ -262,7 +262,7 @@ impl<L: Ledger> Engine<L> {
     }
 }
 
-impl<L: Ledger> Driver<L> {
+impl<L: RecordStore> Driver<L> {
     fn on_request(&mut self, request: Request) {
         self.last_request += 1;
         let number = self.last_request;
@@ -292,9 +292,9 @@ impl<L: Ledger> Driver<L> {
 
     fn refresh(&mut self, waiting: Vec<oneshot::Sender<()>>) {
         self.refreshing = Some(Vec::new());
-        let ledger = self.ledger.clone();
+        let record_store = self.record_store.clone();
         self.tasks.spawn(async move {
-            let read = sweep::definitions(&*ledger, Freshness::Linearizable).await;
+            let read = sweep::definitions(&*record_store, Freshness::Linearizable).await;
             Event::Definitions(read.unwrap_or_default(), waiting)
         });
     }
@@ -305,20 +305,24 @@ impl<L: Ledger> Driver<L> {
         for effect in out {
             match effect {
                 Effect::Commit(commit) => {
-                    let ledger = self.ledger.clone();
-                    self.tasks.spawn(async move { Event::Input(save(&*ledger, commit).await) });
+                    let record_store = self.record_store.clone();
+                    self.tasks.spawn(async move { Event::Input(save(&*record_store, commit).await) });
                 }
                 Effect::Call(call) => {
                     self.counters.calls.fetch_add(1, Ordering::Relaxed);
                     let caller = self.caller.clone();
                     self.tasks.spawn(async move {
                         let (saga, number) = (call.saga.clone(), call.number);
-                        Event::Input(Input::Answered { saga, call: number, answer: caller.call(call).await })
+                        Event::Input(Input::Answered {
+                            saga,
+                            call: number,
+                            response: caller.call(call).await,
+                        })
                     });
                 }
                 Effect::Load { id } => {
-                    let ledger = self.ledger.clone();
-                    self.tasks.spawn(async move { Event::Input(load(&*ledger, id).await) });
+                    let record_store = self.record_store.clone();
+                    self.tasks.spawn(async move { Event::Input(load(&*record_store, id).await) });
                 }
                 Effect::Saved { request, id, refusal } => {
                     let Some(pending) = self.pending.remove(&request) else { continue };
@@ -358,18 +362,18 @@ impl<L: Ledger> Driver<L> {
                     self.refresh(next);
                 }
             }
-            Event::Upkeep(upkeep) => {
-                self.is_upkeep_running = false;
-                self.learn(upkeep.definitions);
-                if let Some(sweep::Found { orphans, driven, parked }) = upkeep.running {
+            Event::MaintenanceResult(maintenance) => {
+                self.is_maintenance_running = false;
+                self.learn(maintenance.definitions);
+                if let Some(sweep::Found { orphans, driven, parked }) = maintenance.running {
                     self.parked = parked;
                     self.step(Input::Driven { ids: driven });
                     for (saga, revision) in orphans {
                         self.step(Input::Orphan { saga, revision });
                     }
                 }
-                if upkeep.drivers != self.drivers {
-                    self.drivers = upkeep.drivers;
+                if maintenance.drivers != self.drivers {
+                    self.drivers = maintenance.drivers;
                     self.sweeps = SWEEPS;
                 }
             }
@@ -388,8 +392,9 @@ impl<L: Ledger> Driver<L> {
     }
 
     fn renew_retention(&mut self, time: Duration) {
-        let ledger = self.ledger.clone();
-        self.tasks.spawn(async move { Event::Retention(time, ledger.lease(time + RETENTION_SLACK).await) });
+        let record_store = self.record_store.clone();
+        self.tasks
+            .spawn(async move { Event::Retention(time, record_store.lease(time + RETENTION_SLACK).await) });
     }
 
     fn count(&self) {
@@ -398,7 +403,7 @@ impl<L: Ledger> Driver<L> {
         self.counters.stuck.store((stuck + self.parked) as u64, Ordering::Relaxed);
     }
 
-    /// Starts a round of upkeep. Returns true if this node has had no sagas for a while.
+    /// Starts a round of maintenance. Returns true if this node has had no sagas for a while.
     fn on_round(&mut self) -> bool {
         self.idle_rounds =
             if self.coordinator.is_idle() && self.parked == 0 { self.idle_rounds + 1 } else { 0 };
@@ -407,41 +412,48 @@ impl<L: Ledger> Driver<L> {
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
             self.coordinator.retention().into_iter().for_each(|time| self.renew_retention(time));
         }
-        if self.is_upkeep_running {
+        if self.is_maintenance_running {
             return false;
         }
-        self.is_upkeep_running = true;
+        self.is_maintenance_running = true;
         self.round += 1;
         let is_sweep = self.sweeps > 0 || self.round.is_multiple_of(SWEEP_EVERY);
         self.sweeps = self.sweeps.saturating_sub(1);
-        let (ledger, lease, epoch) = (self.ledger.clone(), self.lease, self.epoch);
-        self.tasks.spawn(async move { Event::Upkeep(upkeep(&*ledger, lease, epoch, is_sweep).await) });
+        let (record_store, lease, epoch) = (self.record_store.clone(), self.lease, self.epoch);
+        self.tasks.spawn(async move {
+            Event::MaintenanceResult(maintenance(&*record_store, lease, epoch, is_sweep).await)
+        });
         self.idle_rounds > IDLE_ROUNDS_MAX
     }
 }
 
 /// Renews the lease, and reads what others have changed. Errors pass: the next round tries again.
-async fn upkeep(ledger: &impl Ledger, lease: i64, epoch: i64, is_sweep: bool) -> Upkeep {
-    let has_lease = ledger.renew(lease).await.unwrap_or(true);
-    let definitions = sweep::definitions(ledger, Freshness::Local).await.unwrap_or_default();
-    let drivers = sweep::drivers(ledger).await.unwrap_or_default();
-    let running = if is_sweep { sweep::running(ledger, epoch).await.ok() } else { None };
-    Upkeep { has_lease, definitions, drivers, running }
+async fn maintenance(
+    record_store: &impl RecordStore,
+    lease: i64,
+    epoch: i64,
+    is_sweep: bool,
+) -> MaintenanceResult {
+    let has_lease = record_store.renew(lease).await.unwrap_or(true);
+    let definitions = sweep::definitions(record_store, Freshness::Local).await.unwrap_or_default();
+    let drivers = sweep::drivers(record_store).await.unwrap_or_default();
+    let running = if is_sweep { sweep::running(record_store, epoch).await.ok() } else { None };
+    MaintenanceResult { has_lease, definitions, drivers, running }
 }
 
-async fn save(ledger: &impl Ledger, commit: Commit) -> Input {
-    match ledger.commit(commit).await {
+async fn save(record_store: &impl RecordStore, commit: Commit) -> Input {
+    match record_store.commit(commit).await {
         Ok(Committed::At(revision)) => Input::Committed { revision },
         Ok(Committed::Conflict(keys)) => Input::Conflict { keys },
-        Err(LedgerError::Unknown(why)) => {
+        Err(RecordStoreError::Unknown(why)) => {
             tracing::debug!(why, "it is unknown whether sagas were saved");
             Input::CommitUnknown
         }
-        Err(LedgerError::Refused(why)) => {
+        Err(RecordStoreError::Refused(why)) => {
             tracing::warn!(why, "the store refuses records of sagas");
             Input::CommitRefused { why }
         }
-        Err(LedgerError::Unavailable(why)) => {
+        Err(RecordStoreError::Unavailable(why)) => {
             tracing::debug!(why, "sagas are not saved yet");
             sleep(PAUSE).await;
             Input::NotCommitted
@@ -449,9 +461,9 @@ async fn save(ledger: &impl Ledger, commit: Commit) -> Input {
     }
 }
 
-async fn load(ledger: &impl Ledger, id: String) -> Input {
+async fn load(record_store: &impl RecordStore, id: String) -> Input {
     loop {
-        match find(ledger, &id).await {
+        match find(record_store, &id).await {
             Ok(entry) => {
                 let read = |entry: Entry| Some((super::sweep::record_of(&entry)?, entry.revision));
                 return Input::Loaded { id, found: entry.and_then(read) };
@@ -465,10 +477,13 @@ async fn load(ledger: &impl Ledger, id: String) -> Input {
 }
 
 /// The record of a saga. One that is not running had ended before, if it ever existed.
-pub(crate) async fn find(ledger: &impl Ledger, id: &str) -> Result<Option<Entry>, LedgerError> {
-    match ledger.get(&running_key(id)).await? {
+pub(crate) async fn find(
+    record_store: &impl RecordStore,
+    id: &str,
+) -> Result<Option<Entry>, RecordStoreError> {
+    match record_store.get(&running_key(id)).await? {
         Some(entry) => Ok(Some(entry)),
-        None => ledger.get(&ended_key(id)).await,
+        None => record_store.get(&ended_key(id)).await,
     }
 }
 
@@ -476,7 +491,7 @@ pub(crate) async fn find(ledger: &impl Ledger, id: &str) -> Result<Option<Entry>
 mod tests {
     use super::{Caller, Counters, Crashes, Engine, Event};
     use crate::definition_key;
-    use quorate_ledger::{Commit, MemoryLedger, Write};
+    use quorate_record_store::{Commit, MemoryRecordStore, Write};
     use std::sync::Arc;
     use tokio::sync::mpsc;
     use tokio::time::Instant;
@@ -487,13 +502,13 @@ mod tests {
     /// Otherwise, the record of the next saga would expire too early, and its start could run it again.
     #[tokio::test]
     async fn leases_for_ended_sagas_are_replaced_while_none_is_running() {
-        let ledger = Arc::new(MemoryLedger::default());
+        let record_store = Arc::new(MemoryRecordStore::default());
         let write = Write::Put { key: definition_key("ping", 1), value: PING.into(), lease: None };
-        ledger.apply(Commit { conditions: Vec::new(), writes: vec![write] });
+        record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] });
         let (caller, counters) = (Arc::new(Caller::new(Vec::new())), Arc::new(Counters::default()));
         let engine = Engine {
             node: "n1".to_owned(),
-            ledger,
+            record_store,
             caller,
             requests: mpsc::channel(1).1,
             counters,

@@ -8,7 +8,7 @@ use crate::driver::engine::{Engine, Pending, Request, Saved, find};
 use crate::driver::sweep::{each_definition, record_of};
 use crate::{DEFINITIONS, Definition, Filter, Order, Refusal, Saga, Summary, definition_key};
 use quorate_http::parsed_len_bytes;
-use quorate_ledger::{Commit, Committed, Condition, Freshness, Ledger, LedgerError, Write};
+use quorate_record_store::{Commit, Committed, Condition, Freshness, RecordStore, RecordStoreError, Write};
 use quorate_types::Bytes;
 use serde_json::Value;
 use std::path::Path;
@@ -42,7 +42,7 @@ const OPERATED_LEN_MAX_BYTES: usize = 8 << 20;
 
 /// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
 pub struct Sagas<L> {
-    pub(crate) ledger: Arc<L>,
+    pub(crate) record_store: Arc<L>,
     pub(crate) choreographies: Arc<Choreographies>,
     requests: mpsc::Sender<Request>,
     counters: Arc<Counters>,
@@ -56,9 +56,9 @@ impl<L> Sagas<L> {
     /// the [API](super::api) contain nothing of their records.
     #[must_use]
     pub fn for_user(&self, user: Option<String>, may_read: bool) -> Self {
-        let (ledger, choreographies) = (self.ledger.clone(), self.choreographies.clone());
+        let (record_store, choreographies) = (self.record_store.clone(), self.choreographies.clone());
         let (requests, counters) = (self.requests.clone(), self.counters.clone());
-        Sagas { ledger, choreographies, requests, counters, user, may_read }
+        Sagas { record_store, choreographies, requests, counters, user, may_read }
     }
 }
 
@@ -121,7 +121,7 @@ pub enum SagaError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
-    Ledger(#[from] LedgerError),
+    RecordStore(#[from] RecordStoreError),
     #[error("the saga may or may not have been started; repeat the request with the same id to find out")]
     Unknown,
     #[error("too many clients change this definition at once; nothing was changed")]
@@ -130,7 +130,7 @@ pub enum SagaError {
     UnknownPage,
 }
 
-impl<L: Ledger> Sagas<L> {
+impl<L: RecordStore> Sagas<L> {
     /// Starts the thread that drives the sagas of `node`. `hosts` are the names of the hosts that it may call; `*`
     /// means all. In a file in `dir`, the node records the saga at which it crashes. Without that, it parks only sagas
     /// at which it panics.
@@ -139,21 +139,22 @@ impl<L: Ledger> Sagas<L> {
     /// If the operating system has no more threads or files.
     pub fn start(
         node: String,
-        ledger: Arc<L>,
+        record_store: Arc<L>,
         hosts: Vec<String>,
         dir: Option<&Path>,
     ) -> io::Result<Sagas<L>> {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let caller = Arc::new(Caller::new(hosts));
         let counters = Arc::new(Counters::default());
-        let (own, shared) = (ledger.clone(), counters.clone());
+        let (own, shared) = (record_store.clone(), counters.clone());
         let crashes = Arc::new(Crashes::open(dir));
-        let engine = Engine { node, ledger: own, caller, requests: receiver, counters: shared, crashes };
+        let engine =
+            Engine { node, record_store: own, caller, requests: receiver, counters: shared, crashes };
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
         thread::Builder::new().name("sagas".to_owned()).spawn(move || engine.run(&runtime))?;
         Ok(Sagas {
-            ledger,
+            record_store,
             choreographies: Arc::new(Choreographies::new()),
             requests,
             counters,
@@ -178,7 +179,7 @@ impl<L: Ledger> Sagas<L> {
         for _ in 0..DEFINE_ATTEMPTS {
             let version = |key: &str| key.rsplit('/').next().and_then(|text| text.parse().ok()).unwrap_or(0);
             let (mut newest, mut is_same) = (0, false);
-            let left_len_bytes = each_definition(&*self.ledger, Freshness::Linearizable, |entry| {
+            let left_len_bytes = each_definition(&*self.record_store, Freshness::Linearizable, |entry| {
                 if entry.key.starts_with(&prefix) {
                     (newest, is_same) = (version(&entry.key), entry.value == value);
                 }
@@ -193,7 +194,7 @@ impl<L: Ledger> Sagas<L> {
             let key = definition_key(definition.name(), newest + 1);
             let conditions = vec![Condition { key: key.clone(), revision: 0 }];
             let writes = vec![Write::Put { key, value: value.clone(), lease: None }];
-            if let Committed::At(_) = self.ledger.commit(Commit { conditions, writes }).await? {
+            if let Committed::At(_) = self.record_store.commit(Commit { conditions, writes }).await? {
                 self.refresh().await;
                 return Ok(newest + 1);
             }
@@ -205,7 +206,7 @@ impl<L: Ledger> Sagas<L> {
     pub(crate) async fn refresh(&self) {
         let (done, refreshed) = oneshot::channel();
         if self.requests.send(Request::Refresh(done)).await.is_ok() {
-            // If it fails, the node reads them with its next round of upkeep.
+            // If it fails, the node reads them with its next round of maintenance.
             let _ = refreshed.await;
         }
     }
@@ -300,27 +301,27 @@ impl<L: Ledger> Sagas<L> {
     /// The current record of a saga; linearizable.
     ///
     /// # Errors
-    /// [`SagaError::Ledger`].
+    /// [`SagaError::RecordStore`].
     pub async fn get(&self, id: &str) -> Result<Option<Saga>, SagaError> {
-        let entry = find(&*self.ledger, id).await?;
+        let entry = find(&*self.record_store, id).await?;
         Ok(entry.as_ref().and_then(record_of))
     }
 
     /// The current record of a saga, and whether its attempts are exact: that is so if this node drives it.
     ///
     /// # Errors
-    /// [`SagaError::Ledger`].
-    pub async fn look(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
-        let Some(entry) = find(&*self.ledger, id).await? else { return Ok(None) };
+    /// [`SagaError::RecordStore`].
+    pub async fn poll(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
+        let Some(entry) = find(&*self.record_store, id).await? else { return Ok(None) };
         let Some(mut saga) = record_of(&entry) else { return Ok(None) };
-        let (driven, answer) = oneshot::channel();
+        let (driven, response) = oneshot::channel();
         let request = Request::Look { id: id.to_owned(), revision: entry.revision, driven };
         if saga.has_ended() || self.requests.send(request).await.is_err() {
             return Ok(Some((saga, true)));
         }
-        let answer = answer.await;
-        let is_exact = answer.is_ok();
-        if let Ok(driven) = answer {
+        let response = response.await;
+        let is_exact = response.is_ok();
+        if let Ok(driven) = response {
             saga.next_attempt_at_ms = driven.next_attempt_at_ms;
             for (step, driven) in saga.steps.iter_mut().zip(driven.steps) {
                 (step.attempts, step.undo_attempts) = (driven.attempts, driven.undo_attempts);
@@ -336,7 +337,7 @@ impl<L: Ledger> Sagas<L> {
     pub async fn operate(&self, id: &str, filter: &Filter, order: &Order) -> Result<bool, SagaError> {
         let deadline = Instant::now() + ORDER_TIMEOUT;
         loop {
-            let Some(entry) = find(&*self.ledger, id).await? else { return Ok(false) };
+            let Some(entry) = find(&*self.record_store, id).await? else { return Ok(false) };
             let Some(saga) = record_of(&entry) else { return Ok(false) };
             if !filter.selects(&saga) {
                 return Ok(false);
@@ -370,9 +371,9 @@ impl<L: Ledger> Sagas<L> {
         for (len_bytes, id) in found.items {
             let (sagas, shared) = (self.clone(), shared.clone());
             let len_bytes = (len_bytes + order_len_bytes).min(OPERATED_LEN_MAX_BYTES) as u32;
-            let room = memory.clone().acquire_many_owned(len_bytes).await;
+            let capacity = memory.clone().acquire_many_owned(len_bytes).await;
             orders.spawn(async move {
-                let _room = room;
+                let _permit = capacity;
                 let result = sagas.operate(&id, &shared.0, &shared.1).await;
                 (id, result)
             });
@@ -390,7 +391,7 @@ impl<L: Ledger> Sagas<L> {
     /// its limit although there are more.
     ///
     /// # Errors
-    /// [`SagaError::Ledger`] and [`SagaError::UnknownPage`].
+    /// [`SagaError::RecordStore`] and [`SagaError::UnknownPage`].
     pub async fn list<T>(
         &self,
         filter: &Filter,
@@ -412,7 +413,7 @@ impl<L: Ledger> Sagas<L> {
         for prefix in prefixes {
             loop {
                 let after = if last.starts_with(prefix) { &last } else { "" };
-                let entries = self.ledger.scan(prefix, after, PAGE_LEN, Freshness::Local).await?;
+                let entries = self.record_store.scan(prefix, after, PAGE_LEN, Freshness::Local).await?;
                 if entries.is_empty() {
                     break;
                 }

@@ -5,7 +5,7 @@ use crate::keys::running_key;
 use crate::record::Driver;
 use crate::{DEFINITIONS, DRIVERS, Definition, RUNNING, Saga};
 use quorate_http::{parsed_document_len_bytes, parsed_len_bytes};
-use quorate_ledger::{Entry, Freshness, Ledger, LedgerError};
+use quorate_record_store::{Entry, Freshness, RecordStore, RecordStoreError};
 use std::collections::BTreeSet;
 use tokio::task::yield_now;
 
@@ -18,13 +18,13 @@ const ORPHANS_LEN_MAX_BYTES: usize = 128 << 20;
 const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
 /// Whether any saga is running. This only reads the node's own data.
-pub(crate) async fn is_needed(ledger: &impl Ledger) -> bool {
-    ledger.scan(RUNNING, "", 1, Freshness::Local).await.is_ok_and(|found| !found.is_empty())
+pub(crate) async fn is_needed(record_store: &impl RecordStore) -> bool {
+    record_store.scan(RUNNING, "", 1, Freshness::Local).await.is_ok_and(|found| !found.is_empty())
 }
 
 /// The epochs of all drivers whose lease has not expired.
-pub(crate) async fn drivers(ledger: &impl Ledger) -> Result<Vec<i64>, LedgerError> {
-    let entries = ledger.scan(DRIVERS, "", PAGE_LEN, Freshness::Local).await?;
+pub(crate) async fn drivers(record_store: &impl RecordStore) -> Result<Vec<i64>, RecordStoreError> {
+    let entries = record_store.scan(DRIVERS, "", PAGE_LEN, Freshness::Local).await?;
     Ok(entries.iter().map(|entry| entry.revision).collect())
 }
 
@@ -38,18 +38,18 @@ pub(crate) struct Found {
     pub(crate) parked: usize,
 }
 
-pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, LedgerError> {
+pub(crate) async fn running(record_store: &impl RecordStore, epoch: i64) -> Result<Found, RecordStoreError> {
     let mut running: Vec<Running> = Vec::new();
     let mut after = String::new();
     loop {
-        let page = ledger.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
+        let page = record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
         let Some(last) = page.last() else { break };
         after.clone_from(&last.key);
         running.extend(page.iter().filter_map(Running::of));
         yield_now().await;
     }
     // These are read last: whoever drives a saga that was read registered before.
-    let drivers = drivers(ledger).await?;
+    let drivers = drivers(record_store).await?;
     let is_driven = |saga: &Running| saga.driver.as_ref().is_some_and(|driver| driver.epoch == epoch);
     let driven = running.iter().filter(|saga| is_driven(saga)).map(|saga| saga.id.clone()).collect();
     let Some(rank) = drivers.iter().position(|driver| *driver == epoch) else {
@@ -60,7 +60,7 @@ pub(crate) async fn running(ledger: &impl Ledger, epoch: i64) -> Result<Found, L
         is_mine && saga.driver.as_ref().is_none_or(|driver| driver.may_be_gone(&drivers, epoch, now_ms()))
     });
     let parked = running.extract_if(.., |saga| saga.is_parked).count();
-    Ok(Found { orphans: records(ledger, running).await?, driven, parked })
+    Ok(Found { orphans: records(record_store, running).await?, driven, parked })
 }
 
 /// What is kept of a running saga during a sweep. All records together can be larger than the memory.
@@ -83,12 +83,15 @@ impl Running {
 }
 
 /// The records of these sagas, unless they have changed. Later sweeps get those that do not fit.
-async fn records(ledger: &impl Ledger, sagas: Vec<Running>) -> Result<Vec<(Saga, i64)>, LedgerError> {
+async fn records(
+    record_store: &impl RecordStore,
+    sagas: Vec<Running>,
+) -> Result<Vec<(Saga, i64)>, RecordStoreError> {
     let mut wanted: BTreeSet<(String, i64)> =
         sagas.iter().map(|saga| (running_key(&saga.id), saga.revision)).collect();
     let (mut records, mut after, mut len_bytes) = (Vec::new(), String::new(), 0);
     while !wanted.is_empty() {
-        let page = ledger.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
+        let page = record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Local).await?;
         let Some(last) = page.last() else { break };
         after.clone_from(&last.key);
         for entry in page.iter().filter(|entry| wanted.remove(&(entry.key.clone(), entry.revision))) {
@@ -117,9 +120,9 @@ fn share(id: &str, drivers: usize) -> usize {
 
 /// All versions of all definitions.
 pub(crate) async fn definitions(
-    ledger: &impl Ledger,
+    record_store: &impl RecordStore,
     freshness: Freshness,
-) -> Result<Vec<(Definition, u32)>, LedgerError> {
+) -> Result<Vec<(Definition, u32)>, RecordStoreError> {
     let read = |entry: &Entry| {
         let version = entry.key.rsplit('/').next()?.parse().ok()?;
         let text = str::from_utf8(&entry.value).ok()?;
@@ -129,19 +132,19 @@ pub(crate) async fn definitions(
         Some((definition.ok()?, version))
     };
     let mut definitions = Vec::new();
-    each_definition(ledger, freshness, |entry| definitions.extend(read(entry))).await?;
+    each_definition(record_store, freshness, |entry| definitions.extend(read(entry))).await?;
     Ok(definitions)
 }
 
 /// Visits the stored definitions, as far as a node has memory for them. Returns how much of it is left.
 pub(crate) async fn each_definition(
-    ledger: &impl Ledger,
+    record_store: &impl RecordStore,
     freshness: Freshness,
     mut visit: impl FnMut(&Entry),
-) -> Result<usize, LedgerError> {
+) -> Result<usize, RecordStoreError> {
     let (mut after, mut left_len_bytes) = (String::new(), DEFINITIONS_LEN_MAX_BYTES);
     loop {
-        let page = ledger.scan(DEFINITIONS, &after, PAGE_LEN, freshness).await?;
+        let page = record_store.scan(DEFINITIONS, &after, PAGE_LEN, freshness).await?;
         let Some(last) = page.last() else { return Ok(left_len_bytes) };
         after.clone_from(&last.key);
         for entry in &page {

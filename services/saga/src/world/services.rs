@@ -1,12 +1,12 @@
 //! The services of the simulated world. Each one keeps a row per saga, step and operation, as `docs/sagas.md` advises,
 //! so that it recognizes repeated requests, and actions that arrive after their compensation.
 
-use crate::answer::Answer;
 use crate::coordinator::ServiceCall;
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::Saga;
+use crate::response::CallResult;
 use crate::step::{Operation, StepState};
-use quorate_ledger::MemoryLedger;
+use quorate_record_store::MemoryRecordStore;
 use quorate_types::Rng;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,16 +40,26 @@ impl Services {
         true
     }
 
-    pub(super) fn on_request(&mut self, ledger: &MemoryLedger, call: &ServiceCall, rng: &mut Rng) -> Answer {
+    pub(super) fn on_request(
+        &mut self,
+        record_store: &MemoryRecordStore,
+        call: &ServiceCall,
+        rng: &mut Rng,
+    ) -> CallResult {
         if !self.responses.contains_key(&call.idempotency_key) {
-            let response = self.handle(ledger, call, rng);
+            let response = self.handle(record_store, call, rng);
             self.responses.insert(call.idempotency_key.clone(), response);
         }
         let (status, body) = self.responses[&call.idempotency_key].clone();
-        Answer::Response { status, retry_after: None, body }
+        CallResult::Response { status, retry_after: None, body }
     }
 
-    fn handle(&mut self, ledger: &MemoryLedger, call: &ServiceCall, rng: &mut Rng) -> (u16, Value) {
+    fn handle(
+        &mut self,
+        record_store: &MemoryRecordStore,
+        call: &ServiceCall,
+        rng: &mut Rng,
+    ) -> (u16, Value) {
         let row = (call.saga.clone(), call.step.clone());
         if call.operation == Operation::Compensation {
             assert!(!self.is_done(&call.saga, "charge"), "{} is charged without a reservation", call.saga);
@@ -57,7 +67,7 @@ impl Services {
             self.barred.insert(row);
             return (200, Value::Null);
         }
-        check_record(ledger, call);
+        check_record(record_store, call);
         if self.barred.contains(&row) {
             return (410, Value::Null);
         }
@@ -74,11 +84,12 @@ impl Services {
 
 /// The record must say that the step was started, or nobody would undo it after a crash. Once the pivot was started,
 /// nothing is undone. While the saga runs, it has its lock.
-fn check_record(ledger: &MemoryLedger, call: &ServiceCall) {
-    let entry = ledger.entry(&running_key(&call.saga)).or_else(|| ledger.entry(&ended_key(&call.saga)));
+fn check_record(record_store: &MemoryRecordStore, call: &ServiceCall) {
+    let entry =
+        record_store.entry(&running_key(&call.saga)).or_else(|| record_store.entry(&ended_key(&call.saga)));
     let saga: Option<Saga> = entry.and_then(|entry| serde_json::from_slice(&entry.value).ok());
     for lock in saga.iter().filter(|saga| !saga.has_ended()).flat_map(|saga| &saga.locks) {
-        let holder = ledger.entry(&lock_key(lock)).map(|entry| entry.value);
+        let holder = record_store.entry(&lock_key(lock)).map(|entry| entry.value);
         assert_eq!(holder.as_deref(), Some(call.saga.as_bytes()), "who has the lock {lock}");
     }
     let recorded = if call.step == "confirm" { "charge" } else { &call.step };

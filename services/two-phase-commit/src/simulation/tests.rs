@@ -1,6 +1,6 @@
 //! Transactions under faults.
 
-use super::{Blocking, DATABASES, Event, PATIENCE, World, blocking, id};
+use super::{Blocking, DATABASES, Event, TIMEOUT, World, blocking, id};
 use crate::coordinator::Outcome;
 use crate::record::{Branch, RECORDS};
 use quorate_types::Bug;
@@ -19,7 +19,11 @@ const BUGS: [Bug; 5] = [
 
 impl World {
     fn check(&self) {
-        assert!(self.has_ended(), "not everything has ended: {:?}", self.ledger.entries(RECORDS, "", 9));
+        assert!(
+            self.has_ended(),
+            "not everything has ended: {:?}",
+            self.record_store.entries(RECORDS, "", 9)
+        );
         for transaction in 0..TRANSACTIONS {
             let has_committed = |number: usize| {
                 self.databases[number].committed.contains(&Branch { id: id(transaction), number })
@@ -62,6 +66,6 @@ fn every_injected_bug_is_found() {
 fn a_textbook_coordinator_blocks_until_it_returns() {
     for Blocking { moment, textbook, replicated } in blocking() {
         assert!(textbook > Duration::from_secs(59), "{moment}: {textbook:?}");
-        assert!(replicated < PATIENCE + Duration::from_secs(3), "{moment}: {replicated:?}");
+        assert!(replicated < TIMEOUT + Duration::from_secs(3), "{moment}: {replicated:?}");
     }
 }

@@ -9,7 +9,7 @@ use crate::state::{Changed, MergedState};
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::Value;
 use crate::write::Writer;
-use quorate_redis_data::pubsub::{Audience, Message};
+use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Lookups, MemoryMeter, Outcome,
     RequestLimit, UnixMs,
@@ -241,7 +241,7 @@ impl MergedData {
     #[must_use]
     pub fn emptied(&self) -> MergedData {
         let mut data = MergedData::new(self.dataset.databases(), self.level);
-        data.dataset.set_audience(self.dataset.audience().cloned());
+        data.dataset.set_interest(self.dataset.interest().cloned());
         data.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
         data.clock = self.clock;
         data
@@ -271,9 +271,9 @@ impl MergedData {
         self.dataset.sizes()
     }
 
-    /// As [`Dataset::set_audience`].
-    pub fn set_audience(&mut self, audience: Arc<dyn Audience>) {
-        self.dataset.set_audience(Some(audience));
+    /// As [`Dataset::set_interest`].
+    pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
+        self.dataset.set_interest(Some(interest));
     }
 
     /// As [`Dataset::set_memory_meter`].
@@ -327,7 +327,7 @@ impl MergedData {
         self.state.check_invariants();
         let mut visible: BTreeMap<RegisterId, Value> = self.state.visible().collect();
         let mut hash = StateHash::default();
-        visible.iter().for_each(|(id, value)| hash.add_piece(&codec::visible(id, value)));
+        visible.iter().for_each(|(id, value)| hash.add_item(&codec::visible(id, value)));
         assert_eq!(hash, self.hash, "the hash is up to date");
         let expiring = visible.iter().filter_map(|(id, value)| match value {
             Value::ExpiresAt(at_ms) => Some((*at_ms, id.clone())),
@@ -435,10 +435,10 @@ impl MergedData {
                 self.expiring.insert((*at_ms, id.clone()));
             }
             if *before != Value::Absent {
-                self.hash.remove_piece(&codec::visible(id, before));
+                self.hash.remove_item(&codec::visible(id, before));
             }
             if *after != Value::Absent {
-                self.hash.add_piece(&codec::visible(id, after));
+                self.hash.add_item(&codec::visible(id, after));
             }
         }
     }

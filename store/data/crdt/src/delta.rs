@@ -38,7 +38,7 @@ impl Key {
 
 pub fn hash(name: &[u8]) -> u64 {
     let mut hash = StateHash::default();
-    hash.add_piece(name);
+    hash.add_item(name);
     hash.0 as u64
 }
 
@@ -57,7 +57,7 @@ impl Kind {
     /// `None` for lists and streams, which cannot be merged.
     pub fn of(value: &value::Value) -> Option<Kind> {
         match value {
-            value::Value::Text(_) => Some(Kind::String),
+            value::Value::String(_) => Some(Kind::String),
             value::Value::Hash(_) => Some(Kind::Hash),
             value::Value::Set(_) => Some(Kind::Set),
             value::Value::SortedSet(_) => Some(Kind::SortedSet),

@@ -23,7 +23,7 @@ const SCORES: &str =
     "another node may be changing the score: declare a leaderboard with MERGE max or min for that";
 const POSITION: &str = "positions cannot be merged: use a linearizable keyspace";
 const LEADERBOARD: &str =
-    "leaderboards with TIES time or PARTS cannot be merged: leave that out, or use a linearizable keyspace";
+    "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
 
 #[derive(Clone, Copy, Debug)]
 enum Honored {
@@ -88,7 +88,7 @@ const WRITES: &[(&str, Honored)] = &[
     ("incrby", Yes),
     ("incrbyfloat", Yes),
     ("lb.add", Yes),
-    ("lb.create", Without { from: 2, options: &["time", "parts"], why: LEADERBOARD }),
+    ("lb.create", Without { from: 2, options: &["time", "shards"], why: LEADERBOARD }),
     ("lb.drop", Yes),
     ("lb.rem", Yes),
     ("linsert", No(LIST)),
@@ -175,7 +175,7 @@ pub fn refusal(command: &Command, level: &str) -> Option<Reply> {
         No(why) => why,
         Without { from, options, why } => {
             let is_option =
-                |word: &Bytes| options.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+                |arg: &Bytes| options.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes()));
             options_of(command, from).any(is_option).then_some(why)?
         }
     };
@@ -187,7 +187,7 @@ pub fn refusal(command: &Command, level: &str) -> Option<Reply> {
 fn options_of(command: &Command, from: usize) -> impl Iterator<Item = &Bytes> {
     let ends_early = command.spec().name == "zadd";
     let options = command.arguments()[from..].iter();
-    options.take_while(move |word| !ends_early || quorate_redis_data::parse_score(word).is_none())
+    options.take_while(move |arg| !ends_early || quorate_redis_data::parse_score(arg).is_none())
 }
 
 #[cfg(test)]
@@ -223,10 +223,10 @@ mod tests {
 
     #[test]
     fn a_refusal_says_why() {
-        let check = |words: &str, expect: Option<&str>| {
-            let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-            let answer = refusal(&Command::parse(words, 0).unwrap(), "causal");
-            let text = answer.map(|answer| format!("{answer:?}"));
+        let check = |args: &str, expect: Option<&str>| {
+            let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+            let response = refusal(&Command::parse(args, 0).unwrap(), "causal");
+            let text = response.map(|response| format!("{response:?}"));
             assert_eq!(text.is_some(), expect.is_some(), "{text:?}");
             assert!(text.unwrap_or_default().contains(expect.unwrap_or_default()));
         };

@@ -55,5 +55,5 @@ mod write;
 pub use codec::EMPTY_UPDATE;
 pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
 pub use honored::refusal;
-pub use rows::{Piece, TABLES, rows_since};
+pub use rows::{Chunk, TABLES, rows_since};
 pub use update_size::{UPDATE_LEN_MAX_BYTES, update_len_bytes};

@@ -26,9 +26,9 @@ pub const TABLES: [TableId; 1] = [STATE];
 /// Table engines do not accept much longer keys.
 const KEY_LEN_MAX_BYTES: usize = 1024;
 /// A piece ends after so many rows, whether they are needed or not: clients wait meanwhile.
-const PIECE_ROWS: usize = 10_000;
+const CHUNK_ROWS: usize = 10_000;
 /// A piece that has reached this size is complete.
-const PIECE_LEN_BYTES: usize = 1 << 20;
+const CHUNK_LEN_BYTES: usize = 1 << 20;
 
 impl MergedData {
     /// How many rows [`MergedData::stage`] would add.
@@ -76,7 +76,7 @@ impl MergedData {
 
 /// Rows for a replica that is far behind.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Piece {
+pub struct Chunk {
     /// For [`MergedData::merge_rows`].
     pub rows: Bytes,
     /// Where the next piece starts; `None` if this is the last one.
@@ -90,19 +90,19 @@ pub struct Piece {
 ///
 /// # Errors
 /// [`TableError`] if the rows cannot be read, or are damaged.
-pub fn rows_since(tables: &dyn Read, seen: &VersionVector, from: Option<&[u8]>) -> Result<Piece, TableError> {
-    let mut piece = Encoder::new(Stamp::NEVER);
+pub fn rows_since(tables: &dyn Read, seen: &VersionVector, from: Option<&[u8]>) -> Result<Chunk, TableError> {
+    let mut chunk = Encoder::new(Stamp::NEVER);
     let from = from.map_or(Bound::Unbounded, Bound::Included);
     for (scanned, row) in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward).enumerate() {
         let (key, row) = row?;
-        if piece.len_bytes() >= PIECE_LEN_BYTES || scanned == PIECE_ROWS {
-            return Ok(Piece { rows: piece.finish(), next: Some(key) });
+        if chunk.len_bytes() >= CHUNK_LEN_BYTES || scanned == CHUNK_ROWS {
+            return Ok(Chunk { rows: chunk.finish(), next: Some(key) });
         }
         let deltas = codec::decode(&row, Stamp::NEVER, u16::MAX).map_err(corrupt)?;
         let is_new = |delta: &&Delta| delta.stamps().any(|stamp| !seen.contains(stamp.dot()));
-        deltas.iter().filter(is_new).for_each(|delta| piece.put(delta));
+        deltas.iter().filter(is_new).for_each(|delta| chunk.put(delta));
     }
-    Ok(Piece { rows: piece.finish(), next: None })
+    Ok(Chunk { rows: chunk.finish(), next: None })
 }
 
 /// `key` is only there to be used again.
@@ -111,7 +111,7 @@ fn row_key(id: &DeltaId, key: &mut Vec<u8>) -> Bytes {
     codec::put_name(key, id);
     if key.len() > KEY_LEN_MAX_BYTES {
         let mut hash = StateHash::default();
-        hash.add_piece(key);
+        hash.add_item(key);
         key.truncate(KEY_LEN_MAX_BYTES);
         key.extend(hash.0.to_be_bytes());
     }
@@ -125,15 +125,15 @@ fn corrupt(error: DecodeError) -> TableError {
 
 #[cfg(test)]
 mod tests {
-    use super::{KEY_LEN_MAX_BYTES, PIECE_LEN_BYTES, rows_since};
+    use super::{CHUNK_LEN_BYTES, KEY_LEN_MAX_BYTES, rows_since};
     use crate::data::MergedData;
     use quorate_redis_data::Command;
     use quorate_table::{Batch, MemoryTables, Tables};
     use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
-    fn write(data: &mut MergedData, replica: ReplicaId, sequence: u64, words: &str) {
-        let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let command = Command::parse(words, 0).unwrap();
+    fn write(data: &mut MergedData, replica: ReplicaId, sequence: u64, args: &str) {
+        let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let command = Command::parse(args, 0).unwrap();
         assert!(data.evaluate(Dot { replica, sequence }, 0, 0, &[command]).update.is_some());
     }
 
@@ -175,8 +175,8 @@ mod tests {
         for sequence in 1..=10 {
             // Names that differ only where a row's key no longer has them.
             let name = [&[b'k'; 2 * KEY_LEN_MAX_BYTES], sequence.to_string().as_bytes()].concat();
-            let words = vec!["set".into(), name.into(), Bytes::from(vec![b'v'; PIECE_LEN_BYTES / 4])];
-            let command = Command::parse(words, 0).unwrap();
+            let args = vec!["set".into(), name.into(), Bytes::from(vec![b'v'; CHUNK_LEN_BYTES / 4])];
+            let command = Command::parse(args, 0).unwrap();
             assert!(data.evaluate(Dot { replica, sequence }, 0, 0, &[command]).update.is_some());
         }
         let mut batch = Batch::new();
@@ -184,17 +184,17 @@ mod tests {
         tables.commit(batch).unwrap();
         assert_eq!(MergedData::open(&tables, 1, "causal").unwrap().state_hash(), data.state_hash());
 
-        let (mut other, mut from, mut pieces) = (MergedData::new(1, "causal"), None::<Bytes>, 0);
+        let (mut other, mut from, mut chunks) = (MergedData::new(1, "causal"), None::<Bytes>, 0);
         loop {
-            let piece = rows_since(&tables, &VersionVector::new(), from.as_deref()).unwrap();
-            other.merge_rows(&piece.rows).unwrap();
-            pieces += 1;
-            from = piece.next;
+            let chunk = rows_since(&tables, &VersionVector::new(), from.as_deref()).unwrap();
+            other.merge_rows(&chunk.rows).unwrap();
+            chunks += 1;
+            from = chunk.next;
             if from.is_none() {
                 break;
             }
         }
-        assert_eq!((other.state_hash(), pieces), (data.state_hash(), 3));
+        assert_eq!((other.state_hash(), chunks), (data.state_hash(), 3));
         let seen = [(replica, 10)].into_iter().collect();
         assert_eq!(rows_since(&tables, &seen, None).unwrap().rows.len(), 1, "nothing is new");
     }

@@ -15,7 +15,7 @@ pub fn effect(changed: &Changed) -> Effect {
         (Part::Expiry, _, Value::ExpiresAt(at_ms)) => Change::ExpireAt { key, at_ms: *at_ms },
         (Part::Expiry, ..) => Change::Persist { key },
         (_, Kind::String, Value::Bytes(value)) => {
-            Change::PutText { key, value: bytes(value), form: Form::Whole, expiry: Expiry::Never }
+            Change::PutString { key, value: bytes(value), form: Form::Whole, expiry: Expiry::Never }
         }
         (_, Kind::String, _) => Change::Delete { key },
         (Part::Element(name), Kind::Hash, Value::Bytes(value)) => {
@@ -39,7 +39,7 @@ pub fn registers(database: u16, held: Held<'_>) -> Vec<(RegisterId, Value)> {
     let key = || Key::new(database, held.key);
     let element = |kind, name: &[u8], value| (RegisterId::element(key(), kind, name), value);
     let mut registers: Vec<_> = match held.value {
-        value::Value::Text(text) => vec![element(Kind::String, b"", Value::Bytes(text.bytes()[..].into()))],
+        value::Value::String(text) => vec![element(Kind::String, b"", Value::Bytes(text.bytes()[..].into()))],
         value::Value::Hash(hash) => {
             let fields = hash.iter();
             fields.map(|(name, value)| element(Kind::Hash, name, Value::Bytes(value[..].into()))).collect()

@@ -53,7 +53,7 @@ impl Writer<'_> {
             "hdel" => self.remove(&key(1), Kind::Hash, names()),
             "lb.add" if arguments[2].eq_ignore_ascii_case(b"once") => {
                 // A repetition has no effects.
-                let record = effects.iter().find(|effect| matches!(effect.change, Change::PutText { .. }));
+                let record = effects.iter().find(|effect| matches!(effect.change, Change::PutString { .. }));
                 if let Some(record) = record {
                     self.add_scores(key(1), &arguments[4..]);
                     self.effect(record);
@@ -89,7 +89,7 @@ impl Writer<'_> {
     fn effect(&mut self, effect: &Effect) {
         let key = |name: &[u8]| Key::new(effect.database, name);
         match &effect.change {
-            Change::PutText { key: name, value, expiry, .. } => {
+            Change::PutString { key: name, value, expiry, .. } => {
                 let (key, value) = (key(name), bytes(value));
                 if *expiry == Expiry::Kept {
                     return self.put(&key, Kind::String, std::iter::once((&b""[..], value)));
@@ -218,8 +218,8 @@ impl Writer<'_> {
 
     /// `ZADD` and `LB.ADD`: options, then scores and members.
     fn add_scores(&mut self, key: Key, arguments: &[Bytes]) {
-        let options = arguments.iter().take_while(|word| parse_score(word).is_none());
-        let increments = options.clone().any(|word| word.eq_ignore_ascii_case(b"incr"));
+        let options = arguments.iter().take_while(|arg| parse_score(arg).is_none());
+        let increments = options.clone().any(|arg| arg.eq_ignore_ascii_case(b"incr"));
         let pairs = arguments[options.count()..].chunks_exact(2);
         let pairs = pairs.map(|pair| (&pair[1][..], score(&pair[0])));
         let (key, combine) = self.sorted_set(key);

@@ -5,7 +5,7 @@
 //! has time. The events of the compacted revision stay, but without the pairs that they replaced. This progress is not
 //! part of the replicated state.
 
-use crate::marks;
+use crate::coverage_points;
 use crate::request::{Outcome, Refusal};
 use crate::row::{self, Position};
 use crate::state::ReadError;
@@ -44,7 +44,7 @@ impl Store {
         let slice = self.slice(from, upto, rows_max)?;
         let is_done = slice.len() < rows_max;
         if !is_done {
-            marks::COMPACTED_IN_SLICES.reach();
+            coverage_points::COMPACTED_IN_SLICES.reach();
         }
         self.trimmed = slice.last().map(|last| Position { sub: last.position.sub + 1, ..last.position });
         self.meta.purged = match slice.last() {
@@ -73,7 +73,7 @@ impl Store {
             let (key, value) = item?;
             let (position, change) = (Position::of(&key)?, row::change(&value)?);
             if change.put.is_none() {
-                marks::COMPACTED_DELETION.reach();
+                coverage_points::COMPACTED_DELETION.reach();
             }
             let version_key =
                 change.previous.map(|_| row::version_key(&change.key, position.revision).into());

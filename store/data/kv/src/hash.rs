@@ -19,7 +19,7 @@ use crate::row::{self, Position};
 use crate::state::{At, Pairs, ReadError};
 use crate::timeline::TIMELINE_KEY;
 use crate::view::View;
-use crate::{meta, past};
+use crate::{meta, old_revisions};
 use quorate_table::{Direction, TableError, TableId};
 use quorate_types::Revision;
 use std::ops::Bound;
@@ -131,7 +131,7 @@ impl View {
         if compacted == self.revision() {
             state.pairs(&all, At::Now)
         } else {
-            past::scan(&state, &all, compacted)
+            old_revisions::scan(&state, &all, compacted)
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Past events, read from the history rows of a view.
 
 use crate::event::{Event, EventKind, History, HistoryError};
-use crate::past;
+use crate::old_revisions;
 use crate::request::KeyValue;
 use crate::row::{self, Change, Position};
 use crate::view::View;
@@ -77,7 +77,7 @@ impl View {
     /// The value that the put of `key` at `revision` wrote. It is in the next change of the key, or else it is still
     /// current.
     fn value_written_at(&self, revision: Revision, key: &Bytes) -> Result<Bytes, TableError> {
-        match past::pair_at(&*self.rows, key, revision)? {
+        match old_revisions::pair_at(&*self.rows, key, revision)? {
             Some(pair) if pair.mod_revision == revision => Ok(pair.value),
             _ => Err(row::corrupt("history without the value of", key)),
         }

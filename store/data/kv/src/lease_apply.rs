@@ -8,8 +8,8 @@
 //! A revocation can be refused for its size, but an expiry cannot. So a lease with more than [`EXPIRED_LEN_MAX_BYTES`]
 //! of keys expires in several entries. From the first one on, its time to live is 0, and it cannot be renewed.
 
+use crate::coverage_points;
 use crate::lease::{LeaseIndex, NS_PER_S, find, keys_from};
-use crate::marks;
 use crate::measure::Measure;
 use crate::meter::{Meter, REPEATED_LEN_MAX_BYTES, change_len_bytes};
 use crate::request::{Outcome, Refusal};
@@ -87,10 +87,10 @@ impl LeaseIndex {
             let mut has_expired = lease.renewal == *renewal;
             bug!(LeaseExpiryUnfenced, has_expired = true);
             if has_expired {
-                marks::LEASE_EXPIRED.reach();
+                coverage_points::LEASE_EXPIRED.reach();
                 len_bytes += self.end(store, *id, lease, EXPIRED_LEN_MAX_BYTES)?;
             } else {
-                marks::EXPIRY_CAME_TOO_LATE.reach();
+                coverage_points::EXPIRY_CAME_TOO_LATE.reach();
             }
         }
         Ok(Outcome::Done)

@@ -107,7 +107,7 @@ pub struct Quota {
 
 impl Quota {
     /// Whether the store is smaller than 95 % of the quota.
-    fn has_room(self, view: &View) -> bool {
+    fn has_capacity(self, view: &View) -> bool {
         self.len_bytes == 0 || view.live_len_bytes() < self.len_bytes - self.len_bytes / 20
     }
 
@@ -131,7 +131,7 @@ impl Quota {
     /// or if the store is still below 95 % of the quota, because then the alarm would end at once.
     #[must_use]
     pub fn alarm_after_refusal(self, view: &View, member: NodeId) -> Option<Command> {
-        let is_full = !self.has_room(view) && !view.has_alarm(AlarmKind::NoSpace);
+        let is_full = !self.has_capacity(view) && !view.has_alarm(AlarmKind::NoSpace);
         is_full.then(|| raise(member))
     }
 
@@ -139,7 +139,7 @@ impl Quota {
     /// progress have filled the store, or the end of an alarm.
     #[must_use]
     pub fn due_command(self, view: &View, member: NodeId) -> Option<Command> {
-        if view.indexes.alarms.has_system_no_space() && self.has_room(view) {
+        if view.indexes.alarms.has_system_no_space() && self.has_capacity(view) {
             return Some(Command::Alarm(AlarmCommand::Clear));
         }
         let is_full = self.len_bytes > 0 && view.live_len_bytes() >= self.len_bytes;

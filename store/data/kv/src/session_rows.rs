@@ -80,14 +80,14 @@ pub(crate) struct Session {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Key {
     Session(SessionId),
-    Answer,
+    Response,
 }
 
 pub(crate) fn session_key(id: SessionId) -> [u8; 8] {
     id.0.to_be_bytes()
 }
 
-pub(crate) fn answer_key(id: SessionId, sequence: u64) -> [u8; 16] {
+pub(crate) fn response_key(id: SessionId, sequence: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&id.0.to_be_bytes());
     key[8..].copy_from_slice(&sequence.to_be_bytes());
@@ -98,7 +98,7 @@ pub(crate) fn key(key: &[u8]) -> Result<Key, TableError> {
     let damaged = || corrupt("session key", key);
     match key.split_at_checked(8).ok_or_else(damaged)? {
         (id, []) => Ok(Key::Session(SessionId(u64::from_be_bytes(id.try_into().map_err(|_| damaged())?)))),
-        (_, rest) if rest.len() == 8 => Ok(Key::Answer),
+        (_, rest) if rest.len() == 8 => Ok(Key::Response),
         _ => Err(damaged()),
     }
 }

@@ -3,7 +3,7 @@
 use crate::bookmarks::Bookmarks;
 use crate::count;
 use crate::count_tree::CountTree;
-use crate::marks;
+use crate::coverage_points;
 use crate::request::{KeyRange, KeyValue, Refusal};
 use crate::row::{self, Stored};
 use quorate_table::{Direction, Read, TableError};
@@ -65,7 +65,7 @@ impl<'a> StoreState<'a> {
             0 => Ok(At::Now),
             _ if revision < 0 && !in_txn => Ok(At::Now),
             _ if revision < floor => {
-                marks::READ_COMPACTED.reach();
+                coverage_points::READ_COMPACTED.reach();
                 Err(Refusal::Compacted { at: self.compacted })
             }
             _ if revision < 0 || revision == self.revision.0 => Ok(At::Now),

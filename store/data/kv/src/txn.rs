@@ -4,7 +4,7 @@
 //! first write. The result is a single path of operations. All checks of this path follow, and only then its writes. So
 //! a transaction is rejected or executed as a whole.
 
-use crate::marks;
+use crate::coverage_points;
 use crate::measure::Measure;
 use crate::meter::Meter;
 use crate::request::{
@@ -37,7 +37,7 @@ fn decide<'a>(
 ) -> Result<Path<'a>, TableError> {
     let succeeded = compare::all_hold(state, &request.compare, meter)?;
     if !succeeded {
-        marks::TXN_ELSE.reach();
+        coverage_points::TXN_ELSE.reach();
     }
     let branch = if succeeded { &request.success } else { &request.failure };
     let mut steps = Vec::with_capacity(branch.len());
@@ -115,7 +115,7 @@ impl<'r> Path<'r> {
     }
 }
 
-pub(crate) fn answer_range(
+pub(crate) fn respond_to_range(
     state: &StoreState<'_>,
     request: &RangeRequest,
     meter: &Meter,
@@ -138,7 +138,7 @@ pub(crate) fn read(
     let mut responses = Vec::with_capacity(path.steps.len());
     for step in &path.steps {
         responses.push(match step {
-            Step::Range(request) => answer_range(state, request, meter)?,
+            Step::Range(request) => respond_to_range(state, request, meter)?,
             Step::Nested(nested) => OperationResponse::Txn(read(state, nested, meter)?),
             Step::Put(..) | Step::Delete(_) => panic!("a read-only transaction has no write"),
         });

@@ -11,7 +11,7 @@ use crate::row::Stored;
 use crate::session::KEPT_COST_MAX_BYTES;
 use crate::state::ReadError;
 use crate::store::{Store, Writing};
-use crate::txn::{Path, Step, answer_range, check_put, plan};
+use crate::txn::{Path, Step, check_put, plan, respond_to_range};
 use quorate_table::{Direction, TableError};
 
 /// A delete reads pairs until it has this many,
@@ -107,8 +107,9 @@ impl Store {
             responses.push(match step {
                 Step::Range(_) if !responds => continue,
                 // It was charged already. One operation alone never exceeds the budget of a read.
-                Step::Range(request) => self
-                    .read(writing.readable(), |state| answer_range(state, request, &Meter::new(Cost::ANY)))?,
+                Step::Range(request) => self.read(writing.readable(), |state| {
+                    respond_to_range(state, request, &Meter::new(Cost::ANY))
+                })?,
                 Step::Put(request, previous) => {
                     OperationResponse::Put { prev_kv: self.write_put(writing, request, previous)? }
                 }

@@ -6,7 +6,7 @@ use crate::alarm_rows::{Alarms, is_alarm_row};
 use crate::auth::Auth;
 use crate::count_tree::Page;
 use crate::members;
-use crate::past;
+use crate::old_revisions;
 use crate::request::KeyValue;
 use crate::row::{self, Position};
 use crate::view::View;
@@ -108,8 +108,8 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
             page += 1;
         }
         pages[page].keys += 1;
-        let lives = pair.mod_revision.0 - pair.create_revision.0;
-        let fits = pair.mod_revision <= view.revision() && pair.version >= 1 && lives >= pair.version - 1;
+        let lifetimes = pair.mod_revision.0 - pair.create_revision.0;
+        let fits = pair.mod_revision <= view.revision() && pair.version >= 1 && lifetimes >= pair.version - 1;
         ensure(fits, || Damage::Versions { key: pair.key.clone() })?;
         verify_written(view, &pair)?;
         if let Some(id) = pair.lease {
@@ -181,7 +181,7 @@ fn verify_history(view: &View) -> Result<(), VerifyError> {
         let sub = view.rows.get(row::VERSIONS, &version_key)?.map(|row| row::number(&row)).transpose()?;
         let indexed = change.previous.is_some().then_some(u64::from(position.sub));
         ensure(sub == indexed, damage)?;
-        let after = past::pair_at(&*view.rows, &change.key, position.revision)?;
+        let after = old_revisions::pair_at(&*view.rows, &change.key, position.revision)?;
         let fits = match (&change.put, &after) {
             (None, None) => true,
             (Some(put), Some(pair)) => {

@@ -25,7 +25,7 @@ pub use bulk::NotSorted;
 /// Members ordered by score, then by their bytes.
 ///
 /// Ranks start at 0, for the lowest score. A ranking holds at most 32 GiB of members, and less than 2^32 of them,
-/// because slots are 32-bit numbers; [`Ranking::has_room`] returns whether one more fits.
+/// because slots are 32-bit numbers; [`Ranking::has_capacity`] returns whether one more fits.
 #[derive(Clone, Default, Debug)]
 pub struct Ranking {
     slab: Slab,
@@ -62,15 +62,15 @@ impl Ranking {
 
     /// Whether a new member of this length can be inserted.
     #[must_use]
-    pub fn has_room(&self, member_len_bytes: usize) -> bool {
-        self.slab.has_room(member_len_bytes)
+    pub fn has_capacity(&self, member_len_bytes: usize) -> bool {
+        self.slab.has_capacity(member_len_bytes)
     }
 
     /// Whether new members of all these lengths can be inserted. This may return `false` although there is room, but
     /// only once half of it is used.
     #[must_use]
-    pub fn has_room_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
-        self.slab.has_room_for(member_lens_bytes)
+    pub fn has_capacity_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
+        self.slab.has_capacity_for(member_lens_bytes)
     }
 
     fn hash(&self, member: &[u8]) -> u64 {
@@ -86,7 +86,7 @@ impl Ranking {
     /// that a zero keeps its sign.
     ///
     /// # Panics
-    /// If the member is new and [`Ranking::has_room`] returns `false`.
+    /// If the member is new and [`Ranking::has_capacity`] returns `false`.
     pub fn insert(&mut self, member: &[u8], score: Score) -> Option<Score> {
         let hash = self.hash(member);
         let found = self.find(hash, member);

@@ -85,7 +85,7 @@ pub struct Slab {
 
 impl Slab {
     /// Whether there is a slot for one more member of this length.
-    pub fn has_room(&self, member_len_bytes: usize) -> bool {
+    pub fn has_capacity(&self, member_len_bytes: usize) -> bool {
         member_len_bytes <= MEMBER_LEN_BYTES_MAX
             && (!self.vacant.is_empty()
                 || self.chunks.len() < CHUNKS_MAX
@@ -96,7 +96,7 @@ impl Slab {
 
     /// Whether there are slots for members of all these lengths. This may return `false` although there is room, but
     /// only once half of the slab is used.
-    pub fn has_room_for(&self, lens_bytes: impl Iterator<Item = usize>) -> bool {
+    pub fn has_capacity_for(&self, lens_bytes: impl Iterator<Item = usize>) -> bool {
         let (mut shared_bytes, mut own) = (0, 0);
         for len in lens_bytes {
             match class_of(entry_len_bytes(len)) {
@@ -119,7 +119,7 @@ impl Slab {
     /// Stores a member.
     ///
     /// # Panics
-    /// If [`Slab::has_room`] returns `false`.
+    /// If [`Slab::has_capacity`] returns `false`.
     pub fn insert(&mut self, member: &[u8], score: Score) -> Slot {
         assert!(member.len() <= MEMBER_LEN_BYTES_MAX, "a member of {} bytes is too long", member.len());
         let len_bytes = entry_len_bytes(member.len());
@@ -493,25 +493,29 @@ mod tests {
     #[test]
     fn a_full_slab_says_so() {
         let mut slab = Slab::default();
-        assert!(slab.has_room(MEMBER_LEN_BYTES_MAX) && !slab.has_room(MEMBER_LEN_BYTES_MAX + 1));
+        assert!(slab.has_capacity(MEMBER_LEN_BYTES_MAX) && !slab.has_capacity(MEMBER_LEN_BYTES_MAX + 1));
         slab.insert(&[1; 14], score(1));
         let taken = ChunkState { class: OVERSIZE, live: 1, idle: NO_PLACE, open_at: 0 };
         slab.states.resize(CHUNKS_MAX, taken);
         slab.chunks.resize(CHUNKS_MAX, Vec::new());
-        assert!(slab.has_room(14) && !slab.has_room(100) && !slab.has_room(10_000));
-        assert!(!slab.has_room_for([14].into_iter()) && slab.has_room_for([].into_iter()));
+        assert!(slab.has_capacity(14) && !slab.has_capacity(100) && !slab.has_capacity(10_000));
+        assert!(!slab.has_capacity_for([14].into_iter()) && slab.has_capacity_for([].into_iter()));
         let last = slab.insert(&[2; 14], score(2));
         slab.remove(last);
-        assert!(slab.has_room(14));
+        assert!(slab.has_capacity(14));
     }
 
     #[test]
     fn room_for_many_is_room_for_each() {
         let slab = Slab::default();
-        let has_room = |len, count| slab.has_room_for(std::iter::repeat_n(len, count));
-        assert!(has_room(14, 1_000_000) && has_room(MEMBER_LEN_BYTES_MAX, 9) && has_room(9000, CHUNKS_MAX));
-        assert!(!has_room(MEMBER_LEN_BYTES_MAX + 1, 1) && !has_room(9000, CHUNKS_MAX + 1));
-        assert!(has_room(8000, CHUNKS_MAX * 6) && !has_room(8000, CHUNKS_MAX * 8 + 1));
+        let has_capacity = |len, count| slab.has_capacity_for(std::iter::repeat_n(len, count));
+        assert!(
+            has_capacity(14, 1_000_000)
+                && has_capacity(MEMBER_LEN_BYTES_MAX, 9)
+                && has_capacity(9000, CHUNKS_MAX)
+        );
+        assert!(!has_capacity(MEMBER_LEN_BYTES_MAX + 1, 1) && !has_capacity(9000, CHUNKS_MAX + 1));
+        assert!(has_capacity(8000, CHUNKS_MAX * 6) && !has_capacity(8000, CHUNKS_MAX * 8 + 1));
     }
 
     #[test]

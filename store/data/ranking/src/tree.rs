@@ -214,7 +214,7 @@ impl Tree {
     /// Inserts a member at a position of a leaf. If there is no room, makes some, and the caller must try again.
     fn put(&mut self, slab: &Slab, path: &Path, at: usize, new: (u64, Slot), fill: usize) -> bool {
         if self.leaves.get(path.leaf).len() >= fill {
-            self.make_room(slab, path, at, fill);
+            self.make_space(slab, path, at, fill);
             return false;
         }
         self.leaves.get_mut(path.leaf).insert(at, new.0, new.1);

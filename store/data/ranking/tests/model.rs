@@ -148,7 +148,7 @@ fn change(rng: &mut Rng, plan: &Plan, ranking: &mut Ranking, model: &mut Model) 
 }
 
 /// Questions about one member and one place.
-fn ask(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
+fn send_request(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     let (member, score) = (plan.member(rng), plan.score(rng));
     assert_eq!(ranking.rank(&member), model.rank(&member));
     assert!(same(ranking.score(&member), model.scores.get(&member).copied()));
@@ -237,7 +237,7 @@ fn run(seed: u64, operations: usize) -> Ranking {
     for at in 0..operations {
         change(&mut rng, &plan, &mut ranking, &mut model);
         if at.is_multiple_of(16) {
-            ask(&mut rng, &plan, &ranking, &model);
+            send_request(&mut rng, &plan, &ranking, &model);
         }
         if at % 100 == 99 {
             compare(&mut rng, &plan, &ranking, &model);

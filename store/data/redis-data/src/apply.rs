@@ -7,7 +7,7 @@ use crate::change::{add_members, change_value, fresh};
 use crate::database::Database;
 use crate::effect::{Applied, Change, Effect, Expiry};
 use crate::undo_log::UndoLog;
-use crate::value::{Set, SortedSet, Text, Value};
+use crate::value::{Set, SortedSet, StringValue, Value};
 use bytes::Bytes;
 
 /// Applies an effect to the databases that it concerns.
@@ -60,8 +60,8 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
             put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
         }),
         Change::Flush => Applied::count(database.flush(undo_log)),
-        Change::PutText { key, value, form, expiry } => {
-            let place = database.put(key, Value::Text(Text::new(value, *form)), undo_log);
+        Change::PutString { key, value, form, expiry } => {
+            let place = database.put(key, Value::String(StringValue::new(value, *form)), undo_log);
             let at_ms = match expiry {
                 Expiry::Kept => return Applied::CHANGED,
                 Expiry::Never => None,

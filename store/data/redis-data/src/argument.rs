@@ -52,19 +52,19 @@ pub(crate) fn printed(text: &[u8], len_max: usize) -> &[u8] {
 }
 
 /// Compares without regard to case.
-pub(crate) fn is(text: &Bytes, word: &str) -> bool {
-    text.eq_ignore_ascii_case(word.as_bytes())
+pub(crate) fn is(text: &Bytes, arg: &str) -> bool {
+    text.eq_ignore_ascii_case(arg.as_bytes())
 }
 
 /// The position behind the name of an option of `XREAD`, which is not another option's value.
 pub(crate) fn behind_option(arguments: &[Bytes], name: &str) -> Option<usize> {
     let mut at = 1;
-    while let Some(word) = arguments.get(at) {
+    while let Some(arg) = arguments.get(at) {
         at += match () {
-            () if is(word, name) => return Some(at + 1),
-            () if is(word, "block") || is(word, "count") => 2,
-            () if is(word, "group") => 3,
-            () if is(word, "noack") => 1,
+            () if is(arg, name) => return Some(at + 1),
+            () if is(arg, "block") || is(arg, "count") => 2,
+            () if is(arg, "group") => 3,
+            () if is(arg, "noack") => 1,
             () => return None,
         };
     }

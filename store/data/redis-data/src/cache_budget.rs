@@ -7,7 +7,7 @@
 //! and shrinks only if the process continues to grow. Other keyspaces take what they need of this budget. The caches
 //! get the rest: all of them are limited to the same share of their declared size.
 
-/// If the process grows by some part beyond its limit, the budget shrinks by this many times that part.
+/// If the process grows by some shard beyond its limit, the budget shrinks by this many times that shard.
 const SHRINK_FACTOR: u64 = 3;
 /// The caches may always use the limit of the process, divided by this.
 const FLOOR_SHARE: u64 = 16;
@@ -56,9 +56,9 @@ impl CacheShare {
     }
 }
 
-/// The Redis data of one part of a keyspace on this node.
+/// The Redis data of one shard of a keyspace on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PartUsage {
+pub struct ShardUsage {
     pub len_bytes: u64,
     /// `None` if its policy never evicts.
     pub cache: Option<CacheUsage>,
@@ -80,26 +80,27 @@ pub struct CacheBudget {
 
 impl CacheBudget {
     /// The share after a new measurement.
-    pub fn step(&mut self, process: ProcessMemory, parts: &[PartUsage]) -> CacheShare {
+    pub fn step(&mut self, process: ProcessMemory, shards: &[ShardUsage]) -> CacheShare {
         let ProcessMemory { max, used } = process;
         if used <= max {
             self.densest = None;
             return CacheShare::FULL;
         }
-        let data = parts.iter().map(|part| part.len_bytes).sum();
+        let data = shards.iter().map(|shard| shard.len_bytes).sum();
         let known = self.densest.filter(|(then, then_used)| scale(data, *then_used, used) <= *then);
         let (then, then_used) = *self.densest.insert(known.unwrap_or((data, used)));
         let growth = used.saturating_sub(then_used);
         let at_limit = scale(then, max, then_used);
         let budget = scale(at_limit, then_used.saturating_sub(SHRINK_FACTOR * growth), then_used);
-        let others: u64 = parts.iter().filter(|part| part.cache.is_none()).map(|part| part.len_bytes).sum();
-        divide(budget.saturating_sub(others).max(max / FLOOR_SHARE), parts)
+        let others: u64 =
+            shards.iter().filter(|shard| shard.cache.is_none()).map(|shard| shard.len_bytes).sum();
+        divide(budget.saturating_sub(others).max(max / FLOOR_SHARE), shards)
     }
 }
 
 /// The largest share with which the caches stay within `budget`. A cache that needs less leaves the rest to others.
-fn divide(budget: u64, parts: &[PartUsage]) -> CacheShare {
-    let caches = || parts.iter().filter_map(|part| Some((part.len_bytes, part.cache?)));
+fn divide(budget: u64, shards: &[ShardUsage]) -> CacheShare {
+    let caches = || shards.iter().filter_map(|shard| Some((shard.len_bytes, shard.cache?)));
     let free = budget.saturating_sub(caches().map(|(len_bytes, _)| len_bytes).sum());
     // Each one may grow by this much until the next measurement.
     let growth = free / caches().count().max(1) as u64 + 1;
@@ -123,23 +124,23 @@ fn scale(bytes: u64, times: u64, by: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{CacheBudget, CacheUsage, PartUsage, ProcessMemory};
+    use super::{CacheBudget, CacheUsage, ProcessMemory, ShardUsage};
 
     const DECLARED: u64 = 2_000;
 
-    fn cache(len_bytes: u64) -> PartUsage {
-        PartUsage { len_bytes, cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: true }) }
+    fn cache(len_bytes: u64) -> ShardUsage {
+        ShardUsage { len_bytes, cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: true }) }
     }
 
-    fn other(len_bytes: u64) -> PartUsage {
-        PartUsage { len_bytes, cache: None }
+    fn other(len_bytes: u64) -> ShardUsage {
+        ShardUsage { len_bytes, cache: None }
     }
 
     /// Each step has the size of a process with a limit of 1,000, its data, and the expected limit of each cache.
-    fn check(steps: &[(u64, &[PartUsage], u64)]) {
+    fn check(steps: &[(u64, &[ShardUsage], u64)]) {
         let mut budget = CacheBudget::default();
-        for (step, (used, parts, expect)) in steps.iter().enumerate() {
-            let share = budget.step(ProcessMemory { max: 1_000, used: *used }, parts);
+        for (step, (used, shards, expect)) in steps.iter().enumerate() {
+            let share = budget.step(ProcessMemory { max: 1_000, used: *used }, shards);
             assert_eq!(share.of(DECLARED), *expect, "step {step}");
         }
     }
@@ -178,7 +179,7 @@ mod tests {
     #[test]
     fn the_fullest_cache_shrinks_first() {
         let stuck =
-            PartUsage { len_bytes: 400, cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: false }) };
+            ShardUsage { len_bytes: 400, cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: false }) };
         check(&[
             (1_010, &[cache(596), cache(10)], 589),
             (1_010, &[cache(303), cache(303)], 300),

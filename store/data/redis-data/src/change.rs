@@ -6,13 +6,13 @@ mod sorted_set;
 
 use crate::effect::{Applied, Change};
 use crate::undo_log::ValueUndoLog;
-use crate::value::{Before, End, Form, Hash, List, Set, SortedSet, Stream, Text, Value};
+use crate::value::{Before, End, Form, Hash, List, Set, SortedSet, Stream, StringValue, Value};
 use bytes::Bytes;
 
 /// The initial value if the key does not exist.
 pub(crate) fn fresh(change: &Change) -> Option<Value> {
     match change {
-        Change::Overwrite { .. } => Some(Value::Text(Text::new(&Bytes::new(), Form::Edited))),
+        Change::Overwrite { .. } => Some(Value::String(StringValue::new(&Bytes::new(), Form::Edited))),
         Change::PutFields { .. } => Some(Value::Hash(Hash::new(true))),
         Change::AddMembers { .. } => Some(Value::Set(Set::new())),
         Change::Push { .. } => Some(Value::List(List::default())),
@@ -25,8 +25,8 @@ pub(crate) fn fresh(change: &Change) -> Option<Value> {
 /// Changes a part of a value.
 pub(crate) fn change_value(value: &mut Value, change: &Change, undo_log: &mut ValueUndoLog<'_>) -> Applied {
     match (value, change) {
-        (Value::Text(text), Change::Overwrite { offset, bytes, .. }) => {
-            undo_log.step(|| Before::Text(text.before(*offset, bytes.len())));
+        (Value::String(text), Change::Overwrite { offset, bytes, .. }) => {
+            undo_log.step(|| Before::String(text.before(*offset, bytes.len())));
             text.overwrite(*offset, bytes);
             Applied::CHANGED
         }

@@ -24,7 +24,7 @@ layout! {
         6 = Copy { key, to_database, to },
         7 = Move { key, to_database },
         8 = Flush,
-        10 = PutText { key, value, form, expiry },
+        10 = PutString { key, value, form, expiry },
         11 = Overwrite { key, offset, bytes },
         20 = PutFields { key, pairs },
         21 = RemoveFields { key, fields },

@@ -20,17 +20,17 @@ pub struct Command {
     pub(crate) arguments: Vec<Bytes>,
     pub(crate) database: u16,
     /// Why its script may not add data, if so.
-    pub(crate) shortage: Option<Shortage>,
+    pub(crate) resource_limit: Option<ResourceLimit>,
 }
 
 /// What a node has too little of for more data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shortage {
+pub enum ResourceLimit {
     Memory = 1,
     Disk = 2,
 }
 
-impl Shortage {
+impl ResourceLimit {
     /// The error of a command that may add data.
     #[must_use]
     pub fn refusal(self) -> Reply {
@@ -45,8 +45,10 @@ impl Shortage {
 
     pub(crate) const fn reason(self) -> &'static str {
         match self {
-            Shortage::Memory => "OOM command not allowed when used memory > 'maxmemory'.",
-            Shortage::Disk => "MISCONF the disk of this node is almost full, and the command may add data.",
+            ResourceLimit::Memory => "OOM command not allowed when used memory > 'maxmemory'.",
+            ResourceLimit::Disk => {
+                "MISCONF the disk of this node is almost full, and the command may add data."
+            }
         }
     }
 }
@@ -77,13 +79,13 @@ impl Command {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
         }
-        Ok(Command { spec, arguments, database, shortage: None })
+        Ok(Command { spec, arguments, database, resource_limit: None })
     }
 
     /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
     /// nevertheless: it may delete data or release a lock.
-    pub fn note_shortage(&mut self, shortage: Shortage) {
-        self.shortage = (self.spec.group == Group::Script).then_some(shortage);
+    pub fn note_resource_limit(&mut self, resource_limit: ResourceLimit) {
+        self.resource_limit = (self.spec.group == Group::Script).then_some(resource_limit);
     }
 
     /// The command's entry in the table.
@@ -111,7 +113,7 @@ impl Command {
 
     /// Whether it moves or copies a key to another database, which may be in another keyspace.
     pub(crate) fn leaves_database(&self) -> bool {
-        let has_option = || self.arguments.iter().skip(3).any(|word| is(word, "db"));
+        let has_option = || self.arguments.iter().skip(3).any(|arg| is(arg, "db"));
         self.spec.name == "move" || (self.spec.name == "copy" && has_option())
     }
 

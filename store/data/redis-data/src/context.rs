@@ -9,7 +9,7 @@ use crate::effect::{Applied, Change, Effect};
 use crate::entry::{Entry, UnixMs};
 use crate::failure::Failure;
 use crate::request_budget::RequestBudget;
-use crate::value::{Hash, List, Set, SortedSet, Stream, Text, Value};
+use crate::value::{Hash, List, Set, SortedSet, Stream, StringValue, Value};
 use bytes::Bytes;
 use quorate_types::Rng;
 
@@ -76,8 +76,8 @@ impl<'a> View<'a> {
     }
 
     /// The string under `key`.
-    pub(crate) fn text(&self, key: &[u8]) -> Result<Option<&'a Text>, Failure> {
-        self.of_kind(key, |value| if let Value::Text(text) = value { Some(text) } else { None })
+    pub(crate) fn text(&self, key: &[u8]) -> Result<Option<&'a StringValue>, Failure> {
+        self.of_kind(key, |value| if let Value::String(text) = value { Some(text) } else { None })
     }
 
     /// The hash under `key`.

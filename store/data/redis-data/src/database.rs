@@ -9,7 +9,7 @@
 use crate::effect::Applied;
 use crate::entry::{Entry, UnixMs, Version};
 use crate::keys::Keys;
-use crate::named::Absent;
+use crate::name_table::Absent;
 use crate::undo_log::{Before, Step, UndoLog, ValueUndoLog};
 use crate::usage::Usage;
 use crate::value::Value;
@@ -61,7 +61,7 @@ impl Database {
         self.keys.all().iter()
     }
 
-    /// As [`crate::named::Named::walk`].
+    /// As [`crate::name_table::NameTable::walk`].
     pub(crate) fn walk<'a>(
         &'a self,
         cursor: u64,

@@ -11,16 +11,16 @@ use crate::eviction_policy::Eviction;
 use crate::interpreter::Interpreter;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
-use crate::pubsub::{Audience, Message};
+use crate::pubsub::{Message, SubscriberInterest};
 use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
-use crate::room::{MemoryMeter, Room};
-use crate::rows::{self, Piece, Stored};
+use crate::rows::{self, KeyFilter, Stored};
 use crate::scope::KeyScope;
 use crate::state::ReplicatedState;
 use crate::taken_expiries::TakenExpiries;
-use crate::undo::Mark;
+use crate::undo::Savepoint;
 use crate::usage::Measure;
 use crate::wall_clock::WallClock;
+use crate::write_limits::{MemoryMeter, WriteLimits};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};
@@ -41,7 +41,7 @@ pub struct Dataset {
     /// The only field that is replicated and stored.
     state: ReplicatedState,
     /// What commands may still add to the memory and to the current log entry.
-    room: Room,
+    write_limits: WriteLimits,
     /// What the current request may still use.
     budget: RequestBudget,
     /// Messages that wait until the effects of their commands are committed.
@@ -68,8 +68,8 @@ impl Dataset {
     }
 
     fn of(state: ReplicatedState) -> Dataset {
-        let (room, budget, published, interpreter, scope, clock, taken_expiries) = Default::default();
-        Dataset { state, room, budget, published, interpreter, scope, clock, taken_expiries }
+        let (write_limits, budget, published, interpreter, scope, clock, taken_expiries) = Default::default();
+        Dataset { state, write_limits, budget, published, interpreter, scope, clock, taken_expiries }
     }
 
     /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as
@@ -84,23 +84,23 @@ impl Dataset {
     /// # Panics
     /// If it is to have no database.
     pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Piece::WHOLE)?, databases)))
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter::WHOLE)?, databases)))
     }
 
     /// How many pieces the state should be loaded in, so that each needs little memory.
     ///
     /// # Errors
     /// As [`Dataset::load`].
-    pub fn pieces(tables: &dyn Read) -> Result<u64, TableError> {
-        rows::pieces(tables)
+    pub fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
+        rows::chunks(tables)
     }
 
     /// As [`Dataset::load`], but only loads the piece with this number. Each key is in one of them.
     ///
     /// # Errors
     /// As [`Dataset::load`].
-    pub fn load_piece(tables: &dyn Read, number: u64, pieces: u64) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, Piece { number, pieces })?, 1)))
+    pub fn load_chunk(tables: &dyn Read, number: u64, chunks: u64) -> Result<Dataset, TableError> {
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter { number, chunks })?, 1)))
     }
 
     /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current
@@ -145,13 +145,13 @@ impl Dataset {
     /// # Panics
     /// If recording is off.
     #[must_use]
-    pub fn mark(&self) -> Mark {
-        let entry_len_bytes = self.room.entry_len_bytes();
-        Mark { state: self.state.position(), messages: self.published.count(), entry_len_bytes }
+    pub fn savepoint(&self) -> Savepoint {
+        let entry_len_bytes = self.write_limits.entry_len_bytes();
+        Savepoint { state: self.state.position(), messages: self.published.count(), entry_len_bytes }
     }
 
     /// Forgets everything before `upto`, because it is committed.
-    pub fn forget(&mut self, upto: Mark) {
+    pub fn forget(&mut self, upto: Savepoint) {
         self.state.forget(upto.state);
     }
 
@@ -159,15 +159,15 @@ impl Dataset {
     ///
     /// # Panics
     /// If some of them are [forgotten](Dataset::forget).
-    pub fn retract(&mut self, to: Mark) {
+    pub fn retract(&mut self, to: Savepoint) {
         self.state.retract(to.state);
         self.published.undo(to.messages);
-        self.room.undo(to.entry_len_bytes);
+        self.write_limits.undo(to.entry_len_bytes);
     }
 
     /// Does `work`, and undoes all its changes.
     pub(crate) fn tentatively<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
-        let before = self.mark();
+        let before = self.savepoint();
         let done = work(self);
         self.retract(before);
         done
@@ -182,7 +182,7 @@ impl Dataset {
         if !was_recorded {
             self.record();
         }
-        let before = self.mark();
+        let before = self.savepoint();
         let result = work(self);
         if result.is_err() {
             self.retract(before);
@@ -195,15 +195,15 @@ impl Dataset {
 
     /// As [`Dataset::tentatively`], but the limit of a cache does not apply.
     pub(crate) fn tentatively_without_eviction<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
-        let eviction = self.room.replace_eviction(None);
+        let eviction = self.write_limits.replace_eviction(None);
         let done = self.tentatively(work);
-        self.room.replace_eviction(eviction);
+        self.write_limits.replace_eviction(eviction);
         done
     }
 
     /// Limits the size of the data. Without this, there is no limit.
     pub fn set_eviction(&mut self, eviction: Option<Eviction>) {
-        self.room.replace_eviction(eviction);
+        self.write_limits.replace_eviction(eviction);
         let counts = eviction.is_some_and(|eviction| eviction.policy.counts_uses());
         self.state.set_measure(if counts { Measure::Frequency } else { Measure::Time });
     }
@@ -211,7 +211,7 @@ impl Dataset {
     /// See [`Dataset::set_eviction`].
     #[must_use]
     pub fn eviction(&self) -> Option<Eviction> {
-        self.room.eviction()
+        self.write_limits.eviction()
     }
 
     /// Whether the policy allows to evict any of the current keys.
@@ -275,29 +275,30 @@ impl Dataset {
 
     /// Ends the request that began with [`RequestBudget::begin`].
     pub(crate) fn end_request(&self) {
-        self.budget.end(|| if self.slots().is_some() { self.room.grown_bytes(&self.state) } else { 0 });
+        self.budget
+            .end(|| if self.slots().is_some() { self.write_limits.grown_bytes(&self.state) } else { 0 });
     }
 
     /// The effects from now on become one entry of the log. Commands that exceed its size fail.
     pub fn begin_entry(&mut self) {
-        self.room.begin_entry(self.state.memory_bytes());
+        self.write_limits.begin_entry(self.state.memory_bytes());
     }
 
     /// Whether the effects since [`Dataset::begin_entry`] are too large for one entry.
     #[must_use]
     pub fn is_entry_full(&self) -> bool {
-        self.room.entry_len_bytes() == 0
+        self.write_limits.entry_len_bytes() == 0
     }
 
     /// What the current log entry can still carry.
     pub(crate) fn entry_len_bytes(&self) -> usize {
-        self.room.entry_len_bytes()
+        self.write_limits.entry_len_bytes()
     }
 
     /// An effect was added to the current log entry.
     pub(crate) fn note_logged(&mut self, effect: &Effect) {
         let (len_bytes, count) = effect.change.size();
-        self.room.note(len_bytes);
+        self.write_limits.note(len_bytes);
         self.budget.note(EFFECT_LEN_BYTES + len_bytes + 2 * ELEMENT_LEN_BYTES * count);
     }
 
@@ -305,7 +306,7 @@ impl Dataset {
     #[must_use]
     pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
         let (meter, is_shard) = (self.budget.meter().map(|meter| &**meter), self.slots().is_some());
-        self.room.reserve(&self.state, meter, more, copied, self.budget.reserved_bytes(), is_shard)
+        self.write_limits.reserve(&self.state, meter, more, copied, self.budget.reserved_bytes(), is_shard)
     }
 
     /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is used to interpret
@@ -353,7 +354,7 @@ impl Dataset {
 
     /// The loaded libraries. They are those in the database.
     pub(crate) fn libraries(&mut self) -> &mut Libraries {
-        self.interpreter.libraries(self.state.library(), self.state.promises().len())
+        self.interpreter.libraries(self.state.library(), self.state.prepared_transactions().len())
     }
 
     /// Notes that a script has met a locked key.
@@ -375,14 +376,14 @@ impl Dataset {
     }
 
     /// Sets who gets what commands publish. Without it, nothing is published.
-    pub fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
-        self.published.set_audience(audience);
+    pub fn set_interest(&mut self, interest: Option<Arc<dyn SubscriberInterest>>) {
+        self.published.set_interest(interest);
     }
 
-    /// See [`Dataset::set_audience`].
+    /// See [`Dataset::set_interest`].
     #[must_use]
-    pub fn audience(&self) -> Option<&Arc<dyn Audience>> {
-        self.published.audience()
+    pub fn interest(&self) -> Option<&Arc<dyn SubscriberInterest>> {
+        self.published.interest()
     }
 
     /// Takes the messages since the last call. They may be sent once all effects since then are committed.

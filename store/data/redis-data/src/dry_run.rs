@@ -1,17 +1,17 @@
-//! Evaluates commands with the values of several parts of a keyspace, without changing anything.
+//! Evaluates commands with the values of several shards of a keyspace, without changing anything.
 //!
-//! **Problem:** a part has only its own keys, but `RENAME` or a script can need those of other parts, too. **Idea:**
-//! the caller has read all values. For a moment, they replace what this part has. The result says what the commands
+//! **Problem:** a shard has only its own keys, but `RENAME` or a script can need those of other shards, too. **Idea:**
+//! the caller has read all values. For a moment, they replace what this shard has. The result says what the commands
 //! would change.
 //!
-//! **Invariant:** each part has a clock of its own. So expiries travel as the remaining time, and an expiry that the
+//! **Invariant:** each shard has a clock of its own. So expiries travel as the remaining time, and an expiry that the
 //! commands leave alone does not travel.
 
 use crate::command::Command;
 use crate::dataset::Dataset;
 use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Outcome, Transaction};
-use crate::part::MissingKeys;
+use crate::missing_keys::MissingKeys;
 use crate::request::Response;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 /// The options of `RESTORE` that replace the value, and keep the expiry of the key.
 const KEEP_EXPIRY: [&str; 2] = ["REPLACE", "KEEPTTL"];
 
-fn command(database: u16, words: Vec<Bytes>) -> Command {
-    Command::parse(words, database).expect("the command exists")
+fn command(database: u16, args: Vec<Bytes>) -> Command {
+    Command::parse(args, database).expect("the command exists")
 }
 
 impl Command {
@@ -41,8 +41,8 @@ impl Command {
 fn restore(database: u16, key: Bytes, dumped: Bytes, left_ms: i64) -> Command {
     // 0 would mean forever.
     let left_ms = if left_ms < 0 { 0 } else { left_ms.max(1) };
-    let words = [Bytes::from_static(b"RESTORE"), key, left_ms.to_string().into(), dumped];
-    command(database, words.into_iter().chain([Bytes::from_static(b"REPLACE")]).collect())
+    let args = [Bytes::from_static(b"RESTORE"), key, left_ms.to_string().into(), dumped];
+    command(database, args.into_iter().chain([Bytes::from_static(b"REPLACE")]).collect())
 }
 
 impl Dataset {
@@ -75,7 +75,7 @@ impl Dataset {
         let of = |commands: &[Command]| Transaction { watched: Vec::new(), commands: commands.to_vec() };
         let named = |command: &Command| (command.database, command.arguments[1].clone());
         let keys: BTreeSet<(u16, Bytes)> = state.iter().map(named).collect();
-        // The values belong to other parts, which check their own limits when they get the changes.
+        // The values belong to other shards, which check their own limits when they get the changes.
         self.tentatively_without_eviction(|dataset| {
             let put = dataset.evaluate_transaction(now, seed, &of(state));
             let replies_to_put = replies(put.outcome).unwrap_or_else(|refusal| vec![refusal]);
@@ -137,7 +137,7 @@ impl Dataset {
         let mut change = Command::put_state(key.0, key.1.clone(), &replies);
         if before.is_some() && before == self.expiry(key) && change.arguments.len() > 4 {
             change.arguments.truncate(4);
-            change.arguments.extend(KEEP_EXPIRY.map(|word| Bytes::from_static(word.as_bytes())));
+            change.arguments.extend(KEEP_EXPIRY.map(|arg| Bytes::from_static(arg.as_bytes())));
         }
         Ok(change)
     }

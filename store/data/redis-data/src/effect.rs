@@ -56,7 +56,7 @@ pub enum Change {
     /// Deletes all keys of the database.
     Flush,
     /// Sets the key to this string.
-    PutText {
+    PutString {
         key: Bytes,
         value: Bytes,
         /// How the string was created.
@@ -130,7 +130,7 @@ impl Change {
             | Change::Rename { key, .. }
             | Change::Copy { key, .. }
             | Change::Move { key, .. }
-            | Change::PutText { key, .. }
+            | Change::PutString { key, .. }
             | Change::Overwrite { key, .. }
             | Change::PutFields { key, .. }
             | Change::RemoveFields { key, .. }
@@ -168,7 +168,7 @@ impl Change {
     pub(crate) fn size(&self) -> (usize, usize) {
         let sum = |all: &[Bytes]| (all.iter().map(Bytes::len).sum(), all.len());
         let (content_len_bytes, count) = match self {
-            Change::PutText { value, .. }
+            Change::PutString { value, .. }
             | Change::SetAt { value, .. }
             | Change::Insert { value, .. }
             | Change::Overwrite { bytes: value, .. }
@@ -231,7 +231,7 @@ impl Effect {
             | Change::Expire { key }
             | Change::Move { key, .. }
             | Change::Rename { key, .. }
-            | Change::PutText { key, .. }
+            | Change::PutString { key, .. }
             | Change::PutSet { key, .. }
             | Change::PutSortedSet { key, .. } => Some((self.database, Some(key))),
             Change::Flush => Some((self.database, None)),

@@ -3,8 +3,7 @@
 //! The evaluation changes the state immediately, before the effects are in any log, so that commands do not wait for
 //! each other. ADR 0012 describes who may see this state, and what happens if the leadership is lost.
 
-use crate::ahead::{self, TOGETHER};
-use crate::command::{Command, Shortage};
+use crate::command::{Command, ResourceLimit};
 use crate::commands::leaderboard;
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
@@ -13,9 +12,10 @@ use crate::entry::{UnixMs, Version};
 use crate::failure::Failure;
 use crate::functions;
 use crate::notify::notify;
-use crate::put_back::put_back;
+use crate::prefetch::{self, TOGETHER};
+use crate::requeue::put_back;
 use crate::script;
-use crate::spec::{Answer, Group, Run, Script, Spec, Tried};
+use crate::spec::{CommandResult, Group, Run, Script, Spec, Tried};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::Rng;
@@ -66,9 +66,9 @@ impl Dataset {
         let (database, arguments) = (command.database, &command.arguments[..]);
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
         self.budget().begin();
-        let answer = self.charge_arguments(command).and_then(|()| answer(&view, command.spec, read));
+        let response = self.charge_arguments(command).and_then(|()| respond(&view, command.spec, read));
         self.end_request();
-        answer.unwrap_or_else(Reply::from)
+        response.unwrap_or_else(Reply::from)
     }
 
     /// Evaluates a command and applies its effects. All random choices depend on `seed`.
@@ -174,7 +174,7 @@ impl Dataset {
     /// # Panics
     /// If a command's database does not exist.
     pub fn read_ahead<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
-        ahead::for_commands(self.state().all(), commands);
+        prefetch::for_commands(self.state().all(), commands);
     }
 
     /// Applies consecutive effects from the log, which were evaluated at `at`.
@@ -184,7 +184,7 @@ impl Dataset {
     pub fn apply_all(&mut self, at: UnixMs, effects: &[Effect]) {
         self.state().uses().begin(at.0, at.0 as u64);
         for effects in effects.chunks(TOGETHER) {
-            ahead::for_effects(self.state().all(), effects);
+            prefetch::for_effects(self.state().all(), effects);
             for effect in effects {
                 self.apply(effect);
             }
@@ -225,7 +225,7 @@ impl Dataset {
             // A leaderboard goes with its scores.
             let mut keys = leaderboard::scores_of(&edit.view(), &key);
             keys.push(key);
-            if keys.iter().any(|key| edit.dataset.state().promises().lock(key).is_some()) {
+            if keys.iter().any(|key| edit.dataset.state().prepared_transactions().lock(key).is_some()) {
                 break;
             }
             keys.into_iter().for_each(|key| _ = edit.make(Change::Delete { key }));
@@ -251,25 +251,28 @@ impl Dataset {
         if is_due && !command.spec.is_read() {
             command.keys().for_each(|key| edit.expire(database, key));
         }
-        let full = |edit: &Edit<'_>| edit.dataset.is_full().then_some(Shortage::Memory);
-        let shortage = command.shortage.or_else(|| full(&edit));
+        let full = |edit: &Edit<'_>| edit.dataset.is_full().then_some(ResourceLimit::Memory);
+        let resource_limit = command.resource_limit.or_else(|| full(&edit));
         let tried = edit.check_arguments(command.spec).and_then(|()| match command.spec.run {
             Run::Read(read) => {
                 let view = View { counts: true, ..edit.view() };
-                answer(&view, command.spec, read).map(Tried::Done)
+                respond(&view, command.spec, read).map(Tried::Done)
             }
             Run::Write(write) => {
-                let answer = write(&mut edit);
-                let meets_board = may_be_leaderboard(command.spec, &answer);
-                let answer =
-                    if meets_board { leaderboard::evaluate(&mut edit, command.spec, write) } else { answer };
-                answer.map(Tried::Done)
+                let response = write(&mut edit);
+                let meets_board = may_be_leaderboard(command.spec, &response);
+                let response = if meets_board {
+                    leaderboard::evaluate(&mut edit, command.spec, write)
+                } else {
+                    response
+                };
+                response.map(Tried::Done)
             }
             Run::Script(Script::Function { only_reads }) => {
-                functions::call(&mut edit, only_reads, shortage).map(Tried::Done)
+                functions::call(&mut edit, only_reads, resource_limit).map(Tried::Done)
             }
-            Run::Script(Script::Libraries) => functions::manage(&mut edit, shortage).map(Tried::Done),
-            Run::Script(kind) => script::evaluate(&mut edit, kind, shortage).map(Tried::Done),
+            Run::Script(Script::Libraries) => functions::manage(&mut edit, resource_limit).map(Tried::Done),
+            Run::Script(kind) => script::evaluate(&mut edit, kind, resource_limit).map(Tried::Done),
             Run::Wait(attempt) => {
                 edit.dataset.remember_expiries(database, command.keys());
                 attempt(&mut edit)
@@ -283,12 +286,12 @@ impl Dataset {
     }
 }
 
-fn answer(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> Answer) -> Answer {
-    let answer = read(view);
-    if may_be_leaderboard(spec, &answer) { leaderboard::read(view, spec, read) } else { answer }
+fn respond(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> CommandResult) -> CommandResult {
+    let response = read(view);
+    if may_be_leaderboard(spec, &response) { leaderboard::read(view, spec, read) } else { response }
 }
 
 /// Whether a sorted set command found another type. So commands that find a sorted set do not pay for leaderboards.
-fn may_be_leaderboard(spec: &Spec, answer: &Answer) -> bool {
-    spec.group == Group::SortedSet && answer.as_ref().is_err_and(|failure| *failure == Failure::WRONG_TYPE)
+fn may_be_leaderboard(spec: &Spec, response: &CommandResult) -> bool {
+    spec.group == Group::SortedSet && response.as_ref().is_err_and(|failure| *failure == Failure::WRONG_TYPE)
 }

@@ -48,7 +48,7 @@ impl Eviction {
             let tries = if policy.takes_any() { SAMPLES } else { TRIES };
             let counts = |entry: &Entry| policy.takes_any() || entry.expires_at_ms.is_some();
             let all = (0..tries).filter_map(|_| random_key(state, rng));
-            let all = all.filter(|(_, key, _)| state.promises().lock(key).is_none());
+            let all = all.filter(|(_, key, _)| state.prepared_transactions().lock(key).is_none());
             all.filter(|(.., entry)| counts(entry)).take(SAMPLES).collect()
         };
         let worth = |(.., entry): &(u16, &Bytes, &Entry)| match policy {

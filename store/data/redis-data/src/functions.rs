@@ -4,17 +4,17 @@
 //! and undone like all data, and survive `FLUSHALL`. The leader loads them into its interpreter when they have changed.
 
 use crate::argument::{integer, is, printed};
-use crate::command::Shortage;
+use crate::command::ResourceLimit;
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::locks;
 use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
-use crate::room::ENTRY_LEN_MAX_BYTES;
 use crate::script::{self, Rules};
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Form;
+use crate::write_limits::ENTRY_LEN_MAX_BYTES;
 use bytes::Bytes;
 use quorate_resp::{Reply, glob_matches};
 
@@ -24,12 +24,16 @@ const REPEATED_LEN_MAX_BYTES: usize = 128;
 const DESCRIPTION_ELEMENTS: usize = 8;
 
 /// `FCALL`, or `FCALL_RO` if it may only read.
-pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<Shortage>) -> Answer {
+pub(crate) fn call(
+    edit: &mut Edit<'_>,
+    must_only_read: bool,
+    resource_limit: Option<ResourceLimit>,
+) -> CommandResult {
     let name = edit.argument(1);
     let info = edit.dataset.libraries().find(name).ok_or(Failure::fixed("ERR Function not found"))?;
     let rules = Rules {
         only_reads: must_only_read || info.only_reads(),
-        shortage: shortage.filter(|_| !info.allows_growth()),
+        resource_limit: resource_limit.filter(|_| !info.allows_growth()),
     };
     let (only_reads, rest) = (info.only_reads(), &edit.arguments[3..]);
     let keys = integer(edit.argument(2)).map_err(|_| Failure::fixed("ERR Bad number of keys provided"))?;
@@ -37,8 +41,8 @@ pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<S
     if must_only_read && !only_reads {
         return Err(Failure::fixed("ERR Can not execute a script with write flag using *_ro command."));
     }
-    if let Some(shortage) = rules.shortage.filter(|_| !only_reads) {
-        return Ok(shortage.refusal());
+    if let Some(resource_limit) = rules.resource_limit.filter(|_| !only_reads) {
+        return Ok(resource_limit.refusal());
     }
     script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
@@ -47,8 +51,8 @@ pub(crate) fn call(edit: &mut Edit<'_>, must_only_read: bool, shortage: Option<S
 }
 
 /// `FUNCTION`: loads, lists and removes libraries.
-pub(crate) fn manage(edit: &mut Edit<'_>, shortage: Option<Shortage>) -> Answer {
-    let (word, rest) = (edit.argument(1), &edit.arguments[2..]);
+pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> CommandResult {
+    let (arg, rest) = (edit.argument(1), &edit.arguments[2..]);
     let known = [
         ("delete", 1..=1),
         ("dump", 0..=0),
@@ -60,16 +64,16 @@ pub(crate) fn manage(edit: &mut Edit<'_>, shortage: Option<Shortage>) -> Answer 
         ("restore", 1..=usize::MAX),
         ("stats", 0..=0),
     ];
-    let Some((name, counts)) = known.into_iter().find(|(name, _)| is(word, name)) else {
-        let shown = printed(word, REPEATED_LEN_MAX_BYTES);
+    let Some((name, counts)) = known.into_iter().find(|(name, _)| is(arg, name)) else {
+        let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         return Err(Failure::made([b"ERR unknown subcommand '", shown, b"'. Try FUNCTION HELP."].concat()));
     };
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("function|{name}")));
     }
     let adds = name == "load" || name == "restore";
-    if let Some(shortage) = shortage.filter(|_| adds) {
-        return Ok(shortage.refusal());
+    if let Some(resource_limit) = resource_limit.filter(|_| adds) {
+        return Ok(resource_limit.refusal());
     }
     if adds {
         let len_bytes = rest.iter().map(Bytes::len).sum::<usize>();
@@ -115,7 +119,7 @@ fn wrong_use(edit: &Edit<'_>) -> Failure {
     Failure::made([start, shown, b"'. Try FUNCTION HELP."].concat())
 }
 
-fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
+fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
     let (code, options) = arguments.split_last().expect("the number of arguments was checked");
     if let Some(other) = options.iter().find(|option| !is(option, "replace")) {
         return Err(Failure::made([b"ERR Unknown option given: ", &other[..]].concat()));
@@ -138,14 +142,14 @@ fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
 
 fn put(edit: &mut Edit<'_>, name: &str, code: &Bytes) {
     let (key, value) = (Bytes::copy_from_slice(name.as_bytes()), Bytes::copy_from_slice(code));
-    let change = Change::PutText { key, value, form: Form::Whole, expiry: Expiry::Never };
+    let change = Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never };
     edit.make_in(edit.dataset.library_database(), change);
 }
 
 /// Removes all libraries.
 fn flush(edit: &mut Edit<'_>) {
     let database = edit.dataset.library_database();
-    if !edit.dataset.has_promises() {
+    if !edit.dataset.has_prepared() {
         edit.make_in(database, Change::Flush);
         return;
     }
@@ -156,7 +160,7 @@ fn flush(edit: &mut Edit<'_>) {
     }
 }
 
-fn dump(dataset: &Dataset) -> Answer {
+fn dump(dataset: &Dataset) -> CommandResult {
     let mut writer = crate::rdb::Writer::of_value(Vec::new());
     let written = dataset.library_codes().into_iter().try_for_each(|code| writer.function(code));
     let dumped = written.and_then(|()| writer.finish());
@@ -164,7 +168,7 @@ fn dump(dataset: &Dataset) -> Answer {
     Ok(Reply::Bulk(dumped.into()))
 }
 
-fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
+fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
     let (replaces, flushes) = match arguments {
         [_] => (false, false),
         [_, policy] if is(policy, "append") => (false, false),
@@ -208,16 +212,16 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-fn list(edit: &mut Edit<'_>, arguments: &[Bytes]) -> Answer {
+fn list(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
     let (mut pattern, mut has_code) = (None, false);
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
-        if is(word, "withcode") && !has_code {
+    let mut args = arguments.iter();
+    while let Some(arg) = args.next() {
+        if is(arg, "withcode") && !has_code {
             has_code = true;
-        } else if is(word, "libraryname") && pattern.is_none() {
-            pattern = Some(words.next().ok_or(Failure::fixed("ERR library name argument was not given"))?);
+        } else if is(arg, "libraryname") && pattern.is_none() {
+            pattern = Some(args.next().ok_or(Failure::fixed("ERR library name argument was not given"))?);
         } else {
-            return Err(Failure::made([b"ERR Unknown argument ", &word[..]].concat()));
+            return Err(Failure::made([b"ERR Unknown argument ", &arg[..]].concat()));
         }
     }
     let is_wanted =

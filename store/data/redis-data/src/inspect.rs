@@ -94,11 +94,12 @@ impl Dataset {
     /// Only the leader may propose them, after applying them like all its effects.
     #[must_use]
     pub fn due(&self, now: UnixMs, limit: usize) -> Vec<Effect> {
-        if self.state().promises().lock_all() {
+        if self.state().prepared_transactions().lock_all() {
             return Vec::new();
         }
         let in_one = |(number, database): (u16, _)| {
-            let keys = Database::due(database, now).filter(|key| self.state().promises().lock(key).is_none());
+            let keys = Database::due(database, now)
+                .filter(|key| self.state().prepared_transactions().lock(key).is_none());
             keys.map(move |key| Effect { database: number, change: Change::Expire { key: key.clone() } })
         };
         (0..).zip(self.state().all()).flat_map(in_one).take(limit).collect()

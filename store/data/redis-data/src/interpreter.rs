@@ -62,7 +62,7 @@ impl Interpreter {
 pub(crate) fn codes(database: &Database) -> Vec<&Bytes> {
     let mut codes: Vec<(&Bytes, &Bytes)> = Vec::with_capacity(database.len());
     for (name, entry) in database.iter() {
-        if let Value::Text(text) = &entry.value
+        if let Value::String(text) = &entry.value
             && !locks::is_record(name)
         {
             codes.push((name, text.bytes()));

@@ -8,7 +8,7 @@
 
 use crate::entry::{Entry, UnixMs};
 use crate::incarnation::Incarnation;
-use crate::named::{Absent, Named};
+use crate::name_table::{Absent, NameTable};
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_types::StateHash;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     incarnation: Incarnation,
-    all: Named<Entry>,
+    all: NameTable<Entry>,
     deadlines: BTreeSet<(i64, Bytes)>,
     hash: StateHash,
     /// About how much memory all keys need.
@@ -37,16 +37,16 @@ pub(crate) fn memory_bytes(name: &[u8], entry: &Entry) -> usize {
 
 /// The size of a string, which is one row. A change of a large collection only writes the changed elements.
 fn text_len_bytes(entry: &Entry) -> usize {
-    if let Value::Text(text) = &entry.value { text.bytes().len() } else { 0 }
+    if let Value::String(text) = &entry.value { text.bytes().len() } else { 0 }
 }
 
 /// The data of a key that replicas compare: the hash of its name, its value's form and digest, and its expiry.
 fn row((name, entry): (u64, &Entry)) -> [u8; 32] {
     let expires = u64::from(entry.expires_at_ms.is_some());
     let at_ms = entry.expires_at_ms.unwrap_or(0) as u64;
-    let words = [name, entry.value.digest(), u64::from(entry.value.shape()) << 1 | expires, at_ms];
+    let args = [name, entry.value.digest(), u64::from(entry.value.shape()) << 1 | expires, at_ms];
     let mut row = [0; 32];
-    row.chunks_exact_mut(8).zip(words).for_each(|(place, word)| place.copy_from_slice(&word.to_le_bytes()));
+    row.chunks_exact_mut(8).zip(args).for_each(|(place, arg)| place.copy_from_slice(&arg.to_le_bytes()));
     row
 }
 
@@ -54,7 +54,7 @@ impl Keys {
     pub(crate) fn new(incarnation: Incarnation) -> Keys {
         Keys {
             incarnation,
-            all: Named::default(),
+            all: NameTable::default(),
             deadlines: BTreeSet::new(),
             hash: StateHash::default(),
             memory_bytes: 0,
@@ -67,7 +67,7 @@ impl Keys {
         self.incarnation
     }
 
-    pub(crate) fn all(&self) -> &Named<Entry> {
+    pub(crate) fn all(&self) -> &NameTable<Entry> {
         &self.all
     }
 
@@ -87,7 +87,7 @@ impl Keys {
 
     /// Changes the entry at `place` with `work`, which must not change its expiry.
     pub(crate) fn change<T>(&mut self, place: usize, work: impl FnOnce(&mut Entry) -> T) -> T {
-        self.hash.remove_piece(&row(self.all.hashed(place)));
+        self.hash.remove_item(&row(self.all.hashed(place)));
         let was_changed = self.all.is_changed(place);
         let entry = self.all.at_mut(place);
         let before_bytes = entry.value.memory_bytes();
@@ -95,7 +95,7 @@ impl Keys {
         let done = work(entry);
         self.unwritten_len_bytes += text_len_bytes(entry).saturating_sub(counted_len_bytes);
         self.memory_bytes = self.memory_bytes + entry.value.memory_bytes() - before_bytes;
-        self.hash.add_piece(&row(self.all.hashed(place)));
+        self.hash.add_item(&row(self.all.hashed(place)));
         done
     }
 
@@ -111,7 +111,7 @@ impl Keys {
         place
     }
 
-    /// As [`Named::put_back`].
+    /// As [`NameTable::put_back`].
     pub(crate) fn put_back(&mut self, place: usize, name: Bytes, entry: Entry) {
         self.all.put_back(place, name, entry);
         self.begin(place);
@@ -119,16 +119,16 @@ impl Keys {
 
     /// A key was added at `place`.
     fn begin(&mut self, place: usize) {
-        self.hash.add_piece(&row(self.all.hashed(place)));
+        self.hash.add_item(&row(self.all.hashed(place)));
         let (name, entry) = self.all.at(place).expect("there is a key at this place");
         self.memory_bytes += memory_bytes(name, entry);
         self.unwritten_len_bytes += text_len_bytes(entry);
         entry.expires_at_ms.map(|at_ms| self.deadlines.insert((at_ms, name.clone())));
     }
 
-    /// As [`Named::take`].
+    /// As [`NameTable::take`].
     pub(crate) fn take(&mut self, place: usize) -> (Bytes, Entry) {
-        self.hash.remove_piece(&row(self.all.hashed(place)));
+        self.hash.remove_item(&row(self.all.hashed(place)));
         let (name, entry) = self.all.take(place);
         self.memory_bytes -= memory_bytes(&name, &entry);
         entry.expires_at_ms.map(|at_ms| self.deadlines.remove(&(at_ms, name.clone())));
@@ -146,11 +146,11 @@ impl Keys {
         old_ms
     }
 
-    /// The same as [`Named::carry`], including the parts of values.
-    pub(crate) fn carry(&mut self, generation: u64, room: &mut usize) {
-        self.all.carry(generation, room, |entry, room| {
-            *room = room.saturating_sub(entry.value.weight());
-            entry.value.parts_mut().into_iter().for_each(|parts| parts.carry(generation, room));
+    /// The same as [`NameTable::carry`], including the parts of values.
+    pub(crate) fn carry(&mut self, generation: u64, capacity: &mut usize) {
+        self.all.carry(generation, capacity, |entry, capacity| {
+            *capacity = capacity.saturating_sub(entry.value.weight());
+            entry.value.parts_mut().into_iter().for_each(|parts| parts.carry(generation, capacity));
         });
     }
 
@@ -163,23 +163,23 @@ impl Keys {
 
     /// Includes parts of the value at `place` in the next [`Keys::save`], as long as there is `room`. Returns how many
     /// are left in the previous generation.
-    pub(crate) fn carry_parts(&mut self, place: usize, generation: u64, room: &mut usize) -> usize {
+    pub(crate) fn carry_parts(&mut self, place: usize, generation: u64, capacity: &mut usize) -> usize {
         if !self.all.is_left(place) && !self.all.is_changed(place) {
             return 0;
         }
         self.all.at_mut(place).value.parts_mut().map_or(0, |parts| {
-            parts.carry(generation, room);
+            parts.carry(generation, capacity);
             parts.left()
         })
     }
 
-    /// As [`Named::save`].
+    /// As [`NameTable::save`].
     pub(crate) fn save(&mut self, generation: u64, each: impl FnMut(&Bytes, Option<&mut Entry>) -> bool) {
         self.unwritten_len_bytes = 0;
         self.all.save(generation, each);
     }
 
-    /// As [`Named::settle`].
+    /// As [`NameTable::settle`].
     pub(crate) fn settle(&mut self, generation: u64, are_old: bool) {
         self.all.settle(generation, are_old);
         self.unwritten_len_bytes = 0;
@@ -217,7 +217,7 @@ impl Keys {
         let expiring = self.all.iter().filter_map(|(key, entry)| Some((entry.expires_at_ms?, key.clone())));
         assert_eq!(expiring.collect::<BTreeSet<_>>(), self.deadlines, "deadlines are those of the keys");
         let mut hash = StateHash::default();
-        (0..self.all.len()).for_each(|place| hash.add_piece(&row(self.all.hashed(place))));
+        (0..self.all.len()).for_each(|place| hash.add_item(&row(self.all.hashed(place))));
         assert_eq!(hash, self.hash, "the hash is that of the keys");
         let memory: usize = self.all.iter().map(|(name, entry)| memory_bytes(name, entry)).sum();
         assert_eq!(memory, self.memory_bytes, "the size is that of the keys");

@@ -1,14 +1,14 @@
-//! What a part has promised to other parts of its keyspace, and what it has decided.
+//! What a shard has promised to other shards of its keyspace, and what it has decided.
 //!
-//! **Problem:** a part must keep what it has promised to another one, whatever fails. **Idea:** a *promise* is a string
-//! in the database of the libraries, which clients cannot select. So is a *decision* that other parts have not carried
-//! out yet. So both are replicated, stored, compared and undone like all data. **Invariant:** the locked keys are those
-//! of the promises. A promise without keys is that of `FLUSHALL` or `FLUSHDB`, and locks all.
+//! **Problem:** a shard must keep what it has promised to another one, whatever fails. **Idea:** a *promise* is a
+//! string in the database of the libraries, which clients cannot select. So is a *decision* that other shards have not
+//! carried out yet. So both are replicated, stored, compared and undone like all data. **Invariant:** the locked keys
+//! are those of the promises. A promise without keys is that of `FLUSHALL` or `FLUSHDB`, and locks all.
 //!
 //! ```text
-//! name      =  1 promise, 2 decision | deciding part | term | number
+//! name      =  1 promise, 2 decision | deciding shard | term | number
 //! promise   =  count, (key | is written u8)* | effects | count, (channel | payload)*
-//! decision  =  count, part*
+//! decision  =  count, shard*
 //! ```
 
 use crate::database::Database;
@@ -19,15 +19,15 @@ use quorate_types::codec::{Codec, DecodeError, Reader, decode_whole};
 use quorate_types::{Term, bug, layout};
 use std::collections::BTreeMap;
 
-pub(crate) const PROMISE: u8 = 1;
+pub(crate) const PREPARED: u8 = 1;
 pub(crate) const DECISION: u8 = 2;
-/// The leader of this part has encoded them.
+/// The leader of this shard has encoded them.
 pub(crate) const VALID: &str = "promises and decisions can be decoded";
 
-/// Identifies an attempt at a transaction across parts.
+/// Identifies an attempt at a transaction across shards.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TransactionId {
-    /// The part that decides.
+    /// The shard that decides.
     pub decider: u16,
     /// The term of its leader. No later leader can decide to commit.
     pub term: Term,
@@ -46,23 +46,23 @@ layout! { struct TransactionId { decider, term, number } }
 
 /// Whether this is the name of a promise or a decision. Names of libraries consist of letters and digits.
 pub(crate) fn is_record(name: &[u8]) -> bool {
-    matches!(name.first(), Some(&(PROMISE | DECISION)))
+    matches!(name.first(), Some(&(PREPARED | DECISION)))
 }
 
 /// How promises use a key.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Lock {
-    promises: usize,
+    prepared_transactions: usize,
     /// Whether one of them writes it. Then it is the only one.
     pub(crate) is_written: bool,
 }
 
 /// The index of the promises and decisions.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Promises {
+pub(crate) struct PreparedTransactions {
     /// The keys of each promise, and whether it writes them.
-    promises: BTreeMap<TransactionId, Vec<(Bytes, bool)>>,
-    /// The other parts of each decision.
+    prepared_transactions: BTreeMap<TransactionId, Vec<(Bytes, bool)>>,
+    /// The other shards of each decision.
     decisions: BTreeMap<TransactionId, Vec<u16>>,
     locks: BTreeMap<Bytes, Lock>,
     /// The promise that locks all keys. Then it is the only one.
@@ -71,29 +71,29 @@ pub(crate) struct Promises {
     has_met_lock: bool,
 }
 
-impl Promises {
+impl PreparedTransactions {
     /// Those in the database of the libraries.
-    pub(crate) fn of(database: &Database) -> Promises {
-        let mut promises = Promises::default();
-        bug!(LocksNotLoaded, return promises);
+    pub(crate) fn of(database: &Database) -> PreparedTransactions {
+        let mut prepared_transactions = PreparedTransactions::default();
+        bug!(LocksNotLoaded, return prepared_transactions);
         for (name, entry) in database.iter() {
-            if let Value::Text(text) = &entry.value {
-                promises.add(name, text.bytes());
+            if let Value::String(text) = &entry.value {
+                prepared_transactions.add(name, text.bytes());
             }
         }
-        bug!(DecisionsNotLoaded, promises.decisions.clear());
-        promises
+        bug!(DecisionsNotLoaded, prepared_transactions.decisions.clear());
+        prepared_transactions
     }
 
     /// The number of promises and decisions.
     pub(crate) fn len(&self) -> usize {
-        self.promises.len() + self.decisions.len()
+        self.prepared_transactions.len() + self.decisions.len()
     }
 
     /// The database of the libraries has changed.
     pub(crate) fn follow(&mut self, change: &Change) {
         match change {
-            Change::PutText { key, value, .. } => self.add(key, value),
+            Change::PutString { key, value, .. } => self.add(key, value),
             Change::Delete { key } => self.remove(key),
             _ => {}
         }
@@ -115,10 +115,10 @@ impl Promises {
         }
         for (key, is_written) in &keys {
             let lock = self.locks.entry(key.clone()).or_default();
-            lock.promises += 1;
+            lock.prepared_transactions += 1;
             lock.is_written |= is_written;
         }
-        self.promises.insert(id, keys);
+        self.prepared_transactions.insert(id, keys);
     }
 
     fn remove(&mut self, name: &Bytes) {
@@ -131,10 +131,10 @@ impl Promises {
             return;
         }
         self.of_all.take_if(|other| *other == id);
-        for (key, _) in self.promises.remove(&id).unwrap_or_default() {
+        for (key, _) in self.prepared_transactions.remove(&id).unwrap_or_default() {
             let lock = self.locks.get_mut(&key).expect("a promise locks its keys");
-            lock.promises -= 1;
-            if lock.promises == 0 {
+            lock.prepared_transactions -= 1;
+            if lock.prepared_transactions == 0 {
                 self.locks.remove(&key);
             }
         }
@@ -157,12 +157,12 @@ impl Promises {
 
     /// How promises use this key.
     pub(crate) fn lock(&self, key: &Bytes) -> Option<Lock> {
-        let of_all = self.lock_all().then_some(Lock { promises: 1, is_written: true });
+        let of_all = self.lock_all().then_some(Lock { prepared_transactions: 1, is_written: true });
         of_all.or_else(|| self.locks.get(key).copied())
     }
 
-    pub(crate) fn promises(&self) -> impl Iterator<Item = TransactionId> {
-        self.promises.keys().copied()
+    pub(crate) fn prepared_transactions(&self) -> impl Iterator<Item = TransactionId> {
+        self.prepared_transactions.keys().copied()
     }
 
     pub(crate) fn decisions(&self) -> &BTreeMap<TransactionId, Vec<u16>> {

@@ -25,7 +25,7 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
         Change::Expire { .. } => (b'x', "expired"),
         Change::ExpireAt { .. } => (b'g', "expire"),
         Change::Persist { .. } => (b'g', "persist"),
-        Change::PutText { .. } | Change::Overwrite { .. } => (b'$', text_event(name)),
+        Change::PutString { .. } | Change::Overwrite { .. } => (b'$', text_event(name)),
         Change::PutFields { .. } => match name {
             "hincrby" | "hincrbyfloat" => (b'h', name),
             _ => (b'h', "hset"),
@@ -65,7 +65,7 @@ fn score_event(command: Option<&Command>) -> &'static str {
     let has_increment = |command: &Command| {
         let options = command.arguments.iter().skip(2);
         let mut options = options
-            .take_while(|word| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|option| is(word, option)));
+            .take_while(|arg| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|option| is(arg, option)));
         command.spec.name == "zincrby" || options.any(|option| is(option, "incr"))
     };
     if command.is_some_and(has_increment) { "zincr" } else { "zadd" }
@@ -97,7 +97,7 @@ fn removal_event(command: Option<&Command>) -> &'static str {
     match command.spec.name {
         "bzpopmin" => "zpopmin",
         "bzpopmax" => "zpopmax",
-        "zmpop" | "bzmpop" if command.arguments.iter().any(|word| is(word, "max")) => "zpopmax",
+        "zmpop" | "bzmpop" if command.arguments.iter().any(|arg| is(arg, "max")) => "zpopmax",
         "zmpop" | "bzmpop" => "zpopmin",
         name @ ("zpopmin" | "zpopmax" | "zremrangebylex" | "zremrangebyrank" | "zremrangebyscore") => name,
         _ => "zrem",
@@ -120,8 +120,8 @@ fn may_empty(change: &Change) -> bool {
 
 /// Publishes notifications about effects that were just applied.
 pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: &[Effect]) {
-    let Some(audience) = dataset.audience() else { return };
-    let wanted = audience.notifications();
+    let Some(interest) = dataset.interest() else { return };
+    let wanted = interest.notifications();
     if !(wanted.has(b'K') || wanted.has(b'E')) {
         return;
     }
@@ -152,7 +152,7 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
             _ => {
                 let (Some(key), Some(event)) = (change.key(), event(command, change)) else { continue };
                 add(event, *database, key);
-                if let Change::PutText { expiry: Expiry::At(_), .. } = change {
+                if let Change::PutString { expiry: Expiry::At(_), .. } = change {
                     add((b'g', "expire"), *database, key);
                 }
                 if may_empty(change) && dataset.database(*database).get(key).is_none() {

@@ -4,13 +4,13 @@ use crate::incarnation::Incarnation;
 use bytes::Bytes;
 use quorate_table::{Batch, TableId};
 use quorate_types::codec::{DecodeError, Reader, Write};
-use quorate_types::mark::Mark;
+use quorate_types::coverage_point::CoveragePoint;
 
 /// The tables for even and odd generations. They are separate so that the tables can drop a generation completely.
 pub(crate) const TABLES: [TableId; 2] = [TableId(24), TableId(25)];
 
-pub(crate) const GENERATION_COMPLETE: Mark =
-    Mark("dataset: a generation of rows took the place of the one before");
+pub(crate) const GENERATION_COMPLETE: CoveragePoint =
+    CoveragePoint("dataset: a generation of rows took the place of the one before");
 
 /// A page is complete at this size.
 const PAGE_LEN_BYTES: usize = 64 << 10;

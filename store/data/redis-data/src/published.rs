@@ -6,30 +6,30 @@
 //! The same audience includes the clients that cache values, so changed keys are reported here, too.
 
 use crate::effect::Effect;
-use crate::pubsub::{Audience, Message, TrackedKeys};
+use crate::pubsub::{Message, SubscriberInterest, TrackedKeys};
 use bytes::Bytes;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     /// Nothing is published without it.
-    audience: Option<Arc<dyn Audience>>,
+    interest: Option<Arc<dyn SubscriberInterest>>,
     messages: Vec<Message>,
     /// How many messages were taken.
     taken: u64,
 }
 
 impl Published {
-    pub(crate) fn set_audience(&mut self, audience: Option<Arc<dyn Audience>>) {
-        self.audience = audience;
+    pub(crate) fn set_interest(&mut self, interest: Option<Arc<dyn SubscriberInterest>>) {
+        self.interest = interest;
     }
 
-    pub(crate) fn audience(&self) -> Option<&Arc<dyn Audience>> {
-        self.audience.as_ref()
+    pub(crate) fn interest(&self) -> Option<&Arc<dyn SubscriberInterest>> {
+        self.interest.as_ref()
     }
 
     fn tracked_keys(&self) -> Option<&TrackedKeys> {
-        self.audience()?.tracked_keys().filter(|tracked| tracked.are_there())
+        self.interest()?.tracked_keys().filter(|tracked| tracked.are_there())
     }
 
     /// The keys that these effects change. Empty if no client caches values.
@@ -48,7 +48,7 @@ impl Published {
 
     /// Adds a message, and returns how many clients will get it.
     pub(crate) fn add(&mut self, message: Message) -> usize {
-        let count = self.audience.as_ref().map_or(0, |audience| audience.count(&message));
+        let count = self.interest.as_ref().map_or(0, |interest| interest.count(&message));
         if count > 0 {
             self.messages.push(message);
         }

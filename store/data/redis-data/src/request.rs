@@ -39,22 +39,22 @@ pub enum Request {
         /// Identifies the backup. All its pieces are from one state.
         backup: u64,
         /// Counts from 0.
-        piece: u64,
+        chunk: u64,
     },
-    /// A step of commands that need the values of several parts at once. Nodes send this, never clients.
+    /// A step of commands that need the values of several shards at once. Nodes send this, never clients.
     Optimistic(OptimisticRequest),
-    /// Commands or a transaction whose keys are in several parts of a keyspace. The last of these parts executes it,
+    /// Commands or a transaction whose keys are in several shards of a keyspace. The last of these shards executes it,
     /// together with the others. Nodes send this, never clients.
-    Across(Box<Request>),
-    /// A step of such a request in another part. Nodes send this, never clients.
-    Part(PartRequest),
-    /// A step of a backup of all parts. Nodes send this, never clients.
-    Cut(CutRequest),
+    CrossShard(Box<Request>),
+    /// A step of such a request in another shard. Nodes send this, never clients.
+    Shard(ShardRequest),
+    /// A step of a backup of all shards. Nodes send this, never clients.
+    Barrier(BarrierRequest),
     /// A replica of a cache has memory only for this share of the declared size. Nodes send this, never clients.
     Shrink(CacheShare),
 }
 
-/// A step of commands that need the values of several parts at once.
+/// A step of commands that need the values of several shards at once.
 #[derive(Clone, PartialEq, Debug)]
 pub enum OptimisticRequest {
     /// Read the states of these keys, as for [`Command::put_state`]. The response is that to a transaction, or an error
@@ -67,12 +67,12 @@ pub enum OptimisticRequest {
         commands: Vec<Command>,
     },
     /// The changes of a dry run: all of them, or none if a watched key has changed or one of the commands fails. This
-    /// is always in a [`Request::Across`].
+    /// is always in a [`Request::CrossShard`].
     Write { watched: Vec<Watched>, commands: Vec<Command> },
 }
 
 impl OptimisticRequest {
-    /// A key of the part that executes it: the last one for a write.
+    /// A key of the shard that executes it: the last one for a write.
     fn key(&self) -> Option<&Bytes> {
         match self {
             OptimisticRequest::Read { keys, watched, .. } => {
@@ -90,22 +90,22 @@ impl OptimisticRequest {
     }
 }
 
-/// A request of one part of a keyspace to another, about a transaction across parts.
+/// A request of one shard of a keyspace to another, about a transaction across shards.
 #[derive(Clone, PartialEq, Debug)]
-pub enum PartRequest {
+pub enum ShardRequest {
     /// Promise the effects of these commands. The response is that to a transaction, or [`Reply::Null`] if another
     /// transaction has locked one of the keys and this one does not wait.
     Prepare { id: TransactionId, waits: bool, watched: Vec<Watched>, commands: Vec<Command> },
-    /// The deciding part has decided. The response is [`Reply::OK`] as soon as there is no promise.
+    /// The deciding shard has decided. The response is [`Reply::OK`] as soon as there is no promise.
     Finish { id: TransactionId, commits: bool },
-    /// What has the deciding part decided? The response is 1 if it commits, 0 if it never will, and [`Reply::Null`] if
+    /// What has the deciding shard decided? The response is 1 if it commits, 0 if it never will, and [`Reply::Null`] if
     /// it is undecided.
-    Ask { id: TransactionId },
+    Query { id: TransactionId },
 }
 
-/// A request to one part of a keyspace with leaders, about a backup of all parts at one moment.
+/// A request to one shard of a keyspace with leaders, about a backup of all shards at one moment.
 #[derive(Clone, PartialEq, Debug)]
-pub enum CutRequest {
+pub enum BarrierRequest {
     /// Log a *cut*: all replicas keep their rows as they are now. Then execute nothing for a moment. `backup` is
     /// random.
     Begin { backup: u64 },
@@ -114,7 +114,7 @@ pub enum CutRequest {
     Resume { upto: LogIndex },
     /// Read a piece of the rows at the cut with this log index. `reader` is new for each attempt, and `piece` counts
     /// from 0. The response is a [`Response::Rows`], or [`Reply::Null`] if the rows are gone.
-    Read { cut: LogIndex, reader: u64, piece: u64 },
+    Read { barrier: LogIndex, reader: u64, chunk: u64 },
     /// Drop the rows of all cuts of this backup.
     End { backup: u64 },
 }
@@ -140,11 +140,11 @@ impl Request {
             Request::Optimistic(OptimisticRequest::Write { commands, .. }) => sum(commands),
             Request::Watch(keys) => keys.iter().map(|(_, key)| key.len()).sum(),
             Request::PutBack { reply, .. } => reply.len_bytes(),
-            Request::Part(PartRequest::Prepare { commands, .. }) => sum(commands),
-            Request::Session { request, .. } | Request::Across(request) => request.len_bytes(),
+            Request::Shard(ShardRequest::Prepare { commands, .. }) => sum(commands),
+            Request::Session { request, .. } | Request::CrossShard(request) => request.len_bytes(),
             Request::ReadRows { .. }
-            | Request::Part(_)
-            | Request::Cut(_)
+            | Request::Shard(_)
+            | Request::Barrier(_)
             | Request::Shrink(_)
             | Request::Optimistic(OptimisticRequest::Read { .. }) => 0,
         }
@@ -162,8 +162,8 @@ impl Request {
             Request::Watch(keys) => keys.first().map(|(_, key)| key),
             Request::Optimistic(request) => request.key(),
             Request::PutBack { command, .. } => command.keys().next(),
-            Request::Session { request, .. } | Request::Across(request) => request.key(),
-            Request::ReadRows { .. } | Request::Part(_) | Request::Cut(_) | Request::Shrink(_) => None,
+            Request::Session { request, .. } | Request::CrossShard(request) => request.key(),
+            Request::ReadRows { .. } | Request::Shard(_) | Request::Barrier(_) | Request::Shrink(_) => None,
         }
     }
 
@@ -200,11 +200,11 @@ impl Request {
                 commands.iter().all(|command| command.spec().only_reads())
             }
             Request::Optimistic(request) => !matches!(request, OptimisticRequest::Write { .. }),
-            Request::Watch(_) | Request::ReadRows { .. } | Request::Cut(_) | Request::Shrink(_) => true,
-            Request::PutBack { .. } | Request::Part(PartRequest::Prepare { .. }) => false,
+            Request::Watch(_) | Request::ReadRows { .. } | Request::Barrier(_) | Request::Shrink(_) => true,
+            Request::PutBack { .. } | Request::Shard(ShardRequest::Prepare { .. }) => false,
             // The first one ends the promise.
-            Request::Part(PartRequest::Finish { .. } | PartRequest::Ask { .. }) => true,
-            Request::Session { request, .. } | Request::Across(request) => request.can_repeat(),
+            Request::Shard(ShardRequest::Finish { .. } | ShardRequest::Query { .. }) => true,
+            Request::Session { request, .. } | Request::CrossShard(request) => request.can_repeat(),
         }
     }
 
@@ -219,9 +219,9 @@ impl Request {
             Request::Watch(_) | Request::ReadRows { .. } => true,
             Request::PutBack { .. }
             | Request::Optimistic(_)
-            | Request::Across(_)
-            | Request::Part(_)
-            | Request::Cut(_)
+            | Request::CrossShard(_)
+            | Request::Shard(_)
+            | Request::Barrier(_)
             | Request::Shrink(_) => false,
             Request::Session { request, .. } => request.is_read(),
         }
@@ -272,7 +272,7 @@ pub enum Response {
     /// The response to a [`Request::Session`], and the updates that it shows. Updates that every replica has are
     /// omitted.
     Session { shown: VersionVector, response: Box<Response> },
-    /// The response to a [`Request::ReadRows`] or a [`CutRequest::Read`].
+    /// The response to a [`Request::ReadRows`] or a [`BarrierRequest::Read`].
     Rows { rows: Bytes, is_last: bool },
     /// What an [`OptimisticRequest::DryRun`] would do.
     DryRun {

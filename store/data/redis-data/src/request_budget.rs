@@ -10,7 +10,7 @@
 
 use crate::cache_budget::ProcessMemory;
 use crate::failure::Failure;
-use crate::room::MemoryMeter;
+use crate::write_limits::MemoryMeter;
 use bytes::Bytes;
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! The encoding of requests and responses between members: followers forward them to the leader.
 
 use crate::cache_budget::CacheShare;
-use crate::command::{Command, Shortage};
+use crate::command::{Command, ResourceLimit};
 use crate::entry::Version;
 use crate::pubsub::{Message, PeerMessage};
-use crate::request::{CutRequest, OptimisticRequest, PartRequest, Request, Response, Watched};
+use crate::request::{BarrierRequest, OptimisticRequest, Request, Response, ShardRequest, Watched};
 use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
@@ -19,22 +19,22 @@ layout! {
         3 = Transaction { watched, commands },
         4 = PutBack { command, reply as one_reply },
         5 = Session { seen, request if is_in_session },
-        6 = ReadRows { backup, piece },
-        7 = Across(request if is_across_parts),
+        6 = ReadRows { backup, chunk },
+        7 = CrossShard(request if is_cross_shard),
         18 = Shrink(share),
-        in 8..=10 = Part,
+        in 8..=10 = Shard,
         in 11..=13 = Optimistic,
-        in 14..=17 = Cut,
+        in 14..=17 = Barrier,
     }
-    enum PartRequest: "request of a part" {
+    enum ShardRequest: "request of a shard" {
         8 = Prepare { id, waits, watched, commands },
         9 = Finish { id, commits },
-        10 = Ask { id },
+        10 = Query { id },
     }
-    enum CutRequest: "request for a backup" {
+    enum BarrierRequest: "request for a backup" {
         14 = Begin { backup },
         15 = Resume { upto },
-        16 = Read { cut, reader, piece },
+        16 = Read { barrier, reader, chunk },
         17 = End { backup },
     }
     enum OptimisticRequest: "optimistic request" {
@@ -57,10 +57,10 @@ layout! {
 
 /// No session is in another one.
 fn is_in_session(request: &impl AsRef<Request>) -> bool {
-    !matches!(request.as_ref(), Request::Session { .. } | Request::Across(_))
+    !matches!(request.as_ref(), Request::Session { .. } | Request::CrossShard(_))
 }
 
-fn is_across_parts(request: &impl AsRef<Request>) -> bool {
+fn is_cross_shard(request: &impl AsRef<Request>) -> bool {
     let request = request.as_ref();
     let is_write = matches!(request, Request::Optimistic(OptimisticRequest::Write { .. }));
     is_write || matches!(request, Request::Commands(_) | Request::Transaction { .. })
@@ -90,8 +90,8 @@ mod messages {
 /// The database and, 65536 times, the shortage that the leader must respect; then the arguments.
 impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
-        let shortage = self.shortage.map_or(0, |shortage| shortage as u64);
-        out.put_varint(shortage << u16::BITS | u64::from(self.database));
+        let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
+        out.put_varint(resource_limit << u16::BITS | u64::from(self.database));
         encode_list(&self.arguments, out);
     }
 
@@ -101,8 +101,8 @@ impl Codec for Command {
         let mut command = command.map_err(|_| DecodeError::Invalid { field: "command" })?;
         match number >> u16::BITS {
             0 => {}
-            1 => command.note_shortage(Shortage::Memory),
-            2 => command.note_shortage(Shortage::Disk),
+            1 => command.note_resource_limit(ResourceLimit::Memory),
+            2 => command.note_resource_limit(ResourceLimit::Disk),
             _ => return Err(DecodeError::Invalid { field: "shortage" }),
         }
         Ok(command)
@@ -219,7 +219,7 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::{
-        Command, CutRequest, OptimisticRequest, PartRequest, Reply, Request, Response, Version, Watched,
+        BarrierRequest, Command, OptimisticRequest, Reply, Request, Response, ShardRequest, Version, Watched,
     };
     use crate::locks::TransactionId;
     use crate::pubsub::{Kind, Message};
@@ -241,8 +241,8 @@ mod tests {
     }
 
     fn commands() -> Vec<Command> {
-        let words = ["SET", "key", "", "EX", "5"].map(|word| Bytes::from_static(word.as_bytes()));
-        vec![Command::parse(words.to_vec(), 15).unwrap()]
+        let args = ["SET", "key", "", "EX", "5"].map(|arg| Bytes::from_static(arg.as_bytes()));
+        vec![Command::parse(args.to_vec(), 15).unwrap()]
     }
 
     #[test]
@@ -253,20 +253,20 @@ mod tests {
             Request::Transaction { watched: watched(), commands: commands() },
             Request::PutBack { command: commands().remove(0), reply: Reply::Array(vec![Reply::Integer(1)]) },
             Request::Session { seen: version(), request: Box::new(Request::Commands(commands())) },
-            Request::ReadRows { backup: u64::MAX, piece: 300 },
-            Request::Across(Box::new(Request::Commands(commands()))),
-            Request::Part(PartRequest::Prepare {
+            Request::ReadRows { backup: u64::MAX, chunk: 300 },
+            Request::CrossShard(Box::new(Request::Commands(commands()))),
+            Request::Shard(ShardRequest::Prepare {
                 id: id(),
                 waits: true,
                 watched: watched(),
                 commands: commands(),
             }),
-            Request::Part(PartRequest::Finish { id: id(), commits: true }),
-            Request::Part(PartRequest::Ask { id: id() }),
-            Request::Cut(CutRequest::Begin { backup: u64::MAX }),
-            Request::Cut(CutRequest::Resume { upto: LogIndex(300) }),
-            Request::Cut(CutRequest::Read { cut: LogIndex(300), reader: u64::MAX, piece: 2 }),
-            Request::Cut(CutRequest::End { backup: u64::MAX }),
+            Request::Shard(ShardRequest::Finish { id: id(), commits: true }),
+            Request::Shard(ShardRequest::Query { id: id() }),
+            Request::Barrier(BarrierRequest::Begin { backup: u64::MAX }),
+            Request::Barrier(BarrierRequest::Resume { upto: LogIndex(300) }),
+            Request::Barrier(BarrierRequest::Read { barrier: LogIndex(300), reader: u64::MAX, chunk: 2 }),
+            Request::Barrier(BarrierRequest::End { backup: u64::MAX }),
             Request::Shrink(crate::CacheShare(300)),
             Request::Optimistic(OptimisticRequest::DryRun { state: commands(), commands: commands() }),
             Request::Optimistic(OptimisticRequest::Read {
@@ -274,7 +274,7 @@ mod tests {
                 keys: vec![(9, Bytes::from_static(b"k"))],
                 len_max_bytes: 300,
             }),
-            Request::Across(Box::new(Request::Optimistic(OptimisticRequest::Write {
+            Request::CrossShard(Box::new(Request::Optimistic(OptimisticRequest::Write {
                 watched: watched(),
                 commands: commands(),
             }))),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back() {
+    fn responses_come_back() {
         let text = Bytes::from_static(b"text");
         let pair = vec![(Reply::Bulk(text.clone()), Reply::Double(-0.0))];
         let replies = vec![

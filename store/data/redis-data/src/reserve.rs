@@ -6,14 +6,14 @@
 //! and fails if there is not enough. **Invariant.** Only the evaluation checks this. Replicas apply whatever the log
 //! contains.
 
-use crate::command::Shortage;
+use crate::command::ResourceLimit;
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::failure::Failure;
 use crate::request_budget::{EDIT_STEPS, ELEMENT_LEN_BYTES};
-use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::spec::Spec;
 use crate::value::Value;
+use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 
 /// The row of a string of this size counts as memory that is needed.
@@ -24,7 +24,7 @@ const COPIED_MIN_BYTES: usize = 256;
 pub(crate) const ENTRY_FULL: Failure = Failure::fixed(
     "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)",
 );
-static NO_MEMORY: Failure = Failure::fixed(Shortage::Memory.reason());
+static NO_MEMORY: Failure = Failure::fixed(ResourceLimit::Memory.reason());
 
 impl Dataset {
     /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
@@ -60,7 +60,7 @@ impl Edit<'_> {
 
     /// The length of a string of `len` bytes after `count` bytes were written at `offset`. Reserves the memory for the
     /// gap, and for the row.
-    pub(crate) fn reserve_text(
+    pub(crate) fn reserve_string(
         &mut self,
         key: &Bytes,
         len: usize,
@@ -79,7 +79,7 @@ impl Edit<'_> {
         };
         // If a reply still refers to the string, the change copies it.
         if len >= COPIED_MIN_BYTES
-            && let Some(Value::Text(text)) = self.view().peek(key).map(|entry| &entry.value)
+            && let Some(Value::String(text)) = self.view().peek(key).map(|entry| &entry.value)
             && !text.bytes().is_unique()
         {
             self.budget().allocate_lasting(len)?;
@@ -107,7 +107,7 @@ impl Edit<'_> {
 mod tests {
     use super::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
     use crate::cache_budget::ProcessMemory;
-    use crate::room::{MemoryMeter, Reservations};
+    use crate::write_limits::{MemoryMeter, Reservations};
     use crate::{Command, Dataset, Eviction, EvictionPolicy, Outcome, UnixMs};
     use bytes::Bytes;
     use quorate_resp::Reply;
@@ -124,9 +124,9 @@ mod tests {
     }
 
     /// Executes the command, and returns its error.
-    fn error(dataset: &mut Dataset, words: &str) -> Option<String> {
-        let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let evaluated = dataset.evaluate(UnixMs(0), 1, &Command::parse(words, 0).unwrap());
+    fn error(dataset: &mut Dataset, args: &str) -> Option<String> {
+        let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let evaluated = dataset.evaluate(UnixMs(0), 1, &Command::parse(args, 0).unwrap());
         let Outcome::Reply(reply) = evaluated.outcome else { panic!("it does not block") };
         let Reply::Error(text) = reply else { return None };
         assert_eq!(evaluated.effects, [], "a rejected command changes nothing");
@@ -157,7 +157,7 @@ mod tests {
         let mut dataset = Dataset::new(1);
         dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 100 << 20, used: 70 << 20 }))));
         assert_eq!(error(&mut dataset, "setrange small 6000000 x"), None);
-        let full = Some(crate::Shortage::Memory.reason().to_owned());
+        let full = Some(crate::ResourceLimit::Memory.reason().to_owned());
         assert_eq!(error(&mut dataset, "setbit x 60000000 1"), full);
         // The process keeps the memory of deleted data, and can use it again.
         dataset.begin_entry();
@@ -254,13 +254,13 @@ mod tests {
         let mut dataset = Dataset::new(1);
         for set in ["a", "b"] {
             let members = (0..30u8).map(|number| [set.as_bytes(), &vec![number; 1 << 20]].concat().into());
-            let words = [Bytes::from_static(b"sadd"), Bytes::from_static(set.as_bytes())];
-            let command = Command::parse(words.into_iter().chain(members).collect(), 0).unwrap();
+            let args = [Bytes::from_static(b"sadd"), Bytes::from_static(set.as_bytes())];
+            let command = Command::parse(args.into_iter().chain(members).collect(), 0).unwrap();
             dataset.evaluate(UnixMs(0), 1, &command);
         }
         dataset.record();
         dataset.begin_entry();
-        let before = dataset.mark();
+        let before = dataset.savepoint();
         assert!(error(&mut dataset, "sunionstore c a b").is_some_and(|error| error.contains("48 MiB")));
         assert_eq!(error(&mut dataset, "sunionstore c a"), None);
         assert!(error(&mut dataset, "sunionstore c b").is_some(), "both are in one entry");

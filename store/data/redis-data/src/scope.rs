@@ -1,4 +1,4 @@
-//! The keys that a dataset is responsible for, if it is a part of a keyspace.
+//! The keys that a dataset is responsible for, if it is a shard of a keyspace.
 
 use crate::slot::{has_tag, slot};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KeyScope {
     slots: Option<RangeInclusive<u16>>,
-    /// The keys of a dry run. They can belong to other parts, so they replace the slots.
+    /// The keys of a dry run. They can belong to other shards, so they replace the slots.
     named_keys: Option<BTreeSet<(u16, Bytes)>>,
     /// The other keys that scripts have asked for in this dry run.
     missing: BTreeSet<(u16, Bytes)>,
@@ -39,7 +39,7 @@ impl KeyScope {
         std::mem::take(&mut self.missing)
     }
 
-    /// Whether keys that begin with this one can be in other parts of the keyspace.
+    /// Whether keys that begin with this one can be in other shards of the keyspace.
     pub(crate) fn may_scatter(&self, key: &[u8]) -> bool {
         self.slots.is_some() && !has_tag(key)
     }

@@ -5,7 +5,7 @@
 //! stopped, all its effects are undone.
 
 use crate::argument::{integer, is, printed};
-use crate::command::{Command, Shortage};
+use crate::command::{Command, ResourceLimit};
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::Effect;
@@ -13,10 +13,10 @@ use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
 use crate::lua::{Host, Ran, Script, ScriptArguments};
-use crate::part::{MissingKeys, all_parts};
+use crate::missing_keys::{MissingKeys, all_shards};
 use crate::pubsub::{Kind as Channel, Message};
 use crate::spec::flag::NOSCRIPT;
-use crate::spec::{Answer, Group, Script as Kind, Tried};
+use crate::spec::{CommandResult, Group, Script as Kind, Tried};
 use crate::table;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -92,12 +92,16 @@ const ONLY_FOR_CLIENTS: [&str; 12] = [
 ];
 
 /// Executes a command for scripts.
-pub(crate) fn evaluate(edit: &mut Edit<'_>, kind: Kind, shortage: Option<Shortage>) -> Answer {
+pub(crate) fn evaluate(
+    edit: &mut Edit<'_>,
+    kind: Kind,
+    resource_limit: Option<ResourceLimit>,
+) -> CommandResult {
     match kind {
-        Kind::Text { only_reads } => run_one(edit, only_reads, shortage, load),
+        Kind::Text { only_reads } => run_one(edit, only_reads, resource_limit, load),
         // Redis finds this before other mistakes.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
-        Kind::Name { only_reads } => run_one(edit, only_reads, shortage, |dataset, name| {
+        Kind::Name { only_reads } => run_one(edit, only_reads, resource_limit, |dataset, name| {
             dataset.interpreter().scripts.find(name).ok_or(NO_SCRIPT.into())
         }),
         Kind::Cache => manage(edit),
@@ -129,9 +133,9 @@ fn load(dataset: &mut Dataset, text: &Bytes) -> Result<Script, Reply> {
 fn run_one(
     edit: &mut Edit<'_>,
     must_only_read: bool,
-    shortage: Option<Shortage>,
+    resource_limit: Option<ResourceLimit>,
     script_of: ScriptOf,
-) -> Answer {
+) -> CommandResult {
     let (text, rest) = (edit.argument(1), &edit.arguments[3..]);
     let (keys, arguments) = split_keys(integer(edit.argument(2))?, rest)?;
     let script = match script_of(edit.dataset, text) {
@@ -141,12 +145,12 @@ fn run_one(
     if must_only_read && !script.may_only_read() {
         return Err(Failure::fixed("ERR Can not execute a script with write flag using *_ro command."));
     }
-    if let Some(shortage) = shortage.filter(|_| !script.may_start_without_room()) {
-        return Ok(shortage.refusal());
+    if let Some(resource_limit) = resource_limit.filter(|_| !script.may_start_without_room()) {
+        return Ok(resource_limit.refusal());
     }
     let rules = Rules {
         only_reads: must_only_read || script.only_reads(),
-        shortage: shortage.filter(|_| !script.allows_growth()),
+        resource_limit: resource_limit.filter(|_| !script.allows_growth()),
     };
     charge_copies(edit)?;
     let mut seeds = edit.view().rng();
@@ -169,7 +173,7 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
     Ok(all.split_at(count))
 }
 
-/// Runs a script with `work`, and undoes all its changes if it was stopped or needs keys of other parts.
+/// Runs a script with `work`, and undoes all its changes if it was stopped or needs keys of other shards.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
     seeds: Rng,
@@ -209,7 +213,7 @@ pub(crate) fn run(
 pub(crate) struct Rules {
     pub(crate) only_reads: bool,
     /// Why they may not add data. This ends with the first write, so that no script is stopped halfway.
-    pub(crate) shortage: Option<Shortage>,
+    pub(crate) resource_limit: Option<ResourceLimit>,
 }
 
 /// The commands of a script. They own the data while it runs.
@@ -220,7 +224,7 @@ struct Commands {
     now: UnixMs,
     seeds: Rng,
     rules: Rules,
-    /// The keys of other parts that it has asked for.
+    /// The keys of other shards that it has asked for.
     missing: Vec<(u16, Bytes)>,
     /// The work of the last command.
     steps: u64,
@@ -275,15 +279,16 @@ impl Commands {
         if command.leaves_database() {
             return other_database();
         }
-        if let Some(refusal) = all_parts(self.dataset.scope(), &command).or_else(|| self.lacks_keys(&command))
+        if let Some(refusal) =
+            all_shards(self.dataset.scope(), &command).or_else(|| self.lacks_keys(&command))
         {
             return refusal;
         }
-        if let Some(shortage) = self.rules.shortage.filter(|_| spec.may_take_memory()) {
-            return shortage.refusal();
+        if let Some(resource_limit) = self.rules.resource_limit.filter(|_| spec.may_take_memory()) {
+            return resource_limit.refusal();
         }
         if !spec.is_read() {
-            self.rules.shortage = None;
+            self.rules.resource_limit = None;
         }
         // A short script can create long arguments.
         let len_bytes = command.arguments.iter().map(Bytes::len).sum();
@@ -303,7 +308,7 @@ impl Commands {
         reply
     }
 
-    /// The error if a key of this command, or of an earlier one, is in another part.
+    /// The error if a key of this command, or of an earlier one, is in another shard.
     fn lacks_keys(&mut self, command: &Command) -> Option<Reply> {
         let scope = self.dataset.scope();
         if scope.is_limited() && self.missing.is_empty() {
@@ -315,7 +320,7 @@ impl Commands {
 
     /// Shows a command to clients that use `MONITOR`.
     fn show(&self, arguments: &[Bytes]) {
-        if let Some(monitors) = self.dataset.audience().and_then(|audience| audience.script_monitors()) {
+        if let Some(monitors) = self.dataset.interest().and_then(|interest| interest.script_monitors()) {
             monitors.show(self.database, arguments);
         }
     }
@@ -328,8 +333,8 @@ impl Commands {
             (b"ping" | b"echo", [text]) => Reply::Bulk(text.clone()),
             (b"time", []) => {
                 let now_us = self.dataset.script_time_us(self.now);
-                let parts = [now_us.div_euclid(1_000_000), now_us.rem_euclid(1_000_000)];
-                Reply::Array(parts.map(|part| Reply::Bulk(part.to_string().into())).to_vec())
+                let shards = [now_us.div_euclid(1_000_000), now_us.rem_euclid(1_000_000)];
+                Reply::Array(shards.map(|shard| Reply::Bulk(shard.to_string().into())).to_vec())
             }
             (b"select", [number]) => match integer(number) {
                 Ok(number) if number == i64::from(self.database) => Reply::OK,
@@ -372,12 +377,12 @@ fn wrong_count() -> Reply {
 }
 
 /// `SCRIPT`: loads, finds and removes scripts.
-fn manage(edit: &mut Edit<'_>) -> Answer {
-    let (word, rest) = (edit.argument(1), &edit.arguments[2..]);
+fn manage(edit: &mut Edit<'_>) -> CommandResult {
+    let (arg, rest) = (edit.argument(1), &edit.arguments[2..]);
     let known =
         [("load", 1..=1), ("exists", 1..=usize::MAX), ("flush", 0..=1), ("kill", 0..=0), ("help", 0..=0)];
-    let Some((name, counts)) = known.into_iter().find(|(name, _)| is(word, name)) else {
-        let shown = printed(word, REPEATED_LEN_MAX_BYTES);
+    let Some((name, counts)) = known.into_iter().find(|(name, _)| is(arg, name)) else {
+        let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         return Err(Failure::made([b"ERR unknown subcommand '", shown, b"'. Try SCRIPT HELP."].concat()));
     };
     if !counts.contains(&rest.len()) {

@@ -73,7 +73,7 @@ const FLAG_NAMES: [&str; 10] = [
 ];
 
 /// How a command answers.
-pub(crate) type Answer = Result<Reply, Failure>;
+pub(crate) type CommandResult = Result<Reply, Failure>;
 
 /// The result of a command that may block.
 #[derive(Clone, PartialEq, Debug)]
@@ -93,9 +93,9 @@ pub(crate) enum Tried {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Run {
     /// Only reads.
-    Read(fn(&View<'_>) -> Answer),
+    Read(fn(&View<'_>) -> CommandResult),
     /// May change something.
-    Write(fn(&mut Edit<'_>) -> Answer),
+    Write(fn(&mut Edit<'_>) -> CommandResult),
     /// May write, or block until it can.
     Wait(fn(&mut Edit<'_>) -> Result<Tried, Failure>),
     /// Concerns scripts, which execute commands themselves.
@@ -177,7 +177,7 @@ impl Spec {
     }
 
     /// Whether it is rejected if there is no memory for more data. A script runs, and its commands are rejected
-    /// ([`crate::Command::note_shortage`]).
+    /// ([`crate::Command::note_resource_limit`]).
     #[must_use]
     pub fn may_take_memory(&self) -> bool {
         self.flags & flag::DENYOOM != 0
@@ -234,8 +234,8 @@ impl Spec {
 /// The key under which `SORT` or `GEORADIUS` stores its result: the last one counts.
 fn stored(arguments: &[Bytes]) -> Option<&Bytes> {
     let (mut stored, mut at) = (None, 2);
-    while let Some(word) = arguments.get(at) {
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    while let Some(arg) = arguments.get(at) {
+        let is = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
         if is("store") || is("storedist") {
             stored = arguments.get(at + 1).or(stored);
         }

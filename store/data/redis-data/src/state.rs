@@ -9,7 +9,7 @@ use crate::database::Database;
 use crate::effect::{Applied, Effect};
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
-use crate::locks::Promises;
+use crate::locks::PreparedTransactions;
 use crate::pages::{Pages, Sizes};
 use crate::rows::{self, Stored};
 use crate::undo_log::UndoLog;
@@ -33,7 +33,7 @@ pub(crate) struct ReplicatedState {
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
     /// An index of the promises in the last database, so that a command finds its locks without decoding them.
-    promises: Promises,
+    prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
     pages: Pages,
 }
@@ -46,8 +46,8 @@ impl ReplicatedState {
         let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
-        let promises = databases.last().map(Promises::of).unwrap_or_default();
-        ReplicatedState { databases, undo_log: UndoLog::new(incarnations), promises, pages }
+        let prepared_transactions = databases.last().map(PreparedTransactions::of).unwrap_or_default();
+        ReplicatedState { databases, undo_log: UndoLog::new(incarnations), prepared_transactions, pages }
     }
 
     pub(crate) fn all(&self) -> &[Database] {
@@ -68,16 +68,16 @@ impl ReplicatedState {
         &self.databases[usize::from(number)]
     }
 
-    pub(crate) fn promises(&self) -> &Promises {
-        &self.promises
+    pub(crate) fn prepared_transactions(&self) -> &PreparedTransactions {
+        &self.prepared_transactions
     }
 
     pub(crate) fn meet_lock(&mut self) {
-        self.promises.meet_lock();
+        self.prepared_transactions.meet_lock();
     }
 
     pub(crate) fn take_met_lock(&mut self) -> bool {
-        self.promises.take_met_lock()
+        self.prepared_transactions.take_met_lock()
     }
 
     pub(crate) fn uses(&self) -> &Uses {
@@ -98,11 +98,12 @@ impl ReplicatedState {
 
     /// The expiry, the database and the name of the next key that expires and is not locked.
     pub(crate) fn next_to_expire(&self) -> Option<(i64, u16, &Bytes)> {
-        if self.promises.lock_all() {
+        if self.prepared_transactions.lock_all() {
             return None;
         }
         let next = (0..).zip(&self.databases).filter_map(|(number, database)| {
-            let (at_ms, key) = database.keys().next_to_expire(|key| self.promises.lock(key).is_some())?;
+            let (at_ms, key) =
+                database.keys().next_to_expire(|key| self.prepared_transactions.lock(key).is_some())?;
             Some((at_ms, number, key))
         });
         next.min()
@@ -122,7 +123,7 @@ impl ReplicatedState {
         if applied.changed {
             self.undo_log.end_change();
             if usize::from(effect.database) + 1 == self.databases.len() {
-                self.promises.follow(&effect.change);
+                self.prepared_transactions.follow(&effect.change);
             }
         }
         applied
@@ -163,14 +164,14 @@ impl ReplicatedState {
     /// Undoes all effects since `to`, the newest first.
     pub(crate) fn retract(&mut self, to: Position) {
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
-        let (library, mut lifted, mut has_promises) = (self.selectable().len(), None, false);
+        let (library, mut lifted, mut has_prepared) = (self.selectable().len(), None, false);
         while let Some(step) = self.undo_log.pop(to.steps) {
             let database = usize::from(step.database);
             lifted = self.databases[database].restore(step, lifted);
-            has_promises |= database == library;
+            has_prepared |= database == library;
         }
-        if has_promises {
-            self.promises = Promises::of(self.library());
+        if has_prepared {
+            self.prepared_transactions = PreparedTransactions::of(self.library());
         }
         self.undo_log.incarnations = Incarnations::since(to.next_incarnation);
     }
@@ -187,7 +188,7 @@ impl ReplicatedState {
 mod tests {
     use super::{Effect, ReplicatedState, Stored};
     use crate::effect::{Change, Expiry};
-    use crate::locks::{PROMISE, TransactionId};
+    use crate::locks::{PREPARED, TransactionId};
     use crate::value::Form;
     use bytes::Bytes;
     use quorate_types::Term;
@@ -197,14 +198,14 @@ mod tests {
         let mut state = ReplicatedState::new(Stored::default(), 1);
         state.record(true);
         let (before, hash) = (state.position(), state.hash());
-        let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PROMISE);
+        let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PREPARED);
         // A promise that writes the key `a`.
         let value = Bytes::from_static(&[1, 1, b'a', 1]);
-        let change = Change::PutText { key, value, form: Form::Whole, expiry: Expiry::Never };
+        let change = Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never };
         state.apply(&Effect { database: 1, change });
-        assert!(state.promises().lock(&"a".into()).is_some());
+        assert!(state.prepared_transactions().lock(&"a".into()).is_some());
         state.retract(before);
-        assert!(state.promises().lock_nothing());
+        assert!(state.prepared_transactions().lock_nothing());
         assert_eq!(state.hash(), hash);
         state.check_invariants();
     }

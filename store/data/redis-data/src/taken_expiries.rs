@@ -53,7 +53,7 @@ impl TakenExpiries {
 
 fn identity((database, key): (u16, &[u8])) -> (u16, StateHash) {
     let mut hash = StateHash::default();
-    hash.add_piece(key);
+    hash.add_item(key);
     (database, hash)
 }
 

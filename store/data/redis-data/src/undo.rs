@@ -13,7 +13,7 @@ use crate::state::Position;
 
 /// A point in the history of the state. It is invalid after the state was reset to an earlier point.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Mark {
+pub struct Savepoint {
     pub(crate) state: Position,
     /// The number of published messages.
     pub(crate) messages: u64,

@@ -79,9 +79,9 @@ impl Command {
     #[must_use]
     pub fn last_entries(&self) -> Vec<Command> {
         let read = |(key, _): (usize, usize)| {
-            let mut words = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from).to_vec();
-            words[1] = self.arguments[key].clone();
-            Command::parse(words, self.database).expect("the command exists")
+            let mut args = ["XREVRANGE", "", "+", "-", "COUNT", "1"].map(Bytes::from).to_vec();
+            args[1] = self.arguments[key].clone();
+            Command::parse(args, self.database).expect("the command exists")
         };
         self.read_from_end().into_iter().map(read).collect()
     }
@@ -118,7 +118,7 @@ impl Command {
     /// The timeout in milliseconds; `None` means forever. It is meaningless if the command does not block or its
     /// timeout is invalid, which its reply then says.
     #[must_use]
-    pub fn patience_ms(&self) -> Option<u64> {
+    pub fn timeout_ms(&self) -> Option<u64> {
         if matches!(self.spec.keys, Keys::Streams) {
             return ReadArguments::parse(&self.arguments).ok()?.block?;
         }
@@ -338,8 +338,8 @@ mod tests {
     const NOW: UnixMs = UnixMs(1_000);
 
     fn command(line: &str) -> Command {
-        let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
-        Command::parse(words.collect(), 0).unwrap()
+        let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+        Command::parse(args.collect(), 0).unwrap()
     }
 
     fn blocked(dataset: &mut Dataset, waiting: &mut Waiting, client: u64, line: &str) {

@@ -49,9 +49,9 @@ fn every_kind() -> Vec<Change> {
         Change::Copy { key: key(), to_database: 3, to: b("l") },
         Change::Move { key: key(), to_database: 15 },
         Change::Flush,
-        Change::PutText { key: key(), value: b("v"), form: Form::Whole, expiry: Expiry::Kept },
-        Change::PutText { key: key(), value: b("1.5"), form: Form::Printed, expiry: Expiry::Never },
-        Change::PutText { key: key(), value: b("v"), form: Form::Edited, expiry: Expiry::At(-5) },
+        Change::PutString { key: key(), value: b("v"), form: Form::Whole, expiry: Expiry::Kept },
+        Change::PutString { key: key(), value: b("1.5"), form: Form::Printed, expiry: Expiry::Never },
+        Change::PutString { key: key(), value: b("v"), form: Form::Edited, expiry: Expiry::At(-5) },
         Change::Overwrite { key: key(), offset: 300, bytes: b("v") },
         Change::PutFields { key: key(), pairs: vec![(b("f"), b("v")), (b("g"), b(""))] },
         Change::RemoveFields { key: key(), fields: all() },
@@ -162,10 +162,10 @@ fn change() -> impl Strategy<Value = Change> {
         Change::Copy { to_database, .. } => Change::Copy { key, to_database, to: other },
         Change::Move { to_database, .. } => Change::Move { key, to_database },
         Change::Flush => Change::Flush,
-        Change::PutText { form, expiry: Expiry::At(_), .. } => {
-            Change::PutText { key, value: other, form, expiry: Expiry::At(number) }
+        Change::PutString { form, expiry: Expiry::At(_), .. } => {
+            Change::PutString { key, value: other, form, expiry: Expiry::At(number) }
         }
-        Change::PutText { form, expiry, .. } => Change::PutText { key, value: other, form, expiry },
+        Change::PutString { form, expiry, .. } => Change::PutString { key, value: other, form, expiry },
         Change::Overwrite { .. } => Change::Overwrite { key, offset: size, bytes: other },
         Change::PutFields { .. } => {
             Change::PutFields { key, pairs: all.into_iter().map(|field| (field, other.clone())).collect() }

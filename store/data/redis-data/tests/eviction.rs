@@ -23,11 +23,11 @@ impl Cache {
         Cache { leader, replica: Dataset::new(2), now: UnixMs(START), seed: 1 }
     }
 
-    fn run(&mut self, words: &str) -> Reply {
-        let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    fn run(&mut self, args: &str) -> Reply {
+        let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         self.seed += 1;
         let evaluated =
-            self.leader.evaluate(self.now, self.seed, &Command::parse(words, 0).expect("a command"));
+            self.leader.evaluate(self.now, self.seed, &Command::parse(args, 0).expect("a command"));
         self.replica.apply_all(self.now, &evaluated.effects);
         let Outcome::Reply(reply) = evaluated.outcome else { panic!("nothing blocks") };
         reply
@@ -135,8 +135,8 @@ fn object_and_memory_show_what_policies_compare() {
 #[test]
 fn reads_are_counted() {
     let mut cache = Cache::new(EvictionPolicy::AllkeysLru);
-    for words in ["SET a 1", "GET a", "MGET a b c", "TTL a", "DEL a"] {
-        cache.run(words);
+    for args in ["SET a 1", "GET a", "MGET a b c", "TTL a", "DEL a"] {
+        cache.run(args);
     }
     let lookups = cache.leader.lookups();
     assert_eq!((lookups.hits, lookups.misses), (3, 2));

@@ -1,12 +1,12 @@
 //! All integration tests of this crate. One program is built faster than one for each file.
 
-mod ahead;
 mod codec;
 mod document;
 mod eviction;
 mod large;
 mod leaderboard;
 mod model;
+mod prefetch;
 mod pubsub;
 mod rdb;
 mod redis;

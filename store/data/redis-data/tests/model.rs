@@ -16,9 +16,9 @@ impl Sut {
         Sut { dataset: Dataset::new(1), seed: 0 }
     }
 
-    fn ask(&mut self, words: &[&str]) -> Reply {
-        let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let command = Command::parse(words, 0).unwrap_or_else(|refusal| panic!("{refusal:?}"));
+    fn send_request(&mut self, args: &[&str]) -> Reply {
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let command = Command::parse(args, 0).unwrap_or_else(|refusal| panic!("{refusal:?}"));
         self.seed += 1;
         match self.dataset.evaluate(UnixMs(1_000), self.seed, &command).outcome {
             Outcome::Reply(reply) => reply,
@@ -74,13 +74,13 @@ proptest! {
         for (kind, text, offset, index) in steps {
             match kind {
                 0 => {
-                    sut.ask(&["SET", "k", &text]);
+                    sut.send_request(&["SET", "k", &text]);
                     model = Some(text.into_bytes());
                 }
                 1 => {
                     let bytes = model.get_or_insert_default();
                     bytes.extend(text.bytes());
-                    prop_assert_eq!(sut.ask(&["APPEND", "k", &text]), Reply::count(bytes.len()));
+                    prop_assert_eq!(sut.send_request(&["APPEND", "k", &text]), Reply::count(bytes.len()));
                 }
                 2 => {
                     if !text.is_empty() {
@@ -89,16 +89,16 @@ proptest! {
                         bytes[offset..offset + text.len()].copy_from_slice(text.as_bytes());
                     }
                     let len = model.as_ref().map_or(0, Vec::len);
-                    prop_assert_eq!(sut.ask(&["SETRANGE", "k", &offset.to_string(), &text]), Reply::count(len));
+                    prop_assert_eq!(sut.send_request(&["SETRANGE", "k", &offset.to_string(), &text]), Reply::count(len));
                 }
                 _ => {
                     let bytes = model.clone().unwrap_or_default();
                     let start = if index < 0 { index + bytes.len() as i64 } else { index }.max(0) as usize;
                     let expect = bytes.get(start..).unwrap_or_default().to_vec();
-                    prop_assert_eq!(sut.ask(&["GETRANGE", "k", &index.to_string(), "-1"]), Reply::Bulk(expect.into()));
+                    prop_assert_eq!(sut.send_request(&["GETRANGE", "k", &index.to_string(), "-1"]), Reply::Bulk(expect.into()));
                 }
             }
-            prop_assert_eq!(sut.ask(&["GET", "k"]), Reply::from(model.clone().map(Bytes::from)));
+            prop_assert_eq!(sut.send_request(&["GET", "k"]), Reply::from(model.clone().map(Bytes::from)));
         }
     }
 
@@ -109,25 +109,25 @@ proptest! {
             match kind {
                 0 => {
                     let is_new = model.insert(field.clone(), value.clone()).is_none();
-                    prop_assert_eq!(sut.ask(&["HSET", "k", &field, &value]), Reply::flag(is_new));
+                    prop_assert_eq!(sut.send_request(&["HSET", "k", &field, &value]), Reply::flag(is_new));
                 }
                 1 => {
                     let is_new = !model.contains_key(&field);
                     model.entry(field.clone()).or_insert(value.clone());
-                    prop_assert_eq!(sut.ask(&["HSETNX", "k", &field, &value]), Reply::flag(is_new));
+                    prop_assert_eq!(sut.send_request(&["HSETNX", "k", &field, &value]), Reply::flag(is_new));
                 }
                 2 => {
                     let was_there = model.remove(&field).is_some();
-                    prop_assert_eq!(sut.ask(&["HDEL", "k", &field]), Reply::flag(was_there));
+                    prop_assert_eq!(sut.send_request(&["HDEL", "k", &field]), Reply::flag(was_there));
                 }
-                _ => prop_assert_eq!(sut.ask(&["HGET", "k", &field]), model.get(&field).map_or(Reply::Null, bulk)),
+                _ => prop_assert_eq!(sut.send_request(&["HGET", "k", &field]), model.get(&field).map_or(Reply::Null, bulk)),
             }
             let pairs: Vec<_> = model.iter().map(|(field, value)| format!("{field}={value}")).collect();
             let mut sorted = pairs.clone();
             sorted.sort();
-            prop_assert_eq!(texts(&sut.ask(&["HGETALL", "k"])), sorted);
-            prop_assert_eq!(sut.ask(&["HLEN", "k"]), Reply::count(model.len()));
-            prop_assert_eq!(sut.ask(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
+            prop_assert_eq!(texts(&sut.send_request(&["HGETALL", "k"])), sorted);
+            prop_assert_eq!(sut.send_request(&["HLEN", "k"]), Reply::count(model.len()));
+            prop_assert_eq!(sut.send_request(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
         }
     }
 
@@ -141,39 +141,39 @@ proptest! {
             match kind {
                 0..=2 => {
                     let is_new = models[at].insert(member.clone());
-                    prop_assert_eq!(sut.ask(&["SADD", key, &member]), Reply::flag(is_new));
+                    prop_assert_eq!(sut.send_request(&["SADD", key, &member]), Reply::flag(is_new));
                 }
                 3 => {
                     let was_there = models[at].remove(&member);
-                    prop_assert_eq!(sut.ask(&["SREM", key, &member]), Reply::flag(was_there));
+                    prop_assert_eq!(sut.send_request(&["SREM", key, &member]), Reply::flag(was_there));
                 }
                 4 => {
                     let was_there = models[at].remove(&member);
                     if was_there {
                         models[1 - at].insert(member.clone());
                     }
-                    prop_assert_eq!(sut.ask(&["SMOVE", key, other, &member]), Reply::flag(was_there));
+                    prop_assert_eq!(sut.send_request(&["SMOVE", key, other, &member]), Reply::flag(was_there));
                 }
                 5 => {
-                    let popped = sut.ask(&["SPOP", key, "2"]);
+                    let popped = sut.send_request(&["SPOP", key, "2"]);
                     let gone = texts(&popped);
                     prop_assert_eq!(gone.len(), models[at].len().min(2));
                     prop_assert!(gone.iter().all(|member| models[at].remove(member)));
                 }
                 6 => {
                     models[at] = models[0].union(&models[1]).cloned().collect();
-                    prop_assert_eq!(sut.ask(&["SUNIONSTORE", key, "a", "b"]), Reply::count(models[at].len()));
+                    prop_assert_eq!(sut.send_request(&["SUNIONSTORE", key, "a", "b"]), Reply::count(models[at].len()));
                 }
                 _ => {
                     let common: Vec<String> = models[0].intersection(&models[1]).cloned().collect();
-                    prop_assert_eq!(texts(&sut.ask(&["SINTER", "a", "b"])), common);
+                    prop_assert_eq!(texts(&sut.send_request(&["SINTER", "a", "b"])), common);
                     let only: Vec<String> = models[at].difference(&models[1 - at]).cloned().collect();
-                    prop_assert_eq!(texts(&sut.ask(&["SDIFF", key, other])), only);
+                    prop_assert_eq!(texts(&sut.send_request(&["SDIFF", key, other])), only);
                 }
             }
             let expect: Vec<String> = models[at].iter().cloned().collect();
-            prop_assert_eq!(texts(&sut.ask(&["SMEMBERS", key])), expect);
-            prop_assert_eq!(sut.ask(&["SISMEMBER", key, &member]), Reply::flag(models[at].contains(&member)));
+            prop_assert_eq!(texts(&sut.send_request(&["SMEMBERS", key])), expect);
+            prop_assert_eq!(sut.send_request(&["SISMEMBER", key, &member]), Reply::flag(models[at].contains(&member)));
         }
     }
 
@@ -186,31 +186,31 @@ proptest! {
             match kind {
                 0 | 1 => {
                     model.insert(0, text.clone());
-                    prop_assert_eq!(sut.ask(&["LPUSH", "k", &text]), Reply::count(model.len()));
+                    prop_assert_eq!(sut.send_request(&["LPUSH", "k", &text]), Reply::count(model.len()));
                 }
                 2 | 3 => {
                     model.push(text.clone());
-                    prop_assert_eq!(sut.ask(&["RPUSH", "k", &text]), Reply::count(model.len()));
+                    prop_assert_eq!(sut.send_request(&["RPUSH", "k", &text]), Reply::count(model.len()));
                 }
                 4 => {
                     let popped = if model.is_empty() { Reply::Null } else { bulk(model.remove(0)) };
-                    prop_assert_eq!(sut.ask(&["LPOP", "k"]), popped);
+                    prop_assert_eq!(sut.send_request(&["LPOP", "k"]), popped);
                 }
-                5 => prop_assert_eq!(sut.ask(&["RPOP", "k"]), model.pop().map_or(Reply::Null, bulk)),
+                5 => prop_assert_eq!(sut.send_request(&["RPOP", "k"]), model.pop().map_or(Reply::Null, bulk)),
                 6 => {
                     let kept = (0i64..).zip(model.clone());
                     let (start, end) = (absolute(one), absolute(other));
                     model = kept.filter(|(index, _)| (start..=end).contains(index)).map(|(_, text)| text).collect();
-                    prop_assert_eq!(sut.ask(&["LTRIM", "k", &one.to_string(), &other.to_string()]), Reply::OK);
+                    prop_assert_eq!(sut.send_request(&["LTRIM", "k", &one.to_string(), &other.to_string()]), Reply::OK);
                 }
                 7 => {
                     let before = model.len();
                     model.retain(|element| *element != text);
-                    prop_assert_eq!(sut.ask(&["LREM", "k", "0", &text]), Reply::count(before - model.len()));
+                    prop_assert_eq!(sut.send_request(&["LREM", "k", "0", &text]), Reply::count(before - model.len()));
                 }
                 _ => {
                     let pivot = model.iter().position(|element| *element == text);
-                    let reply = sut.ask(&["LINSERT", "k", "AFTER", &text, "new"]);
+                    let reply = sut.send_request(&["LINSERT", "k", "AFTER", &text, "new"]);
                     match pivot {
                         Some(pivot) => {
                             model.insert(pivot + 1, "new".to_owned());
@@ -220,15 +220,15 @@ proptest! {
                     }
                 }
             }
-            prop_assert_eq!(sut.ask(&["LRANGE", "k", "0", "-1"]), Reply::Array(bulks(&model)));
+            prop_assert_eq!(sut.send_request(&["LRANGE", "k", "0", "-1"]), Reply::Array(bulks(&model)));
             let at = usize::try_from(absolute(one)).ok().and_then(|_| {
                 let len = model.len() as i64;
                 model.get(usize::try_from(if one < 0 { one + len } else { one }).ok()?)
             });
             if one >= 0 {
-                prop_assert_eq!(sut.ask(&["LINDEX", "k", &one.to_string()]), at.map_or(Reply::Null, bulk));
+                prop_assert_eq!(sut.send_request(&["LINDEX", "k", &one.to_string()]), at.map_or(Reply::Null, bulk));
             }
-            prop_assert_eq!(sut.ask(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
+            prop_assert_eq!(sut.send_request(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
         }
     }
 
@@ -241,7 +241,7 @@ proptest! {
         let (mut sut, mut model) = (Sut::new(), BTreeMap::<String, i64>::new());
         if is_large {
             let long = "long".repeat(20);
-            sut.ask(&["ZADD", "k", "3", &long]);
+            sut.send_request(&["ZADD", "k", "3", &long]);
             model.insert(long, 3);
         }
         for (kind, member, one, other) in steps {
@@ -253,12 +253,12 @@ proptest! {
             let gone: Vec<(i64, String)> = match kind {
                 0..=2 => {
                     let is_new = model.insert(member.clone(), one).is_none();
-                    prop_assert_eq!(sut.ask(&["ZADD", "k", &text[0], &member]), Reply::flag(is_new));
+                    prop_assert_eq!(sut.send_request(&["ZADD", "k", &text[0], &member]), Reply::flag(is_new));
                     Vec::new()
                 }
                 3 => {
                     let score = *model.entry(member.clone()).and_modify(|score| *score += one).or_insert(one);
-                    prop_assert_eq!(sut.ask(&["ZINCRBY", "k", &text[0], &member]), Reply::Double(score as f64));
+                    prop_assert_eq!(sut.send_request(&["ZINCRBY", "k", &text[0], &member]), Reply::Double(score as f64));
                     Vec::new()
                 }
                 4 => {
@@ -267,18 +267,18 @@ proptest! {
                     if is_higher {
                         model.insert(member.clone(), one);
                     }
-                    let reply = sut.ask(&["ZADD", "k", "GT", "CH", &text[0], &member, &text[0], &member]);
+                    let reply = sut.send_request(&["ZADD", "k", "GT", "CH", &text[0], &member, &text[0], &member]);
                     prop_assert_eq!(reply, Reply::flag(is_higher));
                     Vec::new()
                 }
                 5 => {
                     let is_there = model.contains_key(&member);
-                    prop_assert_eq!(sut.ask(&["ZREM", "k", &member]), Reply::flag(is_there));
+                    prop_assert_eq!(sut.send_request(&["ZREM", "k", &member]), Reply::flag(is_there));
                     model.remove(&member);
                     Vec::new()
                 }
                 6 => {
-                    let popped = sut.ask(&["ZPOPMAX", "k", "2"]);
+                    let popped = sut.send_request(&["ZPOPMAX", "k", "2"]);
                     let gone: Vec<_> = before.iter().rev().take(2).cloned().collect();
                     prop_assert_eq!(pairs(popped), scored(gone.iter()));
                     gone
@@ -286,18 +286,18 @@ proptest! {
                 _ => {
                     let is_in = |(score, _): &&(i64, String)| (one..=other).contains(score);
                     let gone: Vec<_> = before.iter().filter(is_in).cloned().collect();
-                    prop_assert_eq!(sut.ask(&["ZCOUNT", "k", &text[0], &text[1]]), Reply::count(gone.len()));
-                    let removed = sut.ask(&["ZREMRANGEBYSCORE", "k", &text[0], &text[1]]);
+                    prop_assert_eq!(sut.send_request(&["ZCOUNT", "k", &text[0], &text[1]]), Reply::count(gone.len()));
+                    let removed = sut.send_request(&["ZREMRANGEBYSCORE", "k", &text[0], &text[1]]);
                     prop_assert_eq!(removed, Reply::count(gone.len()));
                     gone
                 }
             };
             model.retain(|member, _| !gone.iter().any(|(_, other)| other == member));
             let now = order(&model);
-            prop_assert_eq!(pairs(sut.ask(&["ZRANGE", "k", "0", "-1", "WITHSCORES"])), scored(now.iter()));
+            prop_assert_eq!(pairs(sut.send_request(&["ZRANGE", "k", "0", "-1", "WITHSCORES"])), scored(now.iter()));
             let rank = now.iter().position(|(_, other)| *other == member).map_or(Reply::Null, Reply::count);
-            prop_assert_eq!(sut.ask(&["ZRANK", "k", &member]), rank);
-            prop_assert_eq!(sut.ask(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
+            prop_assert_eq!(sut.send_request(&["ZRANK", "k", &member]), rank);
+            prop_assert_eq!(sut.send_request(&["EXISTS", "k"]), Reply::flag(!model.is_empty()));
         }
         sut.dataset.check_invariants();
     }
@@ -319,19 +319,19 @@ proptest! {
         ][of];
         let add = |sut: &mut Sut, name: &str| {
             let value = if of == 2 { &["v"][..] } else { &[] };
-            sut.ask(&[adds, &[name], value].concat())
+            sut.send_request(&[adds, &[name], value].concat())
         };
         // One long member makes a sorted set large.
         suts.iter_mut().for_each(|sut| drop(add(sut, &"long".repeat(20))));
         let put = |sut: &mut Sut, number: usize| add(sut, &format!("n{number}"));
-        let remove = |sut: &mut Sut, number: usize| sut.ask(&[removes, &[&format!("n{number}")]].concat());
+        let remove = |sut: &mut Sut, number: usize| sut.send_request(&[removes, &[&format!("n{number}")]].concat());
         (0..size).for_each(|number| drop(put(&mut suts[0], number)));
         (0..size).rev().for_each(|number| drop(put(&mut suts[1], number)));
         let mut steady: BTreeSet<String> = (0..size).map(|number| format!("n{number}")).collect();
         let (mut seen, mut cursor, mut changes) = (BTreeSet::new(), "0".to_owned(), steps.into_iter());
         for turn in 0.. {
             let (sut, count) = (&mut suts[turn % 2], count.to_string());
-            let reply = sut.ask(&[walks, &[&cursor, "COUNT", &count]].concat());
+            let reply = sut.send_request(&[walks, &[&cursor, "COUNT", &count]].concat());
             let Reply::Array(parts) = reply else { panic!("a walk answers an array") };
             seen.extend(texts(&parts[1]));
             let Reply::Bulk(next) = &parts[0] else { panic!("a cursor is a string") };

@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_redis_data::rdb::{Key, Kind, Part, Piece, ReadError, Reader, Writer};
+use quorate_redis_data::rdb::{Item, Key, Kind, Part, ReadError, Reader, Writer};
 
 type Value = (Kind, Vec<Part>);
 
@@ -10,7 +10,7 @@ fn value() -> impl Strategy<Value = Value> {
     let bytes = || vec(any::<u8>(), 0..100).prop_map(bytes::Bytes::from);
     let score = any::<f64>().prop_filter("a number", |score| !score.is_nan());
     prop_oneof![
-        bytes().prop_map(|text| (Kind::Text, vec![Part::Text(text)])),
+        bytes().prop_map(|text| (Kind::String, vec![Part::String(text)])),
         vec(bytes().prop_map(Part::Element), 1..80).prop_map(|parts| (Kind::List, parts)),
         vec(bytes().prop_map(Part::Element), 1..5).prop_map(|parts| (Kind::Set, parts)),
         vec((bytes(), bytes()), 1..5)
@@ -22,20 +22,20 @@ fn value() -> impl Strategy<Value = Value> {
 
 fn lent(part: &Part) -> Part<&[u8]> {
     match part {
-        Part::Text(text) => Part::Text(text),
+        Part::String(text) => Part::String(text),
         Part::Element(element) => Part::Element(element),
         Part::Field(field, value) => Part::Field(field, value),
         Part::Scored(member, score) => Part::Scored(member, *score),
     }
 }
 
-fn read(file: &[u8]) -> Result<Vec<Piece>, ReadError> {
+fn read(file: &[u8]) -> Result<Vec<Item>, ReadError> {
     let mut reader = Reader::new(file)?;
-    let mut pieces = Vec::new();
-    while let Some(piece) = reader.next()? {
-        pieces.push(piece);
+    let mut items = Vec::new();
+    while let Some(item) = reader.next()? {
+        items.push(item);
     }
-    Ok(pieces)
+    Ok(items)
 }
 
 proptest! {
@@ -53,8 +53,8 @@ proptest! {
             let name = number.to_string();
             writer.key(name.as_bytes(), expires_at_ms, kind, parts.len() as u64).unwrap();
             parts.iter().for_each(|part| writer.part(lent(part)).unwrap());
-            expect.push(Piece::Key(Key { database, name: name.into(), expires_at_ms, kind }));
-            expect.extend(parts.into_iter().map(Piece::Part));
+            expect.push(Item::Key(Key { database, name: name.into(), expires_at_ms, kind }));
+            expect.extend(parts.into_iter().map(Item::Part));
         }
         let (mut file, len_bytes) = writer.finish().unwrap();
         prop_assert_eq!(file.len() as u64, len_bytes);
@@ -80,10 +80,10 @@ proptest! {
         let name = bytes::Bytes::from_static(b"name");
         let read = |dumped: &[u8]| {
             let mut reader = Reader::of_value(dumped, &name, usize::MAX)?;
-            std::iter::from_fn(|| reader.next().transpose()).collect::<Result<Vec<Piece>, ReadError>>()
+            std::iter::from_fn(|| reader.next().transpose()).collect::<Result<Vec<Item>, ReadError>>()
         };
         let key = Key { database: 0, name: name.clone(), expires_at_ms: None, kind };
-        let expect = std::iter::once(Piece::Key(key)).chain(parts.into_iter().map(Piece::Part));
+        let expect = std::iter::once(Item::Key(key)).chain(parts.into_iter().map(Item::Part));
         prop_assert_eq!(read(&dumped).unwrap(), expect.collect::<Vec<_>>());
         prop_assert!(read(&dumped[..cut.index(dumped.len())]).is_err());
         let flipped = flipped.index(dumped.len());

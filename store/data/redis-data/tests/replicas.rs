@@ -36,9 +36,9 @@ impl Group {
     }
 
     fn step(&mut self, step: &Step, now: UnixMs, seed: u64) {
-        let parse = |words: &Vec<Bytes>| Command::parse(words.clone(), 0).ok();
+        let parse = |args: &Vec<Bytes>| Command::parse(args.clone(), 0).ok();
         let Evaluated { outcome, effects } = match step {
-            Step::One(words) => match parse(words) {
+            Step::One(args) => match parse(args) {
                 Some(command) => self.leader.evaluate(now, seed, &command),
                 None => return,
             },
@@ -93,8 +93,8 @@ fn effects_can_be_repeated() {
     for seed in 0..SEQUENCES {
         let mut dataset = Dataset::new(2);
         for step in sequence(seed) {
-            let Step::One(words) = step else { continue };
-            let Ok(command) = Command::parse(words, 0) else { continue };
+            let Step::One(args) = step else { continue };
+            let Ok(command) = Command::parse(args, 0) else { continue };
             for effect in dataset.clone().evaluate(UnixMs(1_000), seed, &command).effects {
                 dataset.apply(&effect);
                 let shifts = matches!(

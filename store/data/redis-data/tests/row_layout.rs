@@ -71,8 +71,8 @@ fn streams() -> Dataset {
 fn dataset(lines: &[String]) -> Dataset {
     let mut dataset = Dataset::new(3);
     for line in lines {
-        let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let command = Command::parse(words, 0).unwrap();
+        let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let command = Command::parse(args, 0).unwrap();
         assert!(!dataset.evaluate(UnixMs(0), 0, &command).effects.is_empty(), "{line}");
     }
     dataset
@@ -153,8 +153,8 @@ fn damage(rows: &[Row]) -> usize {
                 "XCLAIM long readers three 0 8 9",
                 "SCAN 0",
             ] {
-                let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-                dataset.evaluate(UnixMs(0), 0, &Command::parse(words, 0).unwrap());
+                let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+                dataset.evaluate(UnixMs(0), 0, &Command::parse(args, 0).unwrap());
             }
             dataset.check_invariants();
         }

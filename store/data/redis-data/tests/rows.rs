@@ -16,9 +16,9 @@ fn row_count(tables: &dyn Read) -> usize {
     TABLES.into_iter().map(count).sum()
 }
 
-fn run(dataset: &mut Dataset, words: &[&[u8]]) {
-    let words = words.iter().map(|word| word.to_vec().into()).collect();
-    dataset.evaluate(UnixMs(0), 0, &Command::parse(words, 0).unwrap());
+fn run(dataset: &mut Dataset, args: &[&[u8]]) {
+    let args = args.iter().map(|arg| arg.to_vec().into()).collect();
+    dataset.evaluate(UnixMs(0), 0, &Command::parse(args, 0).unwrap());
 }
 
 fn stage(dataset: &mut Dataset) -> Batch {
@@ -41,7 +41,7 @@ fn check_nothing_is_left(mut dataset: Dataset, mut tables: MemoryTables) {
 }
 
 /// Answers that must be the same on every replica, to the last byte.
-fn check_answers(one: &Dataset, other: &Dataset) {
+fn check_responses(one: &Dataset, other: &Dataset) {
     let mut looks = vec!["SCAN 0 COUNT 3".to_owned(), "SCAN 4503599627370496".to_owned()];
     for kind in ["s", "h", "l", "t", "z", "x"] {
         for key in [format!("{kind}1"), format!("{kind}2")] {
@@ -57,8 +57,8 @@ fn check_answers(one: &Dataset, other: &Dataset) {
         }
     }
     for look in looks {
-        let words = look.split(' ').map(|word| word.to_owned().into()).collect();
-        let command = Command::parse(words, 0).unwrap();
+        let args = look.split(' ').map(|arg| arg.to_owned().into()).collect();
+        let command = Command::parse(args, 0).unwrap();
         let read = |dataset: &Dataset| dataset.read(UnixMs(0), 0, &command);
         assert_eq!(read(one), read(other), "{look}");
     }
@@ -105,7 +105,7 @@ fn a_board_outlives_its_process() {
             follower.turn(&mut rng);
             assert_eq!(leader.state_hash(), follower.dataset.state_hash(), "seed {seed}: {command:?}");
         }
-        check_answers(&leader, &follower.dataset);
+        check_responses(&leader, &follower.dataset);
         check_nothing_is_left(follower.dataset, follower.tables);
     }
 }
@@ -114,26 +114,26 @@ fn a_board_outlives_its_process() {
 fn small_values_keep_their_order() {
     for seed in 0..100 {
         let (mut dataset, mut tables, mut rng) = (Dataset::new(2), MemoryTables::new(), Rng::new(seed));
-        let words = |step| match step {
-            Step::One(words) => vec![words],
+        let args = |step| match step {
+            Step::One(args) => vec![args],
             Step::Together(commands) => commands,
         };
-        for words in sequence(seed).into_iter().flat_map(words) {
+        for args in sequence(seed).into_iter().flat_map(args) {
             // The order of large values is another after a load.
-            if words.len() > 100 {
+            if args.len() > 100 {
                 continue;
             }
-            let Ok(command) = Command::parse(words, 0) else { continue };
+            let Ok(command) = Command::parse(args, 0) else { continue };
             if rng.chance(1, 6) {
                 tables.commit(stage(&mut dataset)).unwrap();
                 let loaded = Dataset::load(&tables, 2).unwrap();
                 for key in ["a", "b", "c", "d", "e"] {
                     for look in ["HGETALL", "SMEMBERS", "LRANGE", "HRANDFIELD", "GET", "PEXPIRETIME"] {
-                        let mut words = vec![look.into(), key.into()];
-                        words.extend(
+                        let mut args = vec![look.into(), key.into()];
+                        args.extend(
                             (look == "LRANGE").then(|| ["0".into(), "-1".into()]).into_iter().flatten(),
                         );
-                        let command = Command::parse(words, 0).unwrap();
+                        let command = Command::parse(args, 0).unwrap();
                         let read = |dataset: &Dataset| dataset.read(UnixMs(0), seed, &command);
                         assert_eq!(read(&dataset), read(&loaded), "seed {seed}: {look} {key}");
                     }
@@ -208,11 +208,11 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
 fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
     let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
     for start in (0..50_000).step_by(1_000) {
-        let mut words = vec![b"ZADD".to_vec(), b"z".to_vec()];
-        words.extend(
+        let mut args = vec![b"ZADD".to_vec(), b"z".to_vec()];
+        args.extend(
             (start..start + 1_000).flat_map(|member: u32| [b"1".to_vec(), member.to_string().into_bytes()]),
         );
-        run(&mut dataset, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        run(&mut dataset, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
     for score in 0..60_000 {
         run(&mut dataset, &[b"ZADD", b"z", score.to_string().as_bytes(), b"7"]);
@@ -243,19 +243,19 @@ fn a_dataset_can_be_loaded_in_pieces() {
         run(&mut dataset, &[b"SADD", format!("s{}", number % 3).as_bytes(), &[b'x'; 100], name.as_bytes()]);
     }
     tables.commit(stage(&mut dataset)).unwrap();
-    assert_eq!(Dataset::pieces(&tables).unwrap(), 1);
+    assert_eq!(Dataset::chunks(&tables).unwrap(), 1);
     let sizes = |dataset: &Dataset| -> BTreeMap<Bytes, Reply> {
         let size = |key: &Bytes| {
-            let words = vec![Bytes::from("MEMORY"), Bytes::from("USAGE"), key.clone()];
-            (key.clone(), dataset.read(UnixMs(0), 0, &Command::parse(words, 0).unwrap()))
+            let args = vec![Bytes::from("MEMORY"), Bytes::from("USAGE"), key.clone()];
+            (key.clone(), dataset.read(UnixMs(0), 0, &Command::parse(args, 0).unwrap()))
         };
         dataset.keys(0, UnixMs(0)).map(size).collect()
     };
     let mut all = BTreeMap::new();
     for number in 0..4 {
-        let piece = sizes(&Dataset::load_piece(&tables, number, 4).unwrap());
-        assert!((20..90).contains(&piece.len()), "{}", piece.len());
-        all.extend(piece);
+        let chunk = sizes(&Dataset::load_chunk(&tables, number, 4).unwrap());
+        assert!((20..90).contains(&chunk.len()), "{}", chunk.len());
+        all.extend(chunk);
     }
     assert_eq!(all, sizes(&dataset));
 }

@@ -14,9 +14,9 @@ const GAPS: &str = "local s = 'return {' for i = 29, 0, -1 do s = s .. '[2^' .. 
                     local t = loadstring(s .. '}')() assert(#t == 2^29)";
 
 #[track_caller]
-fn check_in(dataset: &mut Dataset, words: &[&str], expect: &str) {
-    let reply = reply(&evaluate(dataset, words));
-    assert!(reply.contains(expect), "{:.300}: {reply:.300}", words.join(" "));
+fn check_in(dataset: &mut Dataset, args: &[&str], expect: &str) {
+    let reply = reply(&evaluate(dataset, args));
+    assert!(reply.contains(expect), "{:.300}: {reply:.300}", args.join(" "));
 }
 
 #[track_caller]
@@ -400,10 +400,10 @@ fn a_library_that_is_stopped_while_all_are_loaded_again_leaves_no_function_behin
         assert_eq!(reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &code(name)])), name);
     }
     dataset.record();
-    let mark = dataset.mark();
+    let savepoint = dataset.savepoint();
     evaluate(&mut dataset, &["FUNCTION", "DELETE", "a"]);
     check_in(&mut dataset, &["FCALL", "b", "0"], "Integer(7)");
-    dataset.retract(mark);
+    dataset.retract(savepoint);
     supervisor.left.store(3, Ordering::Relaxed);
     evaluate(&mut dataset, &["FCALL", "b", "0"]);
     supervisor.left.store(u64::MAX, Ordering::Relaxed);

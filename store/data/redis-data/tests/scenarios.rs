@@ -41,18 +41,18 @@ fn run(input: &str) -> String {
         if let Some(time) = line.strip_prefix('@') {
             now = UnixMs(time.trim().parse().unwrap());
         } else if !line.is_empty() && !line.starts_with('#') {
-            let (answer, effects) = match Command::parse(split_inline(line.as_bytes()).unwrap(), 0) {
+            let (response, effects) = match Command::parse(split_inline(line.as_bytes()).unwrap(), 0) {
                 Err(refusal) => (shown(&refusal), Vec::new()),
                 Ok(command) => {
                     let evaluated = dataset.evaluate(now, 7, &command);
-                    let answer = match evaluated.outcome {
+                    let response = match evaluated.outcome {
                         Outcome::Reply(reply) => shown(&reply.plain()),
                         Outcome::WouldBlock { timeout_ms } => format!("waits {timeout_ms:?}"),
                     };
-                    (answer, evaluated.effects)
+                    (response, evaluated.effects)
                 }
             };
-            output += &format!("  {answer}\n");
+            output += &format!("  {response}\n");
             for Effect { database, change } in effects {
                 let other = if database == 0 { String::new() } else { format!("{database}: ") };
                 output += &format!("    {other}{change:?}\n");

@@ -8,9 +8,9 @@ use quorate_resp::Reply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub(crate) fn evaluate(dataset: &mut Dataset, words: &[&str]) -> Evaluated {
-    let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    dataset.evaluate(UnixMs(0), 7, &Command::parse(words.collect(), 0).unwrap())
+pub(crate) fn evaluate(dataset: &mut Dataset, args: &[&str]) -> Evaluated {
+    let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+    dataset.evaluate(UnixMs(0), 7, &Command::parse(args.collect(), 0).unwrap())
 }
 
 pub(crate) fn reply(evaluated: &Evaluated) -> String {
@@ -188,9 +188,9 @@ fn a_command_that_describes_a_node_is_refused() {
 fn scripts_that_are_executed_together_read_different_times() {
     let mut dataset = Dataset::new(1);
     let mut read = |now_ms: i64| {
-        let words = ["EVAL", "local t = redis.call('TIME') return t[1] .. ' ' .. t[2]", "0"];
-        let words = words.map(|word| Bytes::copy_from_slice(word.as_bytes()));
-        reply(&dataset.evaluate(UnixMs(now_ms), 7, &Command::parse(words.to_vec(), 0).unwrap()))
+        let args = ["EVAL", "local t = redis.call('TIME') return t[1] .. ' ' .. t[2]", "0"];
+        let args = args.map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+        reply(&dataset.evaluate(UnixMs(now_ms), 7, &Command::parse(args.to_vec(), 0).unwrap()))
     };
     assert_eq!([read(5_999), read(5_999), read(5_999)], ["5 999000", "5 999001", "5 999002"]);
     for _ in 0..1000 {
@@ -208,7 +208,7 @@ fn memory_that_stays_in_use_is_not_collected_after_each_script() {
                 redis.register_function('keep', function() return #kept end)\n\
                 redis.register_function('waste', function() return #('y'):rep(1e6) end)\n\
                 redis.register_function('used', function() return collectgarbage('count') end)";
-    let mut call = |words: &[&str]| match evaluate(&mut dataset, words).outcome {
+    let mut call = |args: &[&str]| match evaluate(&mut dataset, args).outcome {
         Outcome::Reply(Reply::Integer(number)) => number,
         _ => 0,
     };
@@ -230,9 +230,9 @@ fn an_undone_library_is_not_called() {
     load(&mut dataset, 1);
     assert_eq!(reply(&evaluate(&mut dataset, &["FCALL", "f", "0"])), "1");
     dataset.record();
-    let mark = dataset.mark();
+    let savepoint = dataset.savepoint();
     load(&mut dataset, 2);
-    dataset.retract(mark);
+    dataset.retract(savepoint);
     assert_eq!(reply(&evaluate(&mut dataset, &["FCALL", "f", "0"])), "1");
 }
 
@@ -277,8 +277,8 @@ fn binary_texts_reach_a_script_unchanged() {
                   local map = cmsgpack.unpack(cmsgpack.pack({[list[1]] = list[2], [list[2]] = list[1]})) \
                   return {KEYS[1], map[ARGV[2]], map[ARGV[1]]}";
     let texts: [&[u8]; 3] = [b"\xffkey", b"\xc3\x00", "ä\0".as_bytes()];
-    let words = [b"EVAL", script.as_bytes(), b"1"].into_iter().chain(texts).map(Bytes::copy_from_slice);
-    let evaluated = Dataset::new(1).evaluate(UnixMs(0), 7, &Command::parse(words.collect(), 0).unwrap());
+    let args = [b"EVAL", script.as_bytes(), b"1"].into_iter().chain(texts).map(Bytes::copy_from_slice);
+    let evaluated = Dataset::new(1).evaluate(UnixMs(0), 7, &Command::parse(args.collect(), 0).unwrap());
     let expect = texts.map(|text| Reply::Bulk(Bytes::copy_from_slice(text))).to_vec();
     assert_eq!(evaluated.outcome, Outcome::Reply(Reply::Array(expect)));
 }

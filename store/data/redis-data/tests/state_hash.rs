@@ -9,9 +9,9 @@ use quorate_types::StateHash;
 fn hash(lines: &[String]) -> StateHash {
     let mut dataset = Dataset::new(2);
     for line in lines {
-        let mut words = line.split(' ');
-        let database = words.next().unwrap().parse().unwrap();
-        let command = Command::parse(words.map(|word| word.to_owned().into()).collect(), database).unwrap();
+        let mut args = line.split(' ');
+        let database = args.next().unwrap().parse().unwrap();
+        let command = Command::parse(args.map(|arg| arg.to_owned().into()).collect(), database).unwrap();
         assert!(!dataset.evaluate(UnixMs(0), 0, &command).effects.is_empty(), "{line} changes nothing");
     }
     dataset.check_invariants();

@@ -133,11 +133,11 @@ fn due_keys_come_in_order_and_in_bounds() {
 }
 
 /// A promise to read one key and to increment another one.
-fn promise(dataset: &mut Dataset) -> (TransactionId, Vec<Effect>) {
+fn prepare(dataset: &mut Dataset) -> (TransactionId, Vec<Effect>) {
     let id = TransactionId { decider: 3, term: Term(2), number: 1 };
     let asked = transaction(&[], &["GET read", "INCR written"]);
     let Evaluated { outcome, effects } =
-        dataset.promise(UnixMs(0), 0, id, &asked, usize::MAX).expect("a short reply");
+        dataset.prepare(UnixMs(0), 0, id, &asked, usize::MAX).expect("a short reply");
     let replies = vec![Reply::text("1"), Reply::Integer(1)];
     assert_eq!(outcome, Outcome::Reply(Reply::Array(replies)));
     (id, effects)
@@ -148,9 +148,9 @@ fn a_promise_locks_its_keys_until_it_is_finished() {
     let (mut dataset, mut replica) = (Dataset::new(1), Dataset::new(1));
     dataset.record();
     let set = dataset.evaluate(UnixMs(0), 0, &command("SET read 1 PXAT 50")).effects;
-    let before = dataset.mark();
-    let (id, promised) = promise(&mut dataset);
-    replica.apply_all(UnixMs(0), &[set, promised].concat());
+    let before = dataset.savepoint();
+    let (id, prepared) = prepare(&mut dataset);
+    replica.apply_all(UnixMs(0), &[set, prepared].concat());
     assert_eq!(dataset.state_hash(), replica.state_hash());
     let mut tables = MemoryTables::default();
     let mut batch = Batch::new();
@@ -174,20 +174,20 @@ fn a_promise_locks_its_keys_until_it_is_finished() {
         assert!(!others.iter().any(|line| data.is_blocked(&command(line), UnixMs(50))));
         assert!(data.is_blocked(&command("GET read"), UnixMs(51)), "it has expired");
         assert!(data.due(UnixMs(51), 9).is_empty() && data.next_removal().is_none());
-        assert!(data.library_codes().is_empty() && data.promises().eq([id]));
+        assert!(data.library_codes().is_empty() && data.prepared_transactions().eq([id]));
     }
     let finished = dataset.finish(id, true);
     replica.apply_all(UnixMs(0), &finished);
     assert_eq!(dataset.state_hash(), replica.state_hash());
     assert_eq!(replica.read(UnixMs(0), 0, &command("GET written")), Reply::text("1"));
-    assert!(!replica.has_promises() && replica.next_removal() == Some(UnixMs(50)));
+    assert!(!replica.has_prepared() && replica.next_removal() == Some(UnixMs(50)));
     assert!(dataset.finish(id, true).is_empty(), "only once");
     dataset.retract(before);
-    assert!(!dataset.has_promises());
+    assert!(!dataset.has_prepared());
     let versions =
         |dataset: &Dataset| [b"read".as_slice(), b"written"].map(|key| dataset.version(0, key, UnixMs(0)));
     let before = versions(&dataset);
-    let (id, _) = promise(&mut dataset);
+    let (id, _) = prepare(&mut dataset);
     dataset.finish(id, false);
     assert_eq!(dataset.read(UnixMs(0), 0, &command("GET written")), Reply::Null);
     assert_eq!(versions(&dataset), before, "watches still hold");
@@ -199,7 +199,7 @@ fn locked_keys_are_not_evicted() {
         let mut dataset = Dataset::new(1);
         dataset.record();
         ["SET read 1 PXAT 50", "SET other 1 PXAT 60"].iter().for_each(|line| evaluate(&mut dataset, 0, line));
-        let (id, _) = promise(&mut dataset);
+        let (id, _) = prepare(&mut dataset);
         dataset.set_eviction(Some(Eviction { policy, max_memory_bytes: 1 }));
         assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
         assert!(dataset.has_locks() && dataset.get(0, b"read").is_some(), "{policy:?}");
@@ -213,15 +213,15 @@ fn locked_keys_are_not_evicted() {
 #[test]
 fn a_backup_contains_the_promises_of_decided_transactions() {
     for is_decided in [true, false] {
-        let (mut part, mut last) = (Dataset::new(1), Dataset::new(1));
-        part.record();
-        evaluate(&mut part, 0, "SET read 1");
-        let (id, _) = promise(&mut part);
+        let (mut shard, mut last) = (Dataset::new(1), Dataset::new(1));
+        shard.record();
+        evaluate(&mut shard, 0, "SET read 1");
+        let (id, _) = prepare(&mut shard);
         last.decide(TransactionId { number: id.number + u64::from(!is_decided), ..id }, &[0]);
         let mut decided = BTreeSet::new();
-        [&mut last, &mut part].into_iter().for_each(|dataset| dataset.finish_all(&mut decided));
-        assert_eq!(part.get(0, b"written").is_some(), is_decided);
-        assert!(!part.has_promises());
+        [&mut last, &mut shard].into_iter().for_each(|dataset| dataset.finish_all(&mut decided));
+        assert_eq!(shard.get(0, b"written").is_some(), is_decided);
+        assert!(!shard.has_prepared());
     }
 }
 
@@ -229,7 +229,7 @@ fn a_backup_contains_the_promises_of_decided_transactions() {
 fn functions_and_decisions_are_in_one_database() {
     let mut dataset = Dataset::new(1);
     let load = ["FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"];
-    let load = load.map(|word| Bytes::copy_from_slice(word.as_bytes())).to_vec();
+    let load = load.map(|arg| Bytes::copy_from_slice(arg.as_bytes())).to_vec();
     dataset.evaluate(UnixMs(0), 0, &Command::parse(load, 0).unwrap());
     let id = TransactionId { decider: 0, term: Term(1), number: 9 };
     dataset.decide(id, &[1, 255]);
@@ -242,7 +242,7 @@ fn functions_and_decisions_are_in_one_database() {
     assert!(!dataset.has_decided(id));
 }
 
-/// A transaction is undone and evaluated again if its script takes long, meets a lock, or needs keys of other parts.
+/// A transaction is undone and evaluated again if its script takes long, meets a lock, or needs keys of other shards.
 #[test]
 fn changes_that_are_undone_break_no_watch() {
     let changes: [&[&str]; 7] = [
@@ -261,7 +261,7 @@ fn changes_that_are_undone_break_no_watch() {
         dataset.record();
         let watched =
             ["text", "list", "missing"].map(|key| (key, dataset.version(0, key.as_bytes(), UnixMs(0))));
-        let (before, transaction) = (dataset.mark(), transaction(&watched, lines));
+        let (before, transaction) = (dataset.savepoint(), transaction(&watched, lines));
         let first = dataset.evaluate_transaction(UnixMs(0), 0, &transaction);
         dataset.retract(before);
         assert_eq!(dataset.evaluate_transaction(UnixMs(0), 0, &transaction), first, "{lines:?}");

@@ -2,16 +2,16 @@
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
-use quorate_redis_data::{Command, Dataset, Evaluated, Mark, Transaction, UnixMs};
+use quorate_redis_data::{Command, Dataset, Evaluated, Savepoint, Transaction, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
 use quorate_types::Rng;
 
 /// Evaluates one step; commands that are none are left out.
 fn evaluate(dataset: &mut Dataset, step: &Step, now: UnixMs, seed: u64) -> Option<Evaluated> {
     match step {
-        Step::One(words) => Some(dataset.evaluate(now, seed, &Command::parse(words.clone(), 0).ok()?)),
+        Step::One(args) => Some(dataset.evaluate(now, seed, &Command::parse(args.clone(), 0).ok()?)),
         Step::Together(all) => {
-            let commands = all.iter().filter_map(|words| Command::parse(words.clone(), 0).ok()).collect();
+            let commands = all.iter().filter_map(|args| Command::parse(args.clone(), 0).ok()).collect();
             Some(dataset.evaluate_transaction(now, seed, &Transaction { watched: Vec::new(), commands }))
         }
     }
@@ -20,29 +20,29 @@ fn evaluate(dataset: &mut Dataset, step: &Step, now: UnixMs, seed: u64) -> Optio
 /// Two datasets that must not differ: one that goes back, and copies from the moments to which it does.
 struct Pair {
     dataset: Dataset,
-    marks: Vec<(Mark, Dataset)>,
+    savepoints: Vec<(Savepoint, Dataset)>,
 }
 
 impl Pair {
     fn new() -> Pair {
         let mut dataset = Dataset::new(2);
         dataset.record();
-        Pair { dataset, marks: Vec::new() }
+        Pair { dataset, savepoints: Vec::new() }
     }
 
     /// Marks, forgets or goes back, as `rng` has it. Gives the copy that the dataset must equal now, if it went back.
     fn turn(&mut self, rng: &mut Rng) -> Option<Dataset> {
         match rng.below(12) {
-            0..=3 => self.marks.push((self.dataset.mark(), self.dataset.clone())),
-            4 if !self.marks.is_empty() => {
-                let upto = rng.below(self.marks.len() as u64) as usize;
-                self.dataset.forget(self.marks[upto].0);
-                self.marks.drain(..upto);
+            0..=3 => self.savepoints.push((self.dataset.savepoint(), self.dataset.clone())),
+            4 if !self.savepoints.is_empty() => {
+                let upto = rng.below(self.savepoints.len() as u64) as usize;
+                self.dataset.forget(self.savepoints[upto].0);
+                self.savepoints.drain(..upto);
             }
-            5 if !self.marks.is_empty() => {
-                let to = rng.below(self.marks.len() as u64) as usize;
-                let (mark, copy) = self.marks.drain(to..).next().unwrap();
-                self.dataset.retract(mark);
+            5 if !self.savepoints.is_empty() => {
+                let to = rng.below(self.savepoints.len() as u64) as usize;
+                let (savepoint, copy) = self.savepoints.drain(to..).next().unwrap();
+                self.dataset.retract(savepoint);
                 self.dataset.check_invariants();
                 assert_eq!(self.dataset.state_hash(), copy.state_hash());
                 return Some(copy);
@@ -104,9 +104,9 @@ fn large_collections_come_back() {
 fn what_is_forgotten_stays() {
     let mut dataset = Dataset::new(1);
     dataset.record();
-    let start = dataset.mark();
+    let start = dataset.savepoint();
     dataset.evaluate(UnixMs(0), 0, &Command::parse(vec!["SET".into(), "a".into(), "b".into()], 0).unwrap());
-    let end = dataset.mark();
+    let end = dataset.savepoint();
     dataset.forget(end);
     dataset.retract(start);
 }

@@ -20,7 +20,7 @@ const BUFFER_LEN_BYTES: usize = 1 << 20;
 const EVENTS_LEN_BYTES: usize = 1 << 20;
 const EVENTS_REVISIONS: usize = 1000;
 /// How many records are written before checking whether the caller still wants the file.
-const RECORDS_PER_LOOK: u64 = 1024;
+const RECORDS_PER_CHECK: u64 = 1024;
 
 /// Why a view could not be exported. The file is deleted.
 #[derive(Debug, thiserror::Error)]
@@ -114,7 +114,7 @@ struct Export<'a> {
 impl Export<'_> {
     /// The change's number in its revision.
     fn next_sub(&mut self, revision: Revision) -> Result<u64, ExportError> {
-        if self.written.is_multiple_of(RECORDS_PER_LOOK) && !(self.is_wanted)() {
+        if self.written.is_multiple_of(RECORDS_PER_CHECK) && !(self.is_wanted)() {
             return Err(ExportError::Unwanted);
         }
         self.written += 1;

@@ -27,5 +27,5 @@ pub use backup::{Backup, BackupError, Origin};
 pub use export::{ExportError, Exported, export};
 pub use file::SUM_LEN_BYTES;
 pub use fill::{FillError, Filled, LEASE_OF_UNKNOWN_TTL_S};
-pub use redis::{MergedExport, PartsExport, export_redis};
+pub use redis::{MergedExport, ShardsExport, export_redis};
 pub use status::BackupStatus;

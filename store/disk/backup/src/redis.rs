@@ -17,7 +17,7 @@ use std::path::Path;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
 /// How many keys are written before checking whether the caller still wants the file.
-const KEYS_PER_LOOK: usize = 1024;
+const KEYS_PER_CHECK: usize = 1024;
 
 /// Writes the Redis data of a keyspace with one leader to a file in the directory `scratch`, without keys that have
 /// expired at `now`. The wall clock is ahead of the time that keys expire by; `ahead_ms` corrects that. It stops early
@@ -33,50 +33,50 @@ pub fn export_redis(
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<Exported, ExportError> {
     let mut writer = begin_file(scratch)?;
-    let pieces = Dataset::pieces(rows)?;
-    for number in 0..pieces {
-        let piece = Dataset::load_piece(rows, number, pieces)?;
-        write_functions(&mut writer, &piece)?;
-        write_dataset(&mut writer, &piece, now, ahead_ms, is_wanted)?;
+    let chunks = Dataset::chunks(rows)?;
+    for number in 0..chunks {
+        let chunk = Dataset::load_chunk(rows, number, chunks)?;
+        write_functions(&mut writer, &chunk)?;
+        write_dataset(&mut writer, &chunk, now, ahead_ms, is_wanted)?;
     }
     end_file(writer)
 }
 
-/// Writes the parts of a linearizable keyspace to a dump file. Only one part is in memory.
-pub struct PartsExport {
+/// Writes the shards of a linearizable keyspace to a dump file. Only one shard is in memory.
+pub struct ShardsExport {
     writer: Writer<BufWriter<File>>,
-    /// The transactions that the parts so far have committed. `None` before the first part.
+    /// The transactions that the shards so far have committed. `None` before the first shard.
     decided: Option<BTreeSet<TransactionId>>,
     now: UnixMs,
 }
 
-impl PartsExport {
+impl ShardsExport {
     /// Begins a file in the directory `scratch`, without keys that have expired at `now`.
     ///
     /// # Errors
     /// [`ExportError`]; the same for all other methods.
-    pub fn new(now: UnixMs, scratch: &Path) -> Result<PartsExport, ExportError> {
-        Ok(PartsExport { writer: begin_file(scratch)?, decided: None, now })
+    pub fn new(now: UnixMs, scratch: &Path) -> Result<ShardsExport, ExportError> {
+        Ok(ShardsExport { writer: begin_file(scratch)?, decided: None, now })
     }
 
-    /// Writes a part, with the arguments of [`export_redis`]. All parts must be from one moment, and the last one must
-    /// come first: it has the decisions of transactions that the others have not finished.
+    /// Writes a shard, with the arguments of [`export_redis`]. All shards must be from one moment, and the last one
+    /// must come first: it has the decisions of transactions that the others have not finished.
     ///
     /// # Errors
     /// As above.
-    pub fn add_part(
+    pub fn add_shard(
         &mut self,
         rows: &dyn Snapshot,
         ahead_ms: i64,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), ExportError> {
-        let mut part = Dataset::load_piece(rows, 0, 1)?;
-        // All parts have the same functions.
+        let mut shard = Dataset::load_chunk(rows, 0, 1)?;
+        // All shards have the same functions.
         if self.decided.is_none() {
-            write_functions(&mut self.writer, &part)?;
+            write_functions(&mut self.writer, &shard)?;
         }
-        part.finish_all(self.decided.get_or_insert_default());
-        write_dataset(&mut self.writer, &part, self.now, ahead_ms, is_wanted)
+        shard.finish_all(self.decided.get_or_insert_default());
+        write_dataset(&mut self.writer, &shard, self.now, ahead_ms, is_wanted)
     }
 
     /// Ends the file.
@@ -92,11 +92,11 @@ fn write_functions(writer: &mut Writer<BufWriter<File>>, dataset: &Dataset) -> i
     dataset.library_codes().into_iter().try_for_each(|code| writer.function(code))
 }
 
-/// Writes the data of a causal or eventual keyspace to a dump file, one part after the other. Only one part is in
+/// Writes the data of a causal or eventual keyspace to a dump file, one shard after the other. Only one shard is in
 /// memory.
 pub struct MergedExport {
     writer: Writer<BufWriter<File>>,
-    part: MergedData,
+    shard: MergedData,
     now: UnixMs,
 }
 
@@ -109,29 +109,29 @@ impl MergedExport {
     /// # Panics
     /// If `databases` is 0.
     pub fn new(databases: u16, now: UnixMs, scratch: &Path) -> Result<MergedExport, ExportError> {
-        Ok(MergedExport { writer: begin_file(scratch)?, part: MergedData::new(databases, "causal"), now })
+        Ok(MergedExport { writer: begin_file(scratch)?, shard: MergedData::new(databases, "causal"), now })
     }
 
-    /// Adds rows of the current part.
+    /// Adds rows of the current shard.
     ///
     /// # Errors
     /// As above.
     pub fn add_rows(&mut self, rows: &Bytes) -> Result<(), ExportError> {
         let corrupt = |error| TableError::Corrupt { detail: format!("a row of merged data: {error}").into() };
-        Ok(self.part.merge_rows(rows).map_err(corrupt)?)
+        Ok(self.shard.merge_rows(rows).map_err(corrupt)?)
     }
 
-    /// Drops the rows of the current part, so that it can begin again.
+    /// Drops the rows of the current shard, so that it can begin again.
     pub fn drop_rows(&mut self) {
-        self.part = MergedData::new(self.part.dataset().databases(), "causal");
+        self.shard = MergedData::new(self.shard.dataset().databases(), "causal");
     }
 
-    /// Writes the current part, and begins the next one.
+    /// Writes the current shard, and begins the next one.
     ///
     /// # Errors
     /// As above.
-    pub fn end_part(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), ExportError> {
-        write_dataset(&mut self.writer, self.part.dataset(), self.now, 0, is_wanted)?;
+    pub fn end_shard(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), ExportError> {
+        write_dataset(&mut self.writer, self.shard.dataset(), self.now, 0, is_wanted)?;
         self.drop_rows();
         Ok(())
     }
@@ -173,7 +173,7 @@ fn write_dataset(
             writer.database(database.into(), keys as u64, expiring as u64)?;
         }
         for (at, entry) in there().enumerate() {
-            if at % KEYS_PER_LOOK == 0 && !is_wanted() {
+            if at % KEYS_PER_CHECK == 0 && !is_wanted() {
                 return Err(ExportError::Unwanted);
             }
             entry.write(writer, ahead_ms)?;

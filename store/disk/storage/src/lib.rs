@@ -29,5 +29,6 @@ pub use gaps::Gaps;
 pub use quorate_table::REPLACE_MEMBER;
 pub use tables::{DiskEngine, TableOptions};
 pub use wal::{
-    Location, MARKS, Recovered, RecoveredGroup, RetentionLimits, Wal, WalError, WalOptions, WalReader,
+    COVERAGE_POINTS, Location, Recovered, RecoveredGroup, RetentionLimits, Wal, WalError, WalOptions,
+    WalReader,
 };

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{
-    Batch, Direction, DividedTables, Engine, MemoryEngine, Read, Row, Snapshot, TableError, TableId, Tables,
+    Batch, Direction, Engine, MemoryEngine, Read, Row, ShardedTables, Snapshot, TableError, TableId, Tables,
 };
 use quorate_types::{Bytes, Rng};
 use std::fs;
@@ -77,17 +77,17 @@ fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
     bound.as_ref().map(Vec::as_slice)
 }
 
-fn same_answer(
+fn same_response(
     ours: &(impl Read + ?Sized),
     model: &(impl Read + ?Sized),
     op: &Op,
 ) -> Result<(), TestCaseError> {
     match op {
         Op::Get(second, key) => {
-            let answer =
+            let respond =
                 |read: &dyn Fn() -> Result<Option<Bytes>, TableError>| read().expect("rows are readable");
-            let found = answer(&|| ours.get(table(*second), key));
-            prop_assert_eq!(found, answer(&|| model.get(table(*second), key)));
+            let found = respond(&|| ours.get(table(*second), key));
+            prop_assert_eq!(found, respond(&|| model.get(table(*second), key)));
         }
         Op::Range(second, from, to, backward) => {
             let direction = if *backward { Direction::Backward } else { Direction::Forward };
@@ -135,9 +135,9 @@ proptest! {
                 }
                 Op::Get(..) | Op::Range(..) => {}
             }
-            same_answer(ours.as_ref(), model.as_ref(), op)?;
+            same_response(ours.as_ref(), model.as_ref(), op)?;
             for (ours, model) in &snapshots {
-                same_answer(ours.as_ref(), model.as_ref(), op)?;
+                same_response(ours.as_ref(), model.as_ref(), op)?;
             }
         }
         prop_assert!(ours.len_bytes() > 0);
@@ -437,8 +437,8 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
 fn the_snapshot_of_an_idle_part_keeps_no_files() {
     let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
     let engine = engine(dir.path());
-    let all = DividedTables::new(engine.open(SPACE).expect("a new space"));
-    let (mut idle, mut busy) = (all.part(1), all.part(2));
+    let all = ShardedTables::new(engine.open(SPACE).expect("a new space"));
+    let (mut idle, mut busy) = (all.shard(1), all.shard(2));
     change(idle.as_mut(), 0..1, Some(&mut rng));
     change(busy.as_mut(), 0..500, Some(&mut rng));
     let snapshot = idle.snapshot();

@@ -40,12 +40,12 @@ pub enum Help {
 
 /// Whether other threads can run an actor with more than [`Help::Short`].
 #[derive(Default)]
-pub struct Guests {
+pub struct InlineRuns {
     not_before: Time,
     was_slow: bool,
 }
 
-impl Guests {
+impl InlineRuns {
     pub fn may_run(&self, now: Time) -> bool {
         now >= self.not_before
     }
@@ -129,7 +129,7 @@ pub fn run_notified(help: Help) {
 }
 
 /// Runs an actor on its own thread until `run` returns `None`. Otherwise, `run` returns how long the thread can sleep.
-pub fn run_at_home<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duration>) {
+pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duration>) {
     while let Some(idle_time) = run() {
         if jobs.len() == 0 {
             run_notified(Help::Short);
@@ -169,7 +169,9 @@ fn next() -> Option<Arc<dyn Actor>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Actor, Guests, Help, REQUESTS_MAX, help_before_sleep, notify, run_notified, wake_notified};
+    use super::{
+        Actor, Help, InlineRuns, REQUESTS_MAX, help_before_sleep, notify, run_notified, wake_notified,
+    };
     use quorate_types::Time;
     use std::sync::{Arc, Mutex};
 
@@ -240,14 +242,17 @@ mod tests {
     fn guests_pause_after_a_part_took_long() {
         let ms = Time::from_millis;
         let check = |runs: &[(u64, u64)], pauses_until: u64| {
-            let mut guests = Guests::default();
-            runs.iter().for_each(|(begun_at, now)| guests.note(ms(*begun_at), ms(*now)));
-            assert!(guests.may_run(ms(pauses_until)) && !guests.may_run(ms(pauses_until - 1)), "{runs:?}");
+            let mut inline_runs = InlineRuns::default();
+            runs.iter().for_each(|(begun_at, now)| inline_runs.note(ms(*begun_at), ms(*now)));
+            assert!(
+                inline_runs.may_run(ms(pauses_until)) && !inline_runs.may_run(ms(pauses_until - 1)),
+                "{runs:?}"
+            );
         };
         check(&[(0, 2), (2, 4)], 4 + 32);
         check(&[(0, 2), (2, 3), (3, 14)], 14 + 176);
-        let mut guests = Guests::default();
-        [(0, 2), (2, 3), (3, 5)].iter().for_each(|(begun_at, now)| guests.note(ms(*begun_at), ms(*now)));
-        assert!(guests.may_run(ms(5)), "it was never slow twice in a row");
+        let mut inline_runs = InlineRuns::default();
+        [(0, 2), (2, 3), (3, 5)].iter().for_each(|(begun_at, now)| inline_runs.note(ms(*begun_at), ms(*now)));
+        assert!(inline_runs.may_run(ms(5)), "it was never slow twice in a row");
     }
 }

@@ -1,6 +1,6 @@
 //! An apply thread runs the state machine of one group. So a command that takes long delays no other keyspace.
 
-use crate::actors::{self, Actor, Guests, Help};
+use crate::actors::{self, Actor, Help, InlineRuns};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -33,13 +33,13 @@ pub struct ApplyJob {
     /// When the job was sent.
     pub sent_at: Instant,
     /// The share of the job in a limited queue. Released after its execution.
-    pub room: Option<OwnedSemaphorePermit>,
+    pub capacity: Option<OwnedSemaphorePermit>,
 }
 
 impl ApplyJob {
     /// A job that is sent now.
     pub fn new(input: MachineInput) -> Self {
-        ApplyJob { input, sent_at: Instant::now(), room: None }
+        ApplyJob { input, sent_at: Instant::now(), capacity: None }
     }
 }
 
@@ -106,7 +106,7 @@ impl SharedMachine {
     pub fn run(&self, applier: Applier) {
         self.jobs.open();
         self.set(Some(applier));
-        actors::run_at_home(&self.jobs, || self.run_at_home());
+        actors::run_on_own_thread(&self.jobs, || self.run_on_own_thread());
         self.set(None);
     }
 
@@ -119,7 +119,7 @@ impl SharedMachine {
 
     /// Executes one job. Returns how long the machine has nothing to do unless it gets another one. `None`: it must
     /// stop.
-    fn run_at_home(&self) -> Option<Duration> {
+    fn run_on_own_thread(&self) -> Option<Duration> {
         let mut applier = self.applier.lock().expect("if another thread panics here, so does this one");
         let applier = applier.as_mut()?;
         if let Some(job) = self.jobs.pop() {
@@ -142,7 +142,7 @@ impl Actor for SharedMachine {
         let Ok(mut applier) = self.applier.try_lock() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
         let begun_at = applier.clock.now();
-        if help != Help::Short && !applier.guests.may_run(begun_at) {
+        if help != Help::Short && !applier.inline_runs.may_run(begun_at) {
             return false;
         }
         // Whoever adds more jobs meanwhile wakes the machine's own thread.
@@ -150,7 +150,7 @@ impl Actor for SharedMachine {
         for _ in 0..count {
             let Some(job) = self.jobs.pop() else { break };
             match job {
-                Some(job) if applier.can_be_guest(begun_at, &job.input, help) => {
+                Some(job) if applier.can_run_inline(begun_at, &job.input, help) => {
                     applier.step(join(job, &self.jobs));
                 }
                 job => {
@@ -161,7 +161,7 @@ impl Actor for SharedMachine {
             }
         }
         if help != Help::Short && count > 0 {
-            applier.guests.note(begun_at, applier.clock.now());
+            applier.inline_runs.note(begun_at, applier.clock.now());
         }
         is_done && applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
     }
@@ -193,7 +193,7 @@ pub struct Applier {
     pub members_changed: MembersChanged,
     /// Empty between two steps.
     pub effects: Vec<MachineEffect>,
-    pub guests: Guests,
+    pub inline_runs: InlineRuns,
     /// When its own thread wakes up by itself.
     pub wakes_at: Time,
 }
@@ -208,7 +208,7 @@ fn replaces_tables(input: &MachineInput) -> bool {
 
 impl Applier {
     /// Whether a thread with other duties can process this input.
-    fn can_be_guest(&self, now: Time, input: &MachineInput, help: Help) -> bool {
+    fn can_run_inline(&self, now: Time, input: &MachineInput, help: Help) -> bool {
         let Some(Hosted { machine, .. }) = &self.hosted else { return false };
         let is_short = match (help, input) {
             (Help::Short, MachineInput::Apply { .. }) => machine.only_commits(),
@@ -241,7 +241,7 @@ impl Applier {
     fn apply_guarded(&mut self, entries: Vec<Entry>, sent_at: Instant) {
         let apply = |applier: &mut Applier, entries: Vec<Entry>| {
             if !entries.is_empty() {
-                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, room: None });
+                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, capacity: None });
             }
         };
         let mut unwatched = Vec::new();
@@ -296,7 +296,7 @@ impl Applier {
         let group = hosted.group.clone();
         self.execute(&group);
         self.record_spans(&traced, job.sent_at, now);
-        drop(job.room);
+        drop(job.capacity);
     }
 
     /// The spans that proposed the traced entries of a job.
@@ -328,8 +328,8 @@ impl Applier {
         for effect in effects.drain(..) {
             match effect {
                 MachineEffect::Publish { view, clock_offset_ns } => group.publish(view, clock_offset_ns),
-                MachineEffect::Answer { sequence, answer } => {
-                    completions.push((sequence, Completion::Write(answer)));
+                MachineEffect::WriteResult { sequence, response: reply } => {
+                    completions.push((sequence, Completion::Write(reply)));
                 }
                 MachineEffect::Stored(state) => group.set_stored(state),
                 MachineEffect::ToNode(input) => self.pass(group, input),
@@ -376,9 +376,9 @@ fn join(mut job: ApplyJob, jobs: &Jobs) -> ApplyJob {
             break;
         }
         match jobs.pop() {
-            Some(Some(ApplyJob { input, sent_at, room })) => {
+            Some(Some(ApplyJob { input, sent_at, capacity })) => {
                 if let Some(input) = job.input.join(input) {
-                    jobs.put_back(Some(ApplyJob { input, sent_at, room }));
+                    jobs.put_back(Some(ApplyJob { input, sent_at, capacity }));
                     break;
                 }
             }
@@ -409,9 +409,9 @@ mod tests {
 
     #[test]
     fn scripts_weigh_more_only_in_a_pipeline() {
-        let weight = |words: &[&'static str], count| {
-            let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-            super::weight(&Request::Commands(vec![Command::parse(words, 0).unwrap(); count]))
+        let weight = |args: &[&'static str], count| {
+            let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+            super::weight(&Request::Commands(vec![Command::parse(args, 0).unwrap(); count]))
         };
         assert_eq!([1, 8].map(|count| weight(&["GET", "key"], count)), [1, 8]);
         assert_eq!([1, 8].map(|count| weight(&["EVAL", "return 1", "0"], count)), [1, 64]);

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// A script that needs longer is undone, and runs again when no response waits for its end.
 const SHORT_MAX: Duration = Duration::from_millis(250);
 /// The same if the thread has other duties.
-const GUEST_MAX: Duration = Duration::from_millis(5);
+const INLINE_RUN_MAX: Duration = Duration::from_millis(5);
 /// When others get `BUSY`. With the short time before, this is what Redis calls `busy-reply-threshold`: 5 seconds. It
 /// must be less than the timeout of a request.
 const BUSY_AFTER: Duration = Duration::from_millis(4_700);
@@ -34,7 +34,7 @@ const STEP_TIME_MAX_NS: u64 = 60;
 /// The time that a script gets at least.
 const TIME_MIN: Duration = Duration::from_secs(60);
 /// The time between two looks at the other requests.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Supervises the scripts of one group.
 pub struct BusyLeader {
@@ -53,7 +53,7 @@ struct Running {
     origin: Origin,
     began_at: Instant,
     confirmed_at: Instant,
-    looked_at: Instant,
+    polled_at: Instant,
     /// The requests that wait for its end. `None`: it has only a short time.
     others: Option<VecDeque<RedisRequest>>,
     must_stop: bool,
@@ -74,11 +74,11 @@ impl BusyLeader {
     }
 
     /// Looks at the requests that wait, and removes those that got a response. Returns whether the script must stop.
-    fn look(&self, others: &mut VecDeque<RedisRequest>, is_busy: bool) -> bool {
+    fn poll(&self, others: &mut VecDeque<RedisRequest>, is_busy: bool) -> bool {
         let mut must_stop = false;
         let mut waits = |request: &mut RedisRequest| {
-            if matches!(request.origin, Origin::Part(..)) {
-                // The other part has a time limit.
+            if matches!(request.origin, Origin::Shard(..)) {
+                // The other shard has a time limit.
                 return true;
             }
             let response = match WhileBusy::of(&request.body) {
@@ -120,7 +120,7 @@ impl BusyLeader {
                 self.shared.waiters.complete_all(vec![(sequence, Completion::of_redis(response))]);
             }
             Origin::Member(to, number) => self.send_to_group(ToGroup::Respond { to, number, response }),
-            Origin::Part(..) => unreachable!("requests of other parts wait"),
+            Origin::Shard(..) => unreachable!("requests of other shards wait"),
         }
     }
 
@@ -154,7 +154,7 @@ impl Supervisor for BusyLeader {
 
     fn may_continue(&self) -> bool {
         let mut running = self.running.hold();
-        let Some(Running { origin, began_at, confirmed_at, looked_at, others, must_stop, .. }) =
+        let Some(Running { origin, began_at, confirmed_at, polled_at, others, must_stop, .. }) =
             &mut *running
         else {
             return true;
@@ -163,13 +163,13 @@ impl Supervisor for BusyLeader {
         match others {
             _ if *must_stop => {}
             None => {
-                let is_at_home = self.jobs.is_own_thread();
-                *must_stop = now - *began_at > if is_at_home { SHORT_MAX } else { GUEST_MAX };
+                let is_on_own_thread = self.jobs.is_own_thread();
+                *must_stop = now - *began_at > if is_on_own_thread { SHORT_MAX } else { INLINE_RUN_MAX };
             }
-            Some(others) if now - *looked_at > LOOK_INTERVAL => {
-                *must_stop = self.look(others, now - *began_at > BUSY_AFTER)
+            Some(others) if now - *polled_at > POLL_INTERVAL => {
+                *must_stop = self.poll(others, now - *began_at > BUSY_AFTER)
                     || is_overdue(now - *began_at, self.steps_max);
-                *looked_at = now;
+                *polled_at = now;
                 if now - *confirmed_at > CONFIRMATION_INTERVAL {
                     self.confirm(*origin);
                     *confirmed_at = now;
@@ -198,7 +198,7 @@ impl ScriptSupervisor for BusyLeader {
             origin,
             began_at: now,
             confirmed_at: now,
-            looked_at: now,
+            polled_at: now,
             others,
             must_stop: false,
             memory_bytes: self.shared.script_memory.take(),

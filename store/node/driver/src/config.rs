@@ -4,7 +4,7 @@ use crate::proof::PeerSecret;
 use crate::tracer::Tracer;
 use quorate_membership::Member;
 use quorate_node::declaration::Declarations;
-use quorate_node::{EntryId, UpkeepOptions};
+use quorate_node::{EntryId, MaintenanceOptions};
 use quorate_redis_data::MemoryMeter;
 use quorate_tls::TlsOptions;
 use quorate_types::{Bytes, ClusterId, NodeId, RowHash, StateHash};
@@ -52,7 +52,7 @@ pub struct NodeConfig {
     pub watch_progress_interval: Option<Duration>,
     /// Tasks that a leader does automatically. Should be equal on all members, because each leader uses its own
     /// setting.
-    pub upkeep: UpkeepOptions,
+    pub maintenance: MaintenanceOptions,
     /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it had acknowledged
     /// from memory. For clusters whose members with these writes will never return.
     pub accepts_loss: bool,

@@ -182,8 +182,8 @@ impl EntryRecorder for CrashFile {
 
 /// The shards of a keyspace, with their names for operators.
 fn places(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
-    keyspace.shards().into_iter().enumerate().map(|(part, group)| match keyspace.is_divided() {
-        true => (group, format!("part {part} of keyspace {}", keyspace.name)),
+    keyspace.shards().into_iter().enumerate().map(|(shard, group)| match keyspace.is_sharded() {
+        true => (group, format!("shard {shard} of keyspace {}", keyspace.name)),
         false => (group, format!("keyspace {}", keyspace.name)),
     })
 }

@@ -193,11 +193,11 @@ fn retention_limits(
     tables_len_bytes: u64,
 ) -> RetentionLimits {
     // Entries for other members must not make the disk low.
-    let room = |free: FreeSpace| {
+    let capacity = |free: FreeSpace| {
         let margin = free.reserve_len_bytes.saturating_add(free.reserve_len_bytes / 2);
         (log_len_bytes + free.len_bytes).saturating_sub(margin)
     };
-    let progressing_bytes = free.map_or(u64::MAX, room).min(options.log_retention_bytes);
+    let progressing_bytes = free.map_or(u64::MAX, capacity).min(options.log_retention_bytes);
     // With more than the size of the tables, a snapshot is cheaper.
     let stalled_bytes = tables_len_bytes.max(STALLED_UNITS * options.unit_bytes).min(progressing_bytes);
     // The log shrinks by whole segments, so finer changes would only wake its thread.

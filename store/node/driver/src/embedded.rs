@@ -238,8 +238,8 @@ impl Quorate {
     async fn execute(&self, command: Command) -> Result<(Revision, Outcome), Error> {
         quorate_kv::validate(&command).map_err(Error::Refused)?;
         // The program is the node, so its commands need no user.
-        let answer = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await?;
-        answer.outcome.map(|outcome| (answer.revision, outcome)).map_err(Error::Refused)
+        let response = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await?;
+        response.outcome.map(|outcome| (response.revision, outcome)).map_err(Error::Refused)
     }
 }
 

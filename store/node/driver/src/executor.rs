@@ -266,8 +266,8 @@ impl Executor {
         }
         self.peers.flush();
         // The results are not urgent: the node repeats its request after a moment.
-        for answer in self.peers.unsent() {
-            self.core.step(now, answer, &mut round.effects);
+        for response in self.peers.unsent() {
+            self.core.step(now, response, &mut round.effects);
         }
     }
 
@@ -306,8 +306,8 @@ impl Executor {
             Effect::ReadSnapshot { group, request } => {
                 self.disk.maintenance.send(MaintenanceJob::ReadSnapshot { group, request });
             }
-            Effect::StoreSnapshot { group, piece } => {
-                self.apply(group, MachineInput::StoreSnapshot { piece });
+            Effect::StoreSnapshot { group, chunk } => {
+                self.apply(group, MachineInput::StoreSnapshot { chunk });
             }
             Effect::Persist { group, index } => {
                 self.disk.maintenance.send(MaintenanceJob::Persist { group, index });

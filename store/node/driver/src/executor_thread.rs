@@ -1,6 +1,6 @@
 //! An executor before it starts. It gets the shards that it will run, and then its thread.
 
-use crate::actors::{self, Guests, Help};
+use crate::actors::{self, Help, InlineRuns};
 use crate::apply_thread::{Applier, ApplySender, Hosted, SharedMachine};
 use crate::executor::{DiskThreads, Executor};
 use crate::handle::HandleInner;
@@ -11,7 +11,7 @@ use crate::machine_setup::MachineSetup;
 use crate::membership::MembersChanged;
 use crate::peers::{PeerSenders, Peers, Source, hear_peers, introduction};
 use crate::runner::Runner;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::shared::GroupShared;
 use crate::shared_executor::SharedExecutor;
 use crate::start_error::StartError;
@@ -37,7 +37,7 @@ pub struct ExecutorThread {
     node: Node,
     /// The state machines of its groups. Each one gets a thread.
     machines: Vec<(Hosted, Arc<SharedMachine>)>,
-    /// Relieves the threads of these machines if they are parts of a keyspace.
+    /// Relieves the threads of these machines if they are shards of a keyspace.
     pub runner: Option<Arc<Runner>>,
     groups: Vec<GroupId>,
     /// Where messages of peers come from.
@@ -65,10 +65,10 @@ impl ExecutorThread {
     }
 
     /// Adds a Raft group. Its state machine gets a thread.
-    pub fn add_group(&mut self, opened: OpenedGroup, setup: &MachineSetup<'_>) -> ShardParts {
+    pub fn add_group(&mut self, opened: OpenedGroup, setup: &MachineSetup<'_>) -> ShardHandle {
         let OpenedGroup { keyspace, group, mut machine } = opened;
         let shared_machine = Arc::<SharedMachine>::default();
-        let runner = keyspace.is_divided().then(|| &*self.runner.get_or_insert_default());
+        let runner = keyspace.is_sharded().then(|| &*self.runner.get_or_insert_default());
         let apply = ApplySender::new(shared_machine.clone(), runner);
         setup.connect(&mut machine, group.id(), &shared_machine.jobs, &self.inbox);
         let shared = Arc::new(GroupShared::new(group.status(), keyspace, &machine));
@@ -79,7 +79,7 @@ impl ExecutorThread {
     }
 
     /// Adds a replica without a leader. It executes commands on this thread, so it has no separate state machine.
-    pub fn add_replica(&mut self, opened: OpenedReplica, setup: &MachineSetup<'_>) -> ShardParts {
+    pub fn add_replica(&mut self, opened: OpenedReplica, setup: &MachineSetup<'_>) -> ShardHandle {
         let OpenedReplica { keyspace, mut replica } = opened;
         replica.set_up(setup.shared.pubsub.clone(), setup.config.memory_meter.clone());
         let shared = Arc::new(GroupShared::of_replica(&replica, keyspace));
@@ -87,10 +87,10 @@ impl ExecutorThread {
         self.add(Shard::Leaderless(Box::new(replica)), shared, apply)
     }
 
-    fn add(&mut self, shard: Shard, group: Arc<GroupShared>, apply: ApplySender) -> ShardParts {
+    fn add(&mut self, shard: Shard, group: Arc<GroupShared>, apply: ApplySender) -> ShardHandle {
         self.node.add(shard);
         self.groups.push(group.id);
-        ShardParts { group, inbox: self.inbox.clone(), apply }
+        ShardHandle { group, inbox: self.inbox.clone(), apply }
     }
 
     /// Where the log thread reports the durable writes of each group.
@@ -119,12 +119,12 @@ impl ExecutorThread {
                 shared: node.shared.clone(),
                 members_changed: members_changed.clone(),
                 effects: Vec::new(),
-                guests: Guests::default(),
+                inline_runs: InlineRuns::default(),
                 wakes_at: Time::default(),
             };
             threads.spawn("apply", move || machine.run(applier))?;
         }
-        self.runner.clone().map_or(Ok(()), |runner| threads.spawn("parts", move || runner.run()))
+        self.runner.clone().map_or(Ok(()), |runner| threads.spawn("shards", move || runner.run()))
     }
 
     /// Starts the thread of this executor, which is number `position`.

@@ -6,7 +6,7 @@ use crate::member_health::MemberHealth;
 use crate::meters::Meters;
 use crate::pubsub::PubSub;
 use crate::roster::Roster;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::tracer::Tracer;
 use quorate_kv::Quota;
@@ -32,9 +32,9 @@ pub(crate) struct HandleInner {
     pub roster: Arc<Roster>,
     pub clock: Clock,
     pub shared: Arc<NodeShared>,
-    pub shards: BTreeMap<GroupId, Arc<ShardParts>>,
+    pub shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// All shards by keyspace.
-    pub keyspaces: BTreeMap<String, Arc<[Arc<ShardParts>]>>,
+    pub keyspaces: BTreeMap<String, Arc<[Arc<ShardHandle>]>>,
 }
 
 impl HandleInner {
@@ -45,10 +45,10 @@ impl HandleInner {
         roster: Arc<Roster>,
         clock: Clock,
         shared: Arc<NodeShared>,
-        shards: Vec<ShardParts>,
+        shards: Vec<ShardHandle>,
     ) -> HandleInner {
-        let shards: Vec<Arc<ShardParts>> = shards.into_iter().map(Arc::new).collect();
-        let mut keyspaces: BTreeMap<String, Vec<Arc<ShardParts>>> = BTreeMap::new();
+        let shards: Vec<Arc<ShardHandle>> = shards.into_iter().map(Arc::new).collect();
+        let mut keyspaces: BTreeMap<String, Vec<Arc<ShardHandle>>> = BTreeMap::new();
         for shard in &shards {
             keyspaces.entry(shard.group.name.clone()).or_default().push(shard.clone());
         }
@@ -182,7 +182,7 @@ impl Handle {
     /// The maximum size of each keyspace.
     #[must_use]
     pub fn quota(&self) -> Quota {
-        self.inner.config.upkeep.quota
+        self.inner.config.maintenance.quota
     }
 
     /// Why the node stopped serving requests, if it has.

@@ -2,13 +2,13 @@
 
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::Event;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::tracer::Span;
 use crate::waiters::Completion;
 use crate::watch_stream::WatchStream;
 use quorate_kv::{Envelope, View};
 use quorate_node::declaration::{Data, Durability, Level, route};
-use quorate_node::{Answer, Input, ReadRequest, ShardStatus, WriteRequest};
+use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
 use quorate_types::{LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Handle {
 
     /// All keyspaces, sorted by name.
     pub fn keyspaces(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        let keyspace = |shards: &Arc<[Arc<ShardParts>]>| Keyspace {
+        let keyspace = |shards: &Arc<[Arc<ShardHandle>]>| Keyspace {
             node: self.inner.clone(),
             shards: shards.clone(),
             position: 0,
@@ -42,7 +42,7 @@ impl Handle {
 #[derive(Clone)]
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
-    pub(crate) shards: Arc<[Arc<ShardParts>]>,
+    pub(crate) shards: Arc<[Arc<ShardHandle>]>,
     pub(crate) position: usize,
 }
 
@@ -70,7 +70,7 @@ pub enum Freshness {
 }
 
 impl Keyspace {
-    pub(crate) fn shard(&self) -> &Arc<ShardParts> {
+    pub(crate) fn shard(&self) -> &Arc<ShardHandle> {
         &self.shards[self.position]
     }
 
@@ -172,20 +172,20 @@ impl Keyspace {
         &self,
         envelope: impl Into<Envelope>,
         options: RequestOptions,
-    ) -> Result<Answer, RequestFailure> {
+    ) -> Result<WriteResult, RequestFailure> {
         let (traced, begun_at) = (self.begin_step(options), self.node.clock.now());
         let trace = traced.map(|(context, _)| context);
-        let answer = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
-        self.count(begun_at, 1, answer.is_ok());
-        self.end_step(options, "write", traced, answer.as_ref().err().copied());
-        answer
+        let response = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
+        self.count(begun_at, 1, response.is_ok());
+        self.end_step(options, "write", traced, response.as_ref().err().copied());
+        response
     }
 
     async fn execute_traced(
         &self,
         mut envelope: Envelope,
         options: RequestOptions,
-    ) -> Result<Answer, RequestFailure> {
+    ) -> Result<WriteResult, RequestFailure> {
         self.check_serving()?;
         let deadline = self.deadline(options);
         let (waiting, completion) = self.node.shared.waiters.register();
@@ -195,7 +195,7 @@ impl Keyspace {
         match self.wait(completion, deadline).await? {
             // The response of a replica with different data may be wrong, although the write itself is in the log.
             Completion::Write(_) if self.shard().group.diverged().is_some() => Err(RequestFailure::TimedOut),
-            Completion::Write(answer) => Ok(answer),
+            Completion::Write(response) => Ok(response),
             Completion::Failed(failure) => Err(failure),
             Completion::ReadReady | Completion::Redis(_) => {
                 unreachable!("the number belongs to a write")
@@ -274,7 +274,7 @@ impl Keyspace {
         match tokio::time::timeout(wait, applied.wait_for(|applied| *applied >= at_least)).await {
             Ok(Ok(_)) => Ok(self.local_view()),
             Ok(Err(_)) => Err(RequestFailure::Stopped),
-            Err(_) => Err(RequestFailure::TimedOutUnsent),
+            Err(_) => Err(RequestFailure::NotApplied),
         }
     }
 

@@ -3,7 +3,7 @@
 //! During a sync, new appends of all groups wait in the channel. The next sync covers all of them. So the slower the
 //! disk is, the larger are the batches.
 
-use crate::actors::{self, Actor, Guests, Help};
+use crate::actors::{self, Actor, Help, InlineRuns};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -109,13 +109,13 @@ impl SharedLog {
         if let Ok(mut place) = self.writer.lock() {
             *place = Some(writer);
         }
-        actors::run_at_home(&self.jobs, || self.run_at_home());
+        actors::run_on_own_thread(&self.jobs, || self.run_on_own_thread());
         actors::wake_notified();
     }
 
     /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`: the log has
     /// stopped.
-    fn run_at_home(&self) -> Option<Duration> {
+    fn run_on_own_thread(&self) -> Option<Duration> {
         if self.jobs.len() > 0 {
             // Other threads that wait for this processor run first, so that this sync also covers their appends.
             thread::yield_now();
@@ -149,12 +149,12 @@ impl Actor for SharedLog {
         let Ok(mut place) = self.writer.try_lock() else { return false };
         let Some(writer) = place.as_mut().filter(|_| help == Help::All) else { return false };
         let begun_at = writer.clock.now();
-        if !writer.guests.may_run(begun_at) {
+        if !writer.inline_runs.may_run(begun_at) {
             return false;
         }
         let is_maintained = writer.needs_maintenance;
         let done = writer.write(&self.jobs);
-        writer.guests.note(begun_at, writer.clock.now());
+        writer.inline_runs.note(begun_at, writer.clock.now());
         let must_stop = writer.must_stop;
         checked(&mut place, done).is_some() && is_maintained && !must_stop
     }
@@ -170,7 +170,7 @@ pub struct LogWriter {
     exits: BTreeMap<GroupId, Exit>,
     clock: Clock,
     shared: Arc<NodeShared>,
-    guests: Guests,
+    inline_runs: InlineRuns,
     /// Under load, maintenance runs one step from time to time. When the log is idle, it runs completely.
     needs_maintenance: bool,
     batches_since: u32,
@@ -185,7 +185,7 @@ impl LogWriter {
             exits,
             clock,
             shared,
-            guests: Guests::default(),
+            inline_runs: InlineRuns::default(),
             needs_maintenance: false,
             batches_since: 0,
             written_at: Time::default(),

@@ -27,7 +27,7 @@ impl MachineSetup<'_> {
     pub fn connect(&self, machine: &mut Machine, group: GroupId, jobs: &Arc<Jobs>, inbox: &Inbox) {
         match machine {
             Machine::Keys(machine) => {
-                machine.set_upkeep(&self.config.upkeep);
+                machine.set_maintenance(&self.config.maintenance);
                 machine.set_first_request(self.shared.waiters.first());
                 if group == DEFAULT_GROUP {
                     machine.set_bootstrapper(self.bootstrapper.clone());

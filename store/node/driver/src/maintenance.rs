@@ -8,9 +8,9 @@ use crate::handle::HandleInner;
 use crate::inbox::Event;
 use crate::log_thread::{LogJob, LogSender};
 use crate::maintenance_job::MaintenanceJob;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::shared::{NodeFailure, NodeShared};
-use quorate_node::{Input, LogRequest, PieceRequest, SnapshotReader};
+use quorate_node::{ChunkRequest, Input, LogRequest, SnapshotReader};
 use quorate_storage::{Location, RetentionLimits, WalReader};
 use quorate_types::{GroupId, LogIndex};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of one shard in this thread.
 struct Maintained {
-    shard: Arc<ShardParts>,
+    shard: Arc<ShardHandle>,
     /// Snapshots that are being sent.
     snapshots: SnapshotReader,
     /// The tables are durable up to here.
@@ -52,7 +52,7 @@ pub struct Maintenance {
 impl Maintenance {
     /// Must be called before the node starts: then the tables of all shards are durable.
     pub fn new(node: Arc<HandleInner>, log: LogSender, reader: Option<WalReader>) -> Maintenance {
-        let maintained = |shard: &Arc<ShardParts>| {
+        let maintained = |shard: &Arc<ShardHandle>| {
             let durable = *shard.group.applied.borrow();
             Maintained { shard: shard.clone(), snapshots: SnapshotReader::default(), durable }
         };
@@ -148,20 +148,20 @@ impl Maintenance {
     }
 }
 
-fn read_snapshot(maintained: &mut Maintained, request: &PieceRequest) {
+fn read_snapshot(maintained: &mut Maintained, request: &ChunkRequest) {
     let to = request.to;
     let read = maintained.snapshots.read(&maintained.shard.group.stored(), request);
-    let piece = read.unwrap_or_else(|error| {
+    let chunk = read.unwrap_or_else(|error| {
         tracing::error!(keyspace = maintained.shard.group.name, %error, "cannot read a snapshot");
         None
     });
-    if let Some(piece) = piece.as_ref().filter(|_| request.index.is_none()) {
-        tracing::info!(keyspace = maintained.shard.group.name, %to, index = %piece.meta.index, "sending a snapshot to a member");
+    if let Some(chunk) = chunk.as_ref().filter(|_| request.index.is_none()) {
+        tracing::info!(keyspace = maintained.shard.group.name, %to, index = %chunk.meta.index, "sending a snapshot to a member");
     }
-    if piece.as_ref().is_some_and(|piece| piece.last) {
+    if chunk.as_ref().is_some_and(|chunk| chunk.last) {
         tracing::info!(keyspace = maintained.shard.group.name, %to, "sent the last piece of a snapshot");
     }
-    let input = Input::SnapshotRead { group: maintained.shard.group.id, to, piece };
+    let input = Input::SnapshotRead { group: maintained.shard.group.id, to, chunk };
     maintained.shard.inbox.complete(Event::Input(input));
 }
 

@@ -1,6 +1,6 @@
 //! The work that other threads send to the maintenance thread.
 
-use quorate_node::{LogRequest, PieceRequest};
+use quorate_node::{ChunkRequest, LogRequest};
 use quorate_storage::Location;
 use quorate_types::{GroupId, LogIndex};
 use std::sync::mpsc;
@@ -8,7 +8,7 @@ use std::sync::mpsc;
 /// Work for the maintenance thread.
 pub enum MaintenanceJob {
     /// See [`quorate_node::Effect::ReadSnapshot`].
-    ReadSnapshot { group: GroupId, request: PieceRequest },
+    ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// See [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
     ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
     /// See [`quorate_node::Effect::Persist`].

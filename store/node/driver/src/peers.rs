@@ -139,9 +139,9 @@ impl Peers {
             Lane::Bulk => bulk.send(group, message),
         });
         if !is_queued {
-            let answers = message.unsent().into_iter();
+            let responses = message.unsent().into_iter();
             let sent_at = self.node.clock.now();
-            self.unsent.extend(answers.map(|message| Input::Peer { from: to, group, message, sent_at }));
+            self.unsent.extend(responses.map(|message| Input::Peer { from: to, group, message, sent_at }));
         }
     }
 

@@ -193,8 +193,8 @@ mod tests {
             let mut accepter = accepter.begin(b"");
             let is_accepted = accepter.accepts(Side::Dialler, &dialler.begin(b"").of(Side::Dialler));
             assert_eq!(is_accepted, expect);
-            let answer = accepter.of(Side::Accepter);
-            assert_eq!(dialler.begin(b"").accepts(Side::Accepter, &answer), expect);
+            let response = accepter.of(Side::Accepter);
+            assert_eq!(dialler.begin(b"").accepts(Side::Accepter, &response), expect);
         };
         check(&before, &between, true);
         check(&after, &between, true);

@@ -7,8 +7,8 @@
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use quorate_redis_data::pubsub::{
-    Audience, Broker, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber, Topic,
-    TrackedKeys,
+    Broker, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber, SubscriberInterest,
+    Topic, TrackedKeys,
 };
 use quorate_types::{Lock, NodeId, Time};
 use std::collections::BTreeSet;
@@ -209,8 +209,8 @@ impl PubSub {
     pub(crate) fn receive(&self, from: NodeId, message: PeerMessage) {
         let len_bytes = message.len_bytes();
         let waiting_len_bytes = self.received_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
-        let has_room = waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
-        if !has_room || self.jobs.try_send(Job::Receive(from, message)).is_err() {
+        let has_capacity = waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
+        if !has_capacity || self.jobs.try_send(Job::Receive(from, message)).is_err() {
             self.received_len_bytes.fetch_sub(len_bytes, Ordering::Relaxed);
             tracing::debug!(%from, "dropped a pub/sub message: too many wait for their delivery");
         }
@@ -261,7 +261,7 @@ impl fmt::Debug for PubSub {
     }
 }
 
-impl Audience for PubSub {
+impl SubscriberInterest for PubSub {
     fn count(&self, message: &Message) -> usize {
         self.broker(|broker| broker.count(message))
     }

@@ -104,8 +104,8 @@ impl Roster {
     }
 
     /// Accesses the known members. Must not change the set of accepted nodes.
-    pub fn known<T>(&self, ask: impl FnOnce(&mut KnownMembers) -> T) -> T {
-        ask(&mut self.state.hold().known)
+    pub fn known<T>(&self, send_request: impl FnOnce(&mut KnownMembers) -> T) -> T {
+        send_request(&mut self.state.hold().known)
     }
 
     /// Sets the list of members, which is in the log now.

@@ -1,6 +1,6 @@
-//! A thread that runs the state machines of many parts.
+//! A thread that runs the state machines of many shards.
 //!
-//! **Problem.** With many parts, nearly every request concerns another machine. To wake its thread costs more than the
+//! **Problem.** With many shards, nearly every request concerns another machine. To wake its thread costs more than the
 //! request, on the leader and on each follower.
 //!
 //! **Idea.** Their wake-ups go to one thread per executor, which runs the machines as a [guest](crate::actors). So many
@@ -47,7 +47,7 @@ impl Runner {
     /// Runs on the runner's thread until [`Runner::stop`].
     pub fn run(&self) {
         self.woken.open();
-        actors::run_at_home(&self.woken, || {
+        actors::run_on_own_thread(&self.woken, || {
             // What these actors send leaves together.
             let begun_at = Instant::now();
             for _ in (0..self.woken.len()).take_while(|_| begun_at.elapsed() < ROUND_MAX) {

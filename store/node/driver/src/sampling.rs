@@ -43,8 +43,8 @@ impl Keyspace {
     }
 
     /// Counts requests that have ended now.
-    pub(crate) fn count(&self, begun_at: Time, requests: usize, is_answered: bool) {
-        match is_answered {
+    pub(crate) fn count(&self, begun_at: Time, requests: usize, has_response: bool) {
+        match has_response {
             true => self.outcomes().answered(self.node.clock.now().since(begun_at), requests),
             false => self.outcomes().refused(requests),
         }

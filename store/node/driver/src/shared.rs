@@ -32,7 +32,7 @@ const PROGRESS_LEN_BYTES: u64 = 64 << 20;
 
 /// The state of Redis data, for all threads.
 #[derive(Default)]
-pub struct RedisFacts {
+pub struct RedisInfo {
     pub sizes: Vec<DatabaseSize>,
     pub status: RedisStatus,
     /// Only in a keyspace without a leader.
@@ -70,7 +70,7 @@ pub struct GroupShared {
     streams: Mutex<HashMap<StreamId, mpsc::UnboundedSender<WatchMessage>>>,
     next_stream: AtomicU64,
     slow_watchers: AtomicU64,
-    redis: Mutex<RedisFacts>,
+    redis: Mutex<RedisInfo>,
     is_reloading: AtomicBool,
     diverged: OnceLock<LogIndex>,
     /// Of the whole keyspace, if this is its first shard.
@@ -187,7 +187,7 @@ impl GroupShared {
     }
 
     /// The state of Redis data after the last step of the machine.
-    pub fn redis(&self) -> MutexGuard<'_, RedisFacts> {
+    pub fn redis(&self) -> MutexGuard<'_, RedisInfo> {
         self.redis.hold()
     }
 

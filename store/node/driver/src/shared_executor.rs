@@ -1,6 +1,6 @@
 //! An executor that other threads can run, too.
 
-use crate::actors::{self, Actor, Guests, Help};
+use crate::actors::{self, Actor, Help, InlineRuns};
 use crate::clock::Clock;
 use crate::executor::Executor;
 use quorate_types::Time;
@@ -21,17 +21,17 @@ struct Running {
     wakes_at: Time,
     clock: Clock,
     /// Only if it executes the commands of clients, which can take long.
-    guests: Option<Guests>,
+    inline_runs: Option<InlineRuns>,
 }
 
 impl SharedExecutor {
     /// Runs on the executor's own thread until the node stops. Must run inside a `LocalSet`.
     pub async fn run(&self, executor: Executor, clock: Clock, runs_commands: bool) {
-        let guests = runs_commands.then(Guests::default);
-        self.set(Some(Running { executor, wakes_at: Time::default(), clock, guests }));
+        let inline_runs = runs_commands.then(InlineRuns::default);
+        self.set(Some(Running { executor, wakes_at: Time::default(), clock, inline_runs }));
         let sleep = tokio::time::sleep(Duration::ZERO);
         tokio::pin!(sleep);
-        while let Some((wakes_at, is_idle)) = self.run_at_home() {
+        while let Some((wakes_at, is_idle)) = self.run_on_own_thread() {
             if is_idle {
                 sleep.as_mut().reset(clock.instant(wakes_at).into());
                 tokio::select! {
@@ -56,7 +56,7 @@ impl SharedExecutor {
     }
 
     /// Returns the next deadline, and whether nothing waits. `None` if the executor must stop.
-    fn run_at_home(&self) -> Option<(Time, bool)> {
+    fn run_on_own_thread(&self) -> Option<(Time, bool)> {
         let mut running = self.running.lock().expect("if another thread panics here, so does this one");
         let Running { executor, wakes_at, .. } = running.as_mut()?;
         if !executor.run_waiting() {
@@ -74,14 +74,15 @@ impl Actor for SharedExecutor {
             Ok(running) => running,
             Err(TryLockError::WouldBlock | TryLockError::Poisoned(_)) => return false,
         };
-        let Some(Running { executor, wakes_at, clock, guests }) = running.as_mut() else { return false };
+        let Some(Running { executor, wakes_at, clock, inline_runs }) = running.as_mut() else { return false };
         let begun_at = clock.now();
-        if guests.as_ref().is_some_and(|guests| help != Help::All || !guests.may_run(begun_at)) {
+        if inline_runs.as_ref().is_some_and(|inline_runs| help != Help::All || !inline_runs.may_run(begun_at))
+        {
             return false;
         }
         let is_done = executor.run_waiting() && executor.is_idle() && executor.next_deadline() >= *wakes_at;
-        if let Some(guests) = guests {
-            guests.note(begun_at, clock.now());
+        if let Some(inline_runs) = inline_runs {
+            inline_runs.note(begun_at, clock.now());
         }
         is_done
     }

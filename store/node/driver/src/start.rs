@@ -20,7 +20,7 @@ use crate::peers::{Source, bootstrap, introduction, protect};
 use crate::publishing::publish;
 use crate::roster::Roster;
 use crate::runner::Runner;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::shared::NodeShared;
 use crate::start_error::StartError;
 use crate::threads::Threads;
@@ -132,12 +132,12 @@ fn place(
     replicas: Vec<OpenedReplica>,
     listeners: Vec<TcpListener>,
     setup: &MachineSetup<'_>,
-) -> (Vec<ExecutorThread>, Vec<ShardParts>) {
+) -> (Vec<ExecutorThread>, Vec<ShardHandle>) {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let count = cores.min(groups.len());
     let mut executors: Vec<ExecutorThread> = (0..count).map(|_| ExecutorThread::new()).collect();
     let groups = groups.into_iter().enumerate();
-    let mut shards: Vec<ShardParts> =
+    let mut shards: Vec<ShardHandle> =
         groups.map(|(position, group)| executors[position % count].add_group(group, setup)).collect();
     // Replicas get their own executor, so that a slow command delays no heartbeat.
     let to_replicas = (!replicas.is_empty()).then(|| {

@@ -78,7 +78,7 @@ impl TracedRequests {
 
     /// Committed entries are passed to the state machine.
     pub fn on_commit(&mut self, now: Time, group: GroupId, entries: &[Entry], leads: bool) {
-        let role = SpanValue::Text(if leads { "leader" } else { "follower" }.to_owned());
+        let role = SpanValue::String(if leads { "leader" } else { "follower" }.to_owned());
         for (entry, _) in traced(entries) {
             let Some(Appended { parent, context, at }) = self.entries.remove(&(group, entry.index)) else {
                 continue;

@@ -24,7 +24,7 @@ const MILLION: u64 = 1_000_000;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SpanValue {
     Number(u64),
-    Text(String),
+    String(String),
 }
 
 /// A finished step.
@@ -38,7 +38,7 @@ pub struct Span {
     pub parent: Option<SpanId>,
     pub name: &'static str,
     /// Whether the span is the response to an external call.
-    pub answers_call: bool,
+    pub responses_call: bool,
     /// The start in nanoseconds since 1970, on the clock of the member.
     pub start_unix_ns: u64,
     pub end_unix_ns: u64,
@@ -153,7 +153,7 @@ impl Tracer {
             context,
             parent,
             name,
-            answers_call: false,
+            responses_call: false,
             start_unix_ns: end_unix_ns.saturating_sub(lasted_ns),
             end_unix_ns,
             attributes: Vec::new(),

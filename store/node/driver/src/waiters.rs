@@ -7,7 +7,7 @@
 //! request. **Idea:** if several clients share a thread with its own event loop, one task on that thread completes all
 //! of them.
 
-use quorate_node::{Answer, RedisResponse};
+use quorate_node::{RedisResponse, WriteResult};
 use quorate_types::{Lock, RequestFailure, UNANSWERED};
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -21,7 +21,7 @@ const SHARDS: usize = 16;
 #[derive(Debug)]
 pub enum Completion {
     /// A write has this result.
-    Write(Answer),
+    Write(WriteResult),
     /// A Redis request has this response.
     Redis(RedisResponse),
     /// The newest view can serve the read.

@@ -5,7 +5,7 @@
 //! client stay in its connection.
 
 use crate::apply_thread::ApplyJob;
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_node::MachineInput;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    pub(crate) fn open(shard: Arc<ShardParts>) -> Self {
+    pub(crate) fn open(shard: Arc<ShardHandle>) -> Self {
         let (stream, messages) = shard.group.open_stream();
-        let room = Arc::new(Semaphore::new(REQUESTS_LEN_BYTES as usize));
-        let sender = WatchSender { stream, shard, room };
+        let capacity = Arc::new(Semaphore::new(REQUESTS_LEN_BYTES as usize));
+        let sender = WatchSender { stream, shard, capacity };
         sender.send(MachineInput::OpenStream { stream });
         WatchStream { sender, messages }
     }
@@ -41,28 +41,28 @@ impl WatchStream {
 /// The requesting half of a watch stream. Dropping it closes the stream.
 pub struct WatchSender {
     stream: StreamId,
-    shard: Arc<ShardParts>,
+    shard: Arc<ShardHandle>,
     /// The free space for requests. It is released after the hub has processed them.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
 }
 
 impl WatchSender {
     /// Sends a request. The results arrive as messages. Waits while too many requests of the stream are unprocessed.
     pub async fn request(&self, request: WatchRequest) {
-        let room = self.room.clone().acquire_many_owned(room_len_bytes(&request)).await;
+        let capacity = self.capacity.clone().acquire_many_owned(room_len_bytes(&request)).await;
         let input = MachineInput::Watch { stream: self.stream, request };
-        self.shard.apply.send(ApplyJob { room: room.ok(), ..ApplyJob::new(input) });
+        self.shard.apply.send(ApplyJob { capacity: capacity.ok(), ..ApplyJob::new(input) });
     }
 
     /// Like [`WatchSender::request`], but returns false and sends nothing if it would have to wait. The first request
     /// of a new stream never has to.
     #[must_use]
     pub fn try_request(&self, request: WatchRequest) -> bool {
-        let Ok(room) = self.room.clone().try_acquire_many_owned(room_len_bytes(&request)) else {
+        let Ok(capacity) = self.capacity.clone().try_acquire_many_owned(room_len_bytes(&request)) else {
             return false;
         };
         let input = MachineInput::Watch { stream: self.stream, request };
-        self.shard.apply.send(ApplyJob { room: Some(room), ..ApplyJob::new(input) });
+        self.shard.apply.send(ApplyJob { capacity: Some(capacity), ..ApplyJob::new(input) });
         true
     }
 

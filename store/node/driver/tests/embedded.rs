@@ -131,14 +131,14 @@ async fn a_keyspace_can_be_undeclared_while_it_has_no_data() {
             declared.map(|(name, more)| format!("[[keyspace]]\nname = {name:?}\n{more}\n")).collect();
         Quorate::open_with(Some(dir.path().to_owned()), Declarations::parse(&text).expect("valid"))
     };
-    let change = async |words: [&'static str; 3], delete: bool| {
+    let change = async |args: [&'static str; 3], delete: bool| {
         let mut store = open(&[]).expect("all are declared");
         for (name, more) in KEYSPACES {
             store.use_keyspace(name).expect("declared");
             if more.contains("redis") {
-                let words = words.iter().filter(|word| !word.is_empty());
-                let words = words.map(|word| Bytes::from_static(word.as_bytes())).collect();
-                let request = Request::Commands(vec![Command::parse(words, 0).expect("a command")]);
+                let args = args.iter().filter(|arg| !arg.is_empty());
+                let args = args.map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+                let request = Request::Commands(vec![Command::parse(args, 0).expect("a command")]);
                 let keyspace = store.handle().keyspace(name).expect("declared");
                 keyspace.execute_redis(request, RedisOptions::default()).await.expect("written");
             } else if delete {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const TOKEN: &str = "test";
 /// Far more time than any step needs, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn free_address() -> String {
     quorate_processes::free_address()
@@ -50,8 +50,8 @@ fn declare(names: &[&str]) -> Declarations {
 
 /// The reply of a node in the causal keyspace, after it has copied the data.
 async fn cart(node: &Running, line: &str) -> Reply {
-    let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    let command = quorate_redis_data::Command::parse(words.collect(), 0).expect("a command");
+    let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+    let command = quorate_redis_data::Command::parse(args.collect(), 0).expect("a command");
     let keyspace = node.handle().keyspace("carts").expect("declared");
     loop {
         match keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default()).await
@@ -68,8 +68,8 @@ fn default_of(node: &Running) -> Keyspace {
 }
 
 async fn execute(keyspace: &Keyspace, command: Command) -> Outcome {
-    let answer = keyspace.execute(command, RequestOptions::default()).await.expect("an outcome");
-    answer.outcome.expect("not refused")
+    let response = keyspace.execute(command, RequestOptions::default()).await.expect("an outcome");
+    response.outcome.expect("not refused")
 }
 
 async fn add(node: &Running, id: u64, address: &str) {
@@ -78,8 +78,8 @@ async fn add(node: &Running, id: u64, address: &str) {
     let command = Command::Members(MemberCommand::Add { member });
     // An initial member that has just started may not have recorded the members yet.
     loop {
-        let answer = default_of(node).execute(command.clone(), RequestOptions::default()).await;
-        match answer.expect("an outcome").outcome {
+        let response = default_of(node).execute(command.clone(), RequestOptions::default()).await;
+        match response.expect("an outcome").outcome {
             Err(Refusal::Members(MemberRefusal::NotBootstrapped)) => tokio::task::yield_now().await,
             outcome => return drop(outcome.expect("not refused")),
         }
@@ -90,8 +90,8 @@ async fn add(node: &Running, id: u64, address: &str) {
 async fn remove(node: &Running, id: NodeId) {
     let command = Command::Members(MemberCommand::Remove { id });
     loop {
-        let answer = default_of(node).execute(command.clone(), RequestOptions::default()).await;
-        match answer.expect("an outcome").outcome {
+        let response = default_of(node).execute(command.clone(), RequestOptions::default()).await;
+        match response.expect("an outcome").outcome {
             Err(Refusal::Members(MemberRefusal::LastReplica)) => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -121,7 +121,7 @@ async fn settled(node: &Running, voters: &[NodeId]) {
             let members = &status.members;
             !members.is_joint() && members.learners().is_empty() && members.voters() == voters
         };
-        tokio::time::timeout(PATIENCE, status.wait_for(wanted)).await.expect("in time").expect("it runs");
+        tokio::time::timeout(TIMEOUT, status.wait_for(wanted)).await.expect("in time").expect("it runs");
     }
 }
 
@@ -158,8 +158,8 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     remove(&n2, first).await;
     settled(&n2, &[NodeId(22), NodeId(33)]).await;
     let mut failure = n1.handle().failure();
-    let is_told = |failure: &Option<NodeFailure>| matches!(failure, Some(NodeFailure::Removed));
-    tokio::time::timeout(PATIENCE, failure.wait_for(is_told)).await.expect("in time").expect("it runs");
+    let is_reported = |failure: &Option<NodeFailure>| matches!(failure, Some(NodeFailure::Removed));
+    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported)).await.expect("in time").expect("it runs");
     drop(n1);
     for keyspace in [DEFAULT_KEYSPACE, "second"] {
         put(&n2, keyspace, "after").await;
@@ -170,7 +170,7 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     // A removed node also learns of its removal after a restart.
     let back = start(&initial).expect("its data is its own");
     let mut failure = back.handle().failure();
-    tokio::time::timeout(PATIENCE, failure.wait_for(is_told)).await.expect("in time").expect("it runs");
+    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported)).await.expect("in time").expect("it runs");
 
     // A member that joined restarts with its own data, even if no node responds at the `join` addresses.
     drop(n3);
@@ -187,13 +187,13 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, published).await.expect("both members publish their names");
+    tokio::time::timeout(TIMEOUT, published).await.expect("both members publish their names");
 
     // A new keyspace starts with the current members, not with the initial ones.
     drop((n2, n3));
     let restarted = [("n2", &addresses[1]), ("n3", &addresses[2])]
         .map(|(name, address)| start_with_third(config(dir.path(), name, address, &addresses[..1])));
-    tokio::time::timeout(PATIENCE, put(&restarted[0], "third", "first")).await.expect("it has a leader");
+    tokio::time::timeout(TIMEOUT, put(&restarted[0], "third", "first")).await.expect("it has a leader");
     assert_eq!(count(&restarted[1], "third").await, 1);
 }
 
@@ -210,7 +210,7 @@ async fn a_new_keyspace_does_not_wait_for_a_member_that_never_started() {
     add(&n1, 22, &free_address()).await;
     drop(n1);
     let n1 = start_with_third(initial);
-    tokio::time::timeout(PATIENCE, put(&n1, "third", "first")).await.expect("it has a leader");
+    tokio::time::timeout(TIMEOUT, put(&n1, "third", "first")).await.expect("it has a leader");
 }
 
 #[test]
@@ -249,10 +249,10 @@ async fn a_restarted_member_follows_a_leader_that_joined_in_the_meantime() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, leads).await.expect("the newest member leads");
+        tokio::time::timeout(TIMEOUT, leads).await.expect("the newest member leads");
     }
     put(&n1, DEFAULT_KEYSPACE, "meanwhile").await;
     let n3 = start(&config(dir.path(), "n3", &addresses[2], &addresses[..2])).expect("starts");
-    let found = tokio::time::timeout(PATIENCE, count(&n3, DEFAULT_KEYSPACE)).await;
+    let found = tokio::time::timeout(TIMEOUT, count(&n3, DEFAULT_KEYSPACE)).await;
     assert_eq!(found.expect("it follows"), 1);
 }

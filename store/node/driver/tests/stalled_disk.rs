@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 const TOKEN: &str = "stalled";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether syncs are blocked.
 #[derive(Default)]
@@ -129,7 +129,7 @@ fn default_of(node: &Running) -> Keyspace {
 async fn leader(node: &Running, may: impl Fn(NodeId) -> bool) -> NodeId {
     let mut status = default_of(node).status();
     let known = status.wait_for(|status| status.leader.is_some_and(&may));
-    let status = tokio::time::timeout(PATIENCE, known).await.expect("in time");
+    let status = tokio::time::timeout(TIMEOUT, known).await.expect("in time");
     status.expect("it runs").leader.expect("just seen")
 }
 

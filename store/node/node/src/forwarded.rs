@@ -28,7 +28,7 @@ pub(crate) fn respond(
     out.push(match (origin, response) {
         (Origin::Here(sequence), Ok(response)) => Effect::Respond { sequence, response },
         (Origin::Here(sequence), Err(failure)) => Effect::Fail { sequence, failure },
-        (Origin::Part(group, number), response) => {
+        (Origin::Shard(group, number), response) => {
             Effect::Redis { group, message: ToMachine::Responded { number, response } }
         }
         (Origin::Member(to, number), mut response) => {

@@ -113,7 +113,7 @@ pub enum Input {
     /// The response to [`Effect::ReadLog`]. Empty if the log on disk no longer has `first`.
     LogRead { group: GroupId, to: NodeId, first: LogIndex, entries: Vec<Entry> },
     /// The response to [`Effect::ReadSnapshot`]. `None` if the piece could not be read.
-    SnapshotRead { group: GroupId, to: NodeId, piece: Option<SnapshotPiece> },
+    SnapshotRead { group: GroupId, to: NodeId, chunk: Option<SnapshotChunk> },
     /// The response to [`Effect::StoreSnapshot`].
     SnapshotStored { group: GroupId, index: LogIndex, sequence: u64 },
     /// Transfer the leadership of a group.
@@ -174,7 +174,7 @@ pub struct LogRequest {
 
 /// The next piece of a snapshot that a follower needs.
 #[derive(Clone, PartialEq, Debug)]
-pub struct PieceRequest {
+pub struct ChunkRequest {
     pub to: NodeId,
     /// The log position of the snapshot. `None` for the first piece of a new snapshot.
     pub index: Option<LogIndex>,
@@ -185,7 +185,7 @@ pub struct PieceRequest {
 
 /// A piece of a snapshot for a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SnapshotPiece {
+pub struct SnapshotChunk {
     /// The log position and the members of the whole snapshot.
     pub meta: SnapshotMeta,
     /// The position of the piece: 0, 1, 2, …
@@ -233,9 +233,9 @@ pub enum Effect {
     /// Read entries from the log on disk after the earlier appends, then respond with [`Input::LogRead`].
     ReadLog { group: GroupId, request: LogRequest },
     /// Read a piece of a snapshot, then respond with [`Input::SnapshotRead`].
-    ReadSnapshot { group: GroupId, request: PieceRequest },
+    ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// Store a piece of a snapshot, then respond with [`Input::SnapshotStored`].
-    StoreSnapshot { group: GroupId, piece: SnapshotPiece },
+    StoreSnapshot { group: GroupId, chunk: SnapshotChunk },
     /// Make the committed tables of the shard durable, then respond with [`Input::Durable`] and `index`.
     Persist { group: GroupId, index: LogIndex },
     /// Propose this change of the member list in the default keyspace. Repeated until the list contains it.

@@ -1,6 +1,6 @@
 //! A complete node without I/O. Production and the simulator run the same code.
 //!
-//! **Problem:** the many parts of a node must agree on one order of events, but disks, sockets and clocks respond in
+//! **Problem:** the many shards of a node must agree on one order of events, but disks, sockets and clocks respond in
 //! any order.
 //!
 //! **Idea:** two kinds of state machines without I/O. [`Node`] replicates: it contains the Raft groups and the requests
@@ -12,15 +12,14 @@
 
 #![forbid(unsafe_code)]
 
+mod coverage_points;
 mod crash_loop;
 pub mod declaration;
-mod division;
+mod fan_out;
 mod forwarded;
 mod group;
 mod input;
-mod kept;
 mod machine;
-mod marks;
 mod node;
 mod optimistic;
 mod peer;
@@ -30,23 +29,25 @@ mod replica;
 mod shard;
 mod staleness;
 mod status;
+mod stored_configuration;
 mod wall_clocks;
 
+pub use coverage_points::COVERAGE_POINTS;
 pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
 pub use crash_loop::summary::EntrySummary;
 pub use crash_loop::{CrashRecovery, EntryGuard, EntryRecorder};
-pub use division::{Division, Parts};
+pub use fan_out::{FanOut, ShardMap};
 pub use group::Group;
 pub use group::restore::{RecoveredLog, TablesBehindLog, restore};
 pub use input::{
-    Effect, Impossible, Input, LogRequest, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest,
+    ChunkRequest, Effect, Impossible, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
 };
-pub use kept::kept_configuration;
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;
 pub use machine::failure::MachineFailure;
-pub use machine::input::{Answer, CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
+pub use machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, WriteResult};
 pub use machine::keys::KeysMachine;
+pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
     CONFIRMATION_INTERVAL, EndedScript, EntrySequence, LocalReads, RedisEntry, RedisMachine, RedisOptions,
     RedisStatus, RestoredRedis, RestoredRedisError, ScriptSupervisor, SoleLeader, WhileBusy, is_deleted,
@@ -54,8 +55,6 @@ pub use machine::redis::{
 };
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
-pub use machine::upkeep::UpkeepOptions;
-pub use marks::MARKS;
 pub use node::Node;
 pub use optimistic::{Optimistic, Progress};
 pub use peer::{Lane, PeerMessage};
@@ -68,4 +67,5 @@ pub use replica::{RecoveredReplica, Replica, ReplicaOptions};
 pub use shard::Shard;
 pub use staleness::Staleness;
 pub use status::ShardStatus;
+pub use stored_configuration::kept_configuration;
 pub use wall_clocks::WallClocks;

@@ -1,11 +1,11 @@
-//! Commands that need the values of several parts of a keyspace at once, such as scripts and `RENAME`.
+//! Commands that need the values of several shards of a keyspace at once, such as scripts and `RENAME`.
 //!
-//! **Problem:** each part has only its own keys. **Idea:** optimistic concurrency control, as clients do it with
+//! **Problem:** each shard has only its own keys. **Idea:** optimistic concurrency control, as clients do it with
 //! `WATCH`:
 //!
 //! 1. Watch all keys.
 //! 2. Read their values, unless one has changed.
-//! 3. One part evaluates the commands with these values, without changing anything.
+//! 3. One shard evaluates the commands with these values, without changing anything.
 //! 4. Write what they would change in a transaction, unless a key has changed. In that case, begin again.
 //!
 //! A script can use keys that it does not declare. Then step 3 names them, and the steps begin again with these keys.
@@ -15,7 +15,7 @@
 //!
 //! Source: Thomson et al., *Calvin* (2012), §3.2.1, for keys that are only known after a first run.
 
-use crate::division::Parts;
+use crate::fan_out::ShardMap;
 use quorate_redis_data::pubsub::Message;
 use quorate_redis_data::{Command, Group, MissingKeys, OptimisticRequest, Request, Response, Watched};
 use quorate_resp::Reply;
@@ -26,16 +26,16 @@ use std::collections::{BTreeMap, BTreeSet};
 const TRIES_MAX: usize = 8;
 /// How many keys a script can use without declaring them. Each one can cost three round trips.
 const UNDECLARED_MAX: usize = 64;
-/// The maximum size of all values. Meanwhile, the part that evaluates the commands does nothing else.
+/// The maximum size of all values. Meanwhile, the shard that evaluates the commands does nothing else.
 const VALUES_LEN_MAX_BYTES: usize = 16 << 20;
 
 /// A database and a key.
 type Key = (u16, Bytes);
 
-/// Executes commands with values of several parts.
+/// Executes commands with values of several shards.
 #[derive(Debug)]
 pub struct Optimistic {
-    parts: Parts,
+    shards: ShardMap,
     /// Whether the client waits for the reply to a transaction.
     is_transaction: bool,
     /// What the client watches.
@@ -60,30 +60,30 @@ enum Step {
 /// How to continue.
 #[derive(Debug)]
 pub enum Progress {
-    /// Send these requests, at the same time or one after the other. [`Request::key`] says to which part.
+    /// Send these requests, at the same time or one after the other. [`Request::key`] says to which shard.
     Send(Vec<Request>),
     /// The response for the client, and what to publish.
     Done(Response, Vec<Message>),
 }
 
 impl Optimistic {
-    /// Begins to execute this request if no part can do it alone, or together with others ([`Parts::place`]). `None`
-    /// also if it is refused.
+    /// Begins to execute this request if no shard can do it alone, or together with others ([`ShardMap::place`]).
+    /// `None` also if it is refused.
     #[must_use]
-    pub fn begin_if_needed(request: &Request, parts: Parts) -> Option<(Optimistic, Vec<Request>)> {
+    pub fn begin_if_needed(request: &Request, shards: ShardMap) -> Option<(Optimistic, Vec<Request>)> {
         let (watched, commands) = match request {
             Request::Commands(commands) => (&[][..], commands),
             Request::Transaction { watched, commands } => (&watched[..], commands),
             _ => return None,
         };
         let keys = watched.iter().map(|watched| &watched.key).chain(commands.iter().flat_map(Command::keys));
-        let needs_several = parts.crossing(keys).is_some() && parts.last_of(request).is_none();
-        needs_several.then(|| Optimistic::begin(request, parts)).flatten()
+        let needs_several = shards.crossing(keys).is_some() && shards.last_of(request).is_none();
+        needs_several.then(|| Optimistic::begin(request, shards)).flatten()
     }
 
     /// Begins to execute this request. `None` if it may block, or uses keys that nobody can know in advance.
     #[must_use]
-    pub fn begin(request: &Request, parts: Parts) -> Option<(Optimistic, Vec<Request>)> {
+    pub fn begin(request: &Request, shards: ShardMap) -> Option<(Optimistic, Vec<Request>)> {
         let (watched, commands) = match request {
             Request::Commands(commands) if commands.len() == 1 && request.waiting().is_none() => {
                 (Vec::new(), commands)
@@ -97,7 +97,7 @@ impl Optimistic {
             return None;
         }
         let (commands, undeclared, step) = (commands.clone(), Vec::new(), Step::Watch);
-        let mut begun = Optimistic { parts, is_transaction, watched, commands, undeclared, tries: 0, step };
+        let mut begun = Optimistic { shards, is_transaction, watched, commands, undeclared, tries: 0, step };
         let requests = begun.watch();
         Some((begun, requests))
     }
@@ -109,19 +109,19 @@ impl Optimistic {
         named.map(|(database, key)| (database, key.clone())).chain(self.undeclared.iter().cloned()).collect()
     }
 
-    fn by_part<T>(&self, all: impl IntoIterator<Item = T>, key: impl Fn(&T) -> &Bytes) -> Vec<Vec<T>> {
-        let mut parts: BTreeMap<usize, Vec<T>> = BTreeMap::new();
+    fn by_shard<T>(&self, all: impl IntoIterator<Item = T>, key: impl Fn(&T) -> &Bytes) -> Vec<Vec<T>> {
+        let mut shards: BTreeMap<usize, Vec<T>> = BTreeMap::new();
         for one in all {
-            parts.entry(self.parts.of(key(&one))).or_default().push(one);
+            shards.entry(self.shards.of(key(&one))).or_default().push(one);
         }
-        parts.into_values().collect()
+        shards.into_values().collect()
     }
 
     fn watch(&mut self) -> Vec<Request> {
         self.step = Step::Watch;
         let watched = self.watched.iter().map(|watched| (watched.database, watched.key.clone()));
         let all: BTreeSet<Key> = self.keys().into_iter().chain(watched).collect();
-        self.by_part(all, |(_, key)| key).into_iter().map(Request::Watch).collect()
+        self.by_shard(all, |(_, key)| key).into_iter().map(Request::Watch).collect()
     }
 
     /// Handles the responses to all requests, in their order.
@@ -163,7 +163,7 @@ impl Optimistic {
                 });
                 self.step = Step::Write(replies, messages);
                 let write = OptimisticRequest::Write { watched, commands };
-                Progress::Send(vec![Request::Across(Box::new(Request::Optimistic(write)))])
+                Progress::Send(vec![Request::CrossShard(Box::new(Request::Optimistic(write)))])
             }
             Step::Write(replies, messages) => self.end(replies, messages),
         }
@@ -174,7 +174,7 @@ impl Optimistic {
         if self.tries < TRIES_MAX {
             return Progress::Send(self.watch());
         }
-        let text = "ERR nothing was done: the keys are in several parts of this keyspace, and others changed them in each of 8 \
+        let text = "ERR nothing was done: the keys are in several shards of this keyspace, and others changed them in each of 8 \
                     attempts. Put the same {tag} into the names of all keys";
         Progress::Done(Response::Replies(vec![Reply::error(text)]), Vec::new())
     }
@@ -185,8 +185,8 @@ impl Optimistic {
         if !self.watched.iter().all(|watched| seen.get(&(watched.database, &watched.key)) == Some(&watched)) {
             return Progress::Done(Response::Replies(vec![Reply::NullArray]), Vec::new());
         }
-        let (used, parts) = (self.keys(), self.by_part(versions.clone(), |version| &version.key));
-        let len_max_bytes = VALUES_LEN_MAX_BYTES / parts.len().max(1);
+        let (used, shards) = (self.keys(), self.by_shard(versions.clone(), |version| &version.key));
+        let len_max_bytes = VALUES_LEN_MAX_BYTES / shards.len().max(1);
         let mut all = Vec::new();
         let read = |watched: Vec<Watched>| {
             let keys = watched.iter().map(|version| (version.database, version.key.clone()));
@@ -194,7 +194,7 @@ impl Optimistic {
             all.extend(keys.iter().cloned());
             Request::Optimistic(OptimisticRequest::Read { watched, keys, len_max_bytes })
         };
-        let requests = parts.into_iter().map(read).collect();
+        let requests = shards.into_iter().map(read).collect();
         self.step = Step::Read(all, versions);
         Progress::Send(requests)
     }

@@ -114,7 +114,7 @@ pub struct RoundTrips {
 
 /// The guarantees of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Promise {
+pub struct Guarantee {
     /// The guarantee, or the reason if the operation is refused.
     pub guarantee: &'static str,
     /// `None` if the operation is refused.
@@ -131,7 +131,7 @@ pub struct Promise {
 pub struct Row {
     pub operation: Operation,
     #[serde(flatten)]
-    pub promise: Promise,
+    pub guarantee: Guarantee,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -173,24 +173,25 @@ impl Plan {
 }
 
 fn plan_keyspace(keyspace: &Keyspace) -> KeyspacePlan {
-    let row = |operation: &Operation| Row { operation: *operation, promise: declared(keyspace, *operation) };
+    let row =
+        |operation: &Operation| Row { operation: *operation, guarantee: declared(keyspace, *operation) };
     let engine = match keyspace.level.has_leader() {
-        true if keyspace.is_divided() => "a Raft group for each part",
+        true if keyspace.is_sharded() => "a Raft group for each shard",
         true => "a Raft group",
         false => "replicas without a leader",
     };
-    // In a keyspace with parts, these reads are like all others.
-    let is_offered = |operation: &&Operation| **operation != Operation::BoundedRead || !keyspace.is_divided();
+    // In a keyspace with shards, these reads are like all others.
+    let is_offered = |operation: &&Operation| **operation != Operation::BoundedRead || !keyspace.is_sharded();
     let rows = Operation::of(keyspace).iter().filter(is_offered).map(row).collect();
     KeyspacePlan { keyspace: keyspace.clone(), engine, rows }
 }
 
 /// The guarantees of the level, adjusted to the other settings of the keyspace.
-fn declared(keyspace: &Keyspace, operation: Operation) -> Promise {
-    let promised = promise(keyspace.level, operation);
+fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
+    let promised = guarantee(keyspace.level, operation);
     match operation {
         _ if keyspace.replicas.is_some() => {
-            // Other nodes forward requests to a replica. Each side of a partition can have too few replicas of a part.
+            // Other nodes forward requests to a replica. Each side of a partition can have too few replicas of a shard.
             let whole = declared(&Keyspace { replicas: None, ..keyspace.clone() }, operation);
             let forwarded = |trips: RoundTrips| match keyspace.level.has_leader() {
                 true => RoundTrips { at_follower: 2, ..trips },
@@ -198,33 +199,33 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Promise {
             };
             let side = whole.round_trips.map_or(whole.majority_side, |_| FEW);
             let round_trips = whole.round_trips.map(forwarded);
-            let promise = Promise { round_trips, majority_side: side, minority_side: side, ..whole };
+            let basic = Guarantee { round_trips, majority_side: side, minority_side: side, ..whole };
             match operation {
-                _ if keyspace.level.has_leader() || !keyspace.reads_meet_writes() => promise,
+                _ if keyspace.level.has_leader() || !keyspace.reads_meet_writes() => basic,
                 Operation::Read => {
                     let guarantee = "sees every acknowledged write";
-                    Promise { guarantee, pacelc: Pacelc::ConsistentAlways, ..promise }
+                    Guarantee { guarantee, pacelc: Pacelc::ConsistentAlways, ..basic }
                 }
-                _ => Promise { pacelc: Pacelc::ConsistentAlways, ..promise },
+                _ => Guarantee { pacelc: Pacelc::ConsistentAlways, ..basic },
             }
         }
         Operation::Get | Operation::Range | Operation::Read if keyspace.max_staleness_ms.is_some() => {
             let minority_side = "serves reads until too stale";
-            Promise { minority_side, pacelc: Pacelc::ConsistentWhenPartitioned, ..promised }
+            Guarantee { minority_side, pacelc: Pacelc::ConsistentWhenPartitioned, ..promised }
         }
         Operation::Write if keyspace.durability == Durability::Memory && keyspace.level.has_leader() => {
             let guarantee = match keyspace.level {
                 Level::Linearizable => "linearizable, lost if a majority crashes",
                 _ => "one order, lost if a majority crashes",
             };
-            Promise { guarantee, ..promised }
+            Guarantee { guarantee, ..promised }
         }
         Operation::Read if keyspace.reads.is_some_and(|nodes| nodes > 1) => {
             let guarantee = "newest of what the asked nodes have";
-            Promise { guarantee, round_trips: COPY, majority_side: FEW, minority_side: FEW, ..promised }
+            Guarantee { guarantee, round_trips: COPY, majority_side: FEW, minority_side: FEW, ..promised }
         }
         Operation::Write | Operation::Transaction if keyspace.writes == Some(1) => {
-            Promise { round_trips: NONE, majority_side: CONTINUES, minority_side: CONTINUES, ..promised }
+            Guarantee { round_trips: NONE, majority_side: CONTINUES, minority_side: CONTINUES, ..promised }
         }
         _ => promised,
     }
@@ -243,8 +244,8 @@ const FEW: &str = "refuses if too few respond";
 const STALE: &str = "serves increasingly stale data";
 
 /// Operations that a majority must confirm.
-const fn by_quorum(guarantee: &'static str) -> Promise {
-    Promise {
+const fn by_quorum(guarantee: &'static str) -> Guarantee {
+    Guarantee {
         guarantee,
         round_trips: QUORUM,
         majority_side: CONTINUES,
@@ -254,23 +255,23 @@ const fn by_quorum(guarantee: &'static str) -> Promise {
 }
 
 /// Operations on the contacted node, after it has applied everything that was committed before.
-const fn by_read_index(guarantee: &'static str) -> Promise {
-    Promise { round_trips: READ_INDEX, ..by_quorum(guarantee) }
+const fn by_read_index(guarantee: &'static str) -> Guarantee {
+    Guarantee { round_trips: READ_INDEX, ..by_quorum(guarantee) }
 }
 
 /// Operations that only need the contacted node.
-const fn by_one_node(guarantee: &'static str, minority_side: &'static str) -> Promise {
+const fn by_one_node(guarantee: &'static str, minority_side: &'static str) -> Guarantee {
     let (round_trips, pacelc) = (NONE, Pacelc::AvailableAlways);
-    Promise { guarantee, round_trips, majority_side: CONTINUES, minority_side, pacelc }
+    Guarantee { guarantee, round_trips, majority_side: CONTINUES, minority_side, pacelc }
 }
 
-const fn refused(reason: &'static str) -> Promise {
+const fn refused(reason: &'static str) -> Guarantee {
     let (guarantee, refused) = (reason, "refused");
     let pacelc = Pacelc::ConsistentAlways;
-    Promise { guarantee, round_trips: None, majority_side: refused, minority_side: refused, pacelc }
+    Guarantee { guarantee, round_trips: None, majority_side: refused, minority_side: refused, pacelc }
 }
 
-fn promise(level: Level, operation: Operation) -> Promise {
+fn guarantee(level: Level, operation: Operation) -> Guarantee {
     match level {
         Level::Linearizable => linearizable(operation),
         Level::Sequential => sequential(operation),
@@ -280,12 +281,12 @@ fn promise(level: Level, operation: Operation) -> Promise {
 }
 
 /// Reads on the contacted node, as long as it knows that its data is recent enough.
-const fn bounded_read() -> Promise {
+const fn bounded_read() -> Guarantee {
     let by_one = by_one_node("no staler than the client permits", "serves reads until too stale");
-    Promise { pacelc: Pacelc::ConsistentWhenPartitioned, ..by_one }
+    Guarantee { pacelc: Pacelc::ConsistentWhenPartitioned, ..by_one }
 }
 
-fn linearizable(operation: Operation) -> Promise {
+fn linearizable(operation: Operation) -> Guarantee {
     match operation {
         Operation::BoundedRead => bounded_read(),
         Operation::Put | Operation::Write | Operation::Ordered => by_quorum("linearizable"),
@@ -299,7 +300,7 @@ fn linearizable(operation: Operation) -> Promise {
     }
 }
 
-fn sequential(operation: Operation) -> Promise {
+fn sequential(operation: Operation) -> Guarantee {
     match operation {
         Operation::BoundedRead => bounded_read(),
         Operation::Put | Operation::Write | Operation::Ordered => by_quorum("one order of writes"),
@@ -316,9 +317,9 @@ fn sequential(operation: Operation) -> Promise {
 }
 
 /// The declared number of nodes must respond.
-fn eventual(operation: Operation) -> Promise {
+fn eventual(operation: Operation) -> Guarantee {
     let by_copies =
-        |guarantee| Promise { round_trips: COPY, majority_side: FEW, ..by_one_node(guarantee, FEW) };
+        |guarantee| Guarantee { round_trips: COPY, majority_side: FEW, ..by_one_node(guarantee, FEW) };
     match operation {
         Operation::Write => by_copies("concurrent writes merge"),
         Operation::Read => by_one_node("may be stale", CONTINUES),
@@ -328,8 +329,8 @@ fn eventual(operation: Operation) -> Promise {
 }
 
 /// Every node accepts writes, on both sides of a partition.
-fn causal(operation: Operation) -> Promise {
-    let by_copies = |guarantee| Promise { round_trips: COPY, ..by_one_node(guarantee, CONTINUES) };
+fn causal(operation: Operation) -> Guarantee {
+    let by_copies = |guarantee| Guarantee { round_trips: COPY, ..by_one_node(guarantee, CONTINUES) };
     match operation {
         Operation::Write => by_copies("causal order, concurrent writes merge"),
         Operation::Read => by_one_node("causal order, with the session's writes", CONTINUES),
@@ -341,7 +342,7 @@ fn causal(operation: Operation) -> Promise {
     }
 }
 
-const fn watch() -> Promise {
+const fn watch() -> Guarantee {
     by_one_node("every change once, in order, without gaps", "gets no events until it heals")
 }
 
@@ -386,14 +387,14 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
     if let Some(region) = leader_region {
         let _ = writeln!(out, "The leader is in region {region}, if a node there can lead.");
     }
-    let parts = plan.keyspace.shards().len();
+    let shards = plan.keyspace.shards().len();
     if let Some(nodes) = replicas {
-        let _ = writeln!(out, "The data has {parts} parts, each on {nodes} nodes.");
-    } else if plan.keyspace.is_divided() {
-        let _ = writeln!(out, "The data has {parts} parts on all nodes, each with its own leader.");
+        let _ = writeln!(out, "The data has {shards} shards, each on {nodes} nodes.");
+    } else if plan.keyspace.is_sharded() {
+        let _ = writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
-    if plan.keyspace.is_divided() && level.has_leader() {
-        out.push_str("All keys of a blocking command such as BLPOP must be in one part.\n");
+    if plan.keyspace.is_sharded() && level.has_leader() {
+        out.push_str("All keys of a blocking command such as BLPOP must be in one shard.\n");
     }
     out.push('\n');
     write_rows(out, &plan.rows);
@@ -418,13 +419,13 @@ fn copies(keyspace: &Keyspace) -> String {
 fn write_rows(out: &mut String, rows: &[Row]) {
     let line = |same: &[Row]| {
         let names: Vec<_> = same.iter().map(|row| row.operation.name()).collect();
-        (names.join(", "), same[0].promise)
+        (names.join(", "), same[0].guarantee)
     };
-    let lines: Vec<_> = rows.chunk_by(|one, next| one.promise == next.promise).map(line).collect();
+    let lines: Vec<_> = rows.chunk_by(|one, next| one.guarantee == next.guarantee).map(line).collect();
     let width = lines.iter().map(|(names, _)| names.chars().count()).max().unwrap_or(0);
     let mut headings: Vec<String> = Vec::new();
-    for (_, promise) in &lines {
-        let heading = in_partition(promise);
+    for (_, guarantee) in &lines {
+        let heading = in_partition(guarantee);
         if !headings.contains(&heading) {
             headings.push(heading);
         }
@@ -432,16 +433,17 @@ fn write_rows(out: &mut String, rows: &[Row]) {
     headings.sort_by_key(|heading| heading == REFUSED);
     for heading in headings {
         let _ = writeln!(out, "  {heading}");
-        for (names, promise) in lines.iter().filter(|(_, promise)| in_partition(promise) == heading) {
-            let _ = writeln!(out, "    {names:<width$}  {:>7}  {}", round_trips(promise), promise.guarantee);
+        for (names, guarantee) in lines.iter().filter(|(_, guarantee)| in_partition(guarantee) == heading) {
+            let _ =
+                writeln!(out, "    {names:<width$}  {:>7}  {}", round_trips(guarantee), guarantee.guarantee);
         }
     }
 }
 
 /// The behavior on both sides of a partition, and the PACELC class.
-fn in_partition(promise: &Promise) -> String {
-    let Promise { majority_side, minority_side, pacelc, .. } = promise;
-    match promise.round_trips {
+fn in_partition(guarantee: &Guarantee) -> String {
+    let Guarantee { majority_side, minority_side, pacelc, .. } = guarantee;
+    match guarantee.round_trips {
         None => REFUSED.to_owned(),
         Some(_) if majority_side == minority_side => {
             format!("Partition: every node {majority_side} ({})", pacelc.name())
@@ -452,8 +454,8 @@ fn in_partition(promise: &Promise) -> String {
     }
 }
 
-fn round_trips(promise: &Promise) -> String {
-    match promise.round_trips {
+fn round_trips(guarantee: &Guarantee) -> String {
+    match guarantee.round_trips {
         None => String::new(),
         Some(RoundTrips { at_leader, at_follower }) if at_leader == at_follower => format!("{at_leader} RTT"),
         Some(RoundTrips { at_leader, at_follower }) => format!("{at_leader}-{at_follower} RTT"),
@@ -468,7 +470,7 @@ mod tests {
     #[test]
     fn conditional_writes_agree_with_the_declaration() {
         for level in Level::ALL {
-            let offered = super::promise(level, Operation::ConditionalWrite).round_trips.is_some();
+            let offered = super::guarantee(level, Operation::ConditionalWrite).round_trips.is_some();
             assert_eq!(offered, level.allows_conditional_writes(), "{level}");
         }
     }

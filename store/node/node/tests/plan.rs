@@ -33,7 +33,7 @@ name = "scores"
 level = "linearizable"
 data = "redis"
 select = 6
-parts = 128
+shards = 128
 
 [[keyspace]]
 name = "carts"

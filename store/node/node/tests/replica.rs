@@ -88,9 +88,9 @@ fn member(id: u64) -> Listed {
     Listed::new(NodeId(id), "n", &format!("host:{id}"))
 }
 
-fn command(words: &str) -> Command {
-    let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    Command::parse(words, 0).expect("a command")
+fn command(args: &str) -> Command {
+    let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    Command::parse(args, 0).expect("a command")
 }
 
 impl Cluster {
@@ -190,8 +190,8 @@ impl Cluster {
         }
     }
 
-    fn ask(&mut self, node: u64, words: &str) -> u64 {
-        self.request(node, Request::Commands(vec![command(words)]))
+    fn send_request(&mut self, node: u64, args: &str) -> u64 {
+        self.request(node, Request::Commands(vec![command(args)]))
     }
 
     fn request(&mut self, node: u64, body: Request) -> u64 {
@@ -223,8 +223,8 @@ impl Cluster {
         sequence
     }
 
-    fn get(&mut self, node: u64, words: &str) -> Reply {
-        let request = self.ask(node, words);
+    fn get(&mut self, node: u64, args: &str) -> Reply {
+        let request = self.send_request(node, args);
         self.run(10);
         self.outcomes[&request].clone().expect("answered").remove(0)
     }
@@ -332,7 +332,7 @@ fn a_write_waits_for_copies_while_other_replicas_may_respond() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.cut_off = vec![NodeId(1)];
-    let write = cluster.ask(1, "SET key value");
+    let write = cluster.send_request(1, "SET key value");
     cluster.run(500);
     assert_eq!(cluster.outcomes.get(&write), None, "no other node has it, but they may still respond");
     cluster.run(1_000);
@@ -343,7 +343,7 @@ fn a_write_waits_for_copies_while_other_replicas_may_respond() {
 fn clients_of_a_removed_replica_do_not_wait_for_copies() {
     let mut cluster = Cluster::new();
     cluster.run(100);
-    let write = cluster.ask(3, "SET key value");
+    let write = cluster.send_request(3, "SET key value");
     cluster.sent.clear();
     let paused = cluster.members.remove(&NodeId(3)).expect("a member");
     cluster.change(&MemberCommand::Remove { id: NodeId(3) });
@@ -391,7 +391,7 @@ fn a_lost_node_can_be_replaced() {
 
     cluster.change(&MemberCommand::Remove { id: NodeId(3) });
     cluster.join(4);
-    let early = cluster.ask(4, "SCARD cart");
+    let early = cluster.send_request(4, "SCARD cart");
     assert_eq!(cluster.outcomes.get(&early), None, "it does not know the replicas yet");
     cluster.run(5_000);
     assert_eq!(cluster.outcomes[&early], Err(RequestFailure::Loading));
@@ -413,7 +413,7 @@ fn a_removed_node_first_sends_its_updates_to_others() {
     cluster.cut_off.clear();
     cluster.change(&MemberCommand::Remove { id: NodeId(3) });
     cluster.run(20);
-    let late = cluster.ask(3, "SADD cart pear");
+    let late = cluster.send_request(3, "SADD cart pear");
     cluster.run(3_000);
     assert_eq!(cluster.outcomes[&late], Err(RequestFailure::TooFewReplicas), "no other node would get it");
     assert!(!cluster.list.replicas[&GROUP].replicas.is_moving());
@@ -444,7 +444,7 @@ fn reads_and_writes_need_as_many_nodes_as_declared() {
     cluster.cut_off = vec![NodeId(3)];
     cluster.run(2_000);
     assert_eq!(cluster.get(1, "SET key 2"), Reply::OK);
-    let (write, read) = (cluster.ask(3, "SET key 3"), cluster.ask(3, "GET key"));
+    let (write, read) = (cluster.send_request(3, "SET key 3"), cluster.send_request(3, "GET key"));
     cluster.run(2_000);
     for request in [write, read] {
         assert_eq!(cluster.outcomes[&request], Err(RequestFailure::TooFewReplicas));
@@ -460,12 +460,12 @@ fn a_client_can_set_the_quorum_of_a_request() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.cut_off = vec![NodeId(3)];
-    let ask = |words| Request::Commands(vec![command(words)]);
+    let send_request = |args| Request::Commands(vec![command(args)]);
     let quorum = |reads, writes| Quorum { reads, writes };
-    let quick = cluster.demand(1, ask("SET key 1"), quorum(None, Some(1)));
+    let quick = cluster.demand(1, send_request("SET key 1"), quorum(None, Some(1)));
     assert!(cluster.outcomes.contains_key(&quick), "its own disk is enough");
-    let written = cluster.demand(1, ask("SET key 2"), quorum(None, Some(3)));
-    let read = cluster.demand(1, ask("GET key"), quorum(Some(2), None));
+    let written = cluster.demand(1, send_request("SET key 2"), quorum(None, Some(3)));
+    let read = cluster.demand(1, send_request("GET key"), quorum(Some(2), None));
     let wait = cluster.wait(1, 2, 300);
     cluster.run(200);
     assert_eq!(cluster.outcomes[&read], Ok(vec![Reply::Bulk(Bytes::from_static(b"2"))]));
@@ -479,7 +479,7 @@ fn a_client_can_set_the_quorum_of_a_request() {
     cluster.run(1_000);
     for late in [quorum(Some(3), None), quorum(None, Some(9))] {
         let request =
-            cluster.demand(1, ask(if late.reads.is_some() { "GET key" } else { "SET key 3" }), late);
+            cluster.demand(1, send_request(if late.reads.is_some() { "GET key" } else { "SET key 3" }), late);
         cluster.run(if late.reads.is_some() { 1_100 } else { 10 });
         assert_eq!(cluster.outcomes[&request], Err(RequestFailure::TooFewReplicas));
     }
@@ -491,8 +491,8 @@ fn a_client_can_set_the_quorum_of_a_request() {
 }
 
 /// A command of a session that has seen these updates.
-fn in_session(seen: &VersionVector, words: &str) -> Request {
-    let request = Box::new(Request::Commands(vec![command(words)]));
+fn in_session(seen: &VersionVector, args: &str) -> Request {
+    let request = Box::new(Request::Commands(vec![command(args)]));
     Request::Session { seen: seen.clone(), request }
 }
 
@@ -529,7 +529,7 @@ fn a_session_does_not_wait_for_lost_updates() {
     cluster.members.remove(&NodeId(3));
     let early = cluster.request(1, in_session(&seen, "GET key"));
     cluster.run(6_000);
-    assert_eq!(cluster.outcomes[&early], Err(RequestFailure::TimedOutUnsent), "node 3 may come back");
+    assert_eq!(cluster.outcomes[&early], Err(RequestFailure::NotApplied), "node 3 may come back");
     cluster.change(&MemberCommand::Remove { id: NodeId(3) });
     cluster.run(6_000);
     let read = cluster.request(1, in_session(&seen, "GET key"));

@@ -73,18 +73,17 @@ fn a_write_is_forwarded_again() {
 
 #[test]
 fn a_redis_command_is_sent_again() {
-    let words = ["SET", "k", "v"].map(|word| Bytes::from_static(word.as_bytes())).to_vec();
+    let args = ["SET", "k", "v"].map(|arg| Bytes::from_static(arg.as_bytes())).to_vec();
     let request = RedisRequest {
         origin: Origin::Here(9),
-        body: Request::Commands(vec![RedisCommand::parse(words, 0).expect("a command")]),
+        body: Request::Commands(vec![RedisCommand::parse(args, 0).expect("a command")]),
         deadline: Time::from_millis(60_000),
         seen: LogIndex(0),
         max_staleness: None,
         is_repeated: false,
     };
     let request = Input::Redis { group: GROUP, requests: vec![request], quorum: Quorum::default() };
-    let is_question =
-        |message: &PeerMessage| matches!(message, PeerMessage::Redis(RedisMessage::Requests(_)));
-    let (first, second) = sent_twice(request, is_question);
+    let is_query = |message: &PeerMessage| matches!(message, PeerMessage::Redis(RedisMessage::Requests(_)));
+    let (first, second) = sent_twice(request, is_query);
     assert!(first == Some(Time::from_millis(1000)) && second <= Time::from_millis(1060), "{second:?}");
 }

@@ -20,7 +20,7 @@ pub enum OpenError {
     #[error("keyspace {keyspace}: {source}")]
     Machine { keyspace: String, source: quorate_kv::OpenError },
     /// The tables of a keyspace are older than the start of its log.
-    #[error("keyspace {keyspace}: {source}: parts of the data directory are missing; {REPLACE_MEMBER}")]
+    #[error("keyspace {keyspace}: {source}: shards of the data directory are missing; {REPLACE_MEMBER}")]
     TablesBehindLog { keyspace: String, source: TablesBehindLog },
     /// A keyspace has data here but no log.
     #[error(
@@ -40,7 +40,7 @@ pub enum OpenError {
     /// A keyspace has another kind of data or another number than before.
     #[error(
         "this directory has a keyspace that was declared as `{was}`. Its `data` and `select` cannot change, nor the number of \
-         its `parts`. It cannot get or lose `replicas`, or change between levels with and without a leader: declare it as \
+         its `shards`. It cannot get or lose `replicas`, or change between levels with and without a leader: declare it as \
          before, or choose another name"
     )]
     DeclaredOtherwise {

@@ -5,7 +5,7 @@
 //! start nodes in the same way.
 //!
 //! **Idea:** [`open`] takes a [`Disk`](quorate_storage::Disk), a function that opens tables, and a [`Plan`]. It rejects
-//! directories that cannot be continued, and returns the parts of a node. The caller runs them on threads or in a
+//! directories that cannot be continued, and returns the shards of a node. The caller runs them on threads or in a
 //! simulation.
 //!
 //! **Invariants:**

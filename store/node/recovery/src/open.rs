@@ -60,7 +60,7 @@ pub struct Plan<'a> {
 
 /// Opens or creates everything in `plan`, in the directory `path` of `disk`. `open_engine` gets the directory of the
 /// tables, after the data directory was checked. `seed` is called once for each keyspace. `now` is called when the
-/// parts of a keyspace are ready, so that the time for opening does not count towards election timeouts.
+/// shards of a keyspace are ready, so that the time for opening does not count towards election timeouts.
 ///
 /// # Errors
 /// [`OpenError`]. A new directory may already have its identity and empty logs. In an existing one, nothing was lost or
@@ -256,7 +256,7 @@ impl Opener<'_> {
             write_copies: keyspace.writes.unwrap_or(WRITE_COPIES).into(),
             read_copies: keyspace.reads.unwrap_or(1).into(),
             is_strict: keyspace.level == Level::Eventual,
-            max_recent_bytes: self.plan.leaderless.max_recent_bytes / keyspace.shards().len(), // for all parts
+            max_recent_bytes: self.plan.leaderless.max_recent_bytes / keyspace.shards().len(), // for all shards
             ..self.plan.leaderless.clone()
         };
         let level = keyspace.level.name();
@@ -281,7 +281,7 @@ impl Opener<'_> {
         now: &mut impl FnMut() -> Time,
         seed: u64,
     ) -> Result<Option<OpenedGroup>, OpenError> {
-        let (id, part) = (shard.id, shard.part);
+        let (id, shard_index) = (shard.id, shard.index);
         let mut rng = Rng::new(seed).fork();
         let (redis_seed, sole_leader) = (rng.next_u64(), SoleLeader::default());
         let machine = match keyspace.data {
@@ -331,8 +331,8 @@ impl Opener<'_> {
         if keyspace.durability == Durability::Memory {
             group.acknowledge_from_memory();
         }
-        if keyspace.is_divided() || keyspace.leader_region.is_some() {
-            group.prefer_leader(keyspace.leader_region.clone(), keyspace.is_divided().then_some(part));
+        if keyspace.is_sharded() || keyspace.leader_region.is_some() {
+            group.prefer_leader(keyspace.leader_region.clone(), keyspace.is_sharded().then_some(shard_index));
         }
         if keyspace.data == Data::Redis {
             group.serve_redis(redis_seed, sole_leader);
@@ -368,13 +368,13 @@ impl Opener<'_> {
     fn redis_machine(
         &self,
         keyspace: &Keyspace,
-        Shard { id: group, space, part }: Shard,
+        Shard { id: group, space, index }: Shard,
         sole_leader: SoleLeader,
         rng: Rng,
     ) -> Result<Machine, OpenError> {
-        let (local_reads, parts) = (LocalReads::new(keyspace), keyspace.shards().len());
+        let (local_reads, shards) = (LocalReads::new(keyspace), keyspace.shards().len());
         let share = |eviction: Eviction| Eviction {
-            max_memory_bytes: (eviction.max_memory_bytes / parts as u64).max(1),
+            max_memory_bytes: (eviction.max_memory_bytes / shards as u64).max(1),
             ..eviction
         };
         let options = RedisOptions {
@@ -382,7 +382,7 @@ impl Opener<'_> {
             group,
             databases: SELECT_END,
             eviction: keyspace.eviction().map(share),
-            part: keyspace.is_divided().then(|| (part, keyspace.shards().into())),
+            shard: keyspace.is_sharded().then(|| (index, keyspace.shards().into())),
             is_placed: keyspace.replicas.is_some(),
             durability: keyspace.durability,
             local_reads,

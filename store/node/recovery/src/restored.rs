@@ -51,7 +51,7 @@ pub enum RestoredData {
 }
 
 /// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each of the `keyspaces`,
-/// which must have a leader and no parts, into empty tables. Other keyspaces are empty when the node starts. For
+/// which must have a leader and no shards, into empty tables. Other keyspaces are empty when the node starts. For
 /// `open_engine`, see [`crate::open`]. Returns the results of `fill` in the same order.
 ///
 /// # Errors
@@ -112,7 +112,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
 }
 
 fn group(keyspace: &Keyspace) -> GroupId {
-    let [group] = keyspace.shards()[..] else { unreachable!("the keyspace has no parts") };
+    let [group] = keyspace.shards()[..] else { unreachable!("the keyspace has no shards") };
     group
 }
 

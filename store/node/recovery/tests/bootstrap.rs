@@ -86,19 +86,19 @@ impl Cluster {
         let sender = self.members[from].running.as_ref().filter(|sender| sender.is_pending());
         let Some(directory) = sender.map(Bootstrap::directory) else { return false };
         let Some(receiver) = self.members[to].running.as_mut() else { return false };
-        let answer = receiver.on_request(id(from), directory).unwrap();
-        if answer == Registration::Recorded {
+        let response = receiver.on_request(id(from), directory).unwrap();
+        if response == Registration::Recorded {
             self.members[to].recorded[from] = directory;
             if arrives {
                 self.members[from].running.as_mut().unwrap().on_recorded(id(to)).unwrap();
             }
         }
-        self.look(from);
-        self.look(to);
-        answer == Registration::StartedBefore
+        self.poll(from);
+        self.poll(to);
+        response == Registration::StartedBefore
     }
 
-    fn look(&mut self, at: usize) {
+    fn poll(&mut self, at: usize) {
         let member = &mut self.members[at];
         if !member.takes_part && member.running.as_ref().is_some_and(|running| !running.is_pending()) {
             member.takes_part = true;

@@ -315,13 +315,13 @@ fn a_large_piece_gets_more_time_before_it_is_repeated() {
         data: vec![0; 1 << 20].into(),
         last: true,
     });
-    for (at_ms, pieces) in [(6_000, 1), (7_000, 2)] {
+    for (at_ms, chunks) in [(6_000, 1), (7_000, 2)] {
         leader.now = quorate_types::Time::from_millis(at_ms);
         leader.hear(2, Body::HeartbeatReply { round: 0 });
         leader.step(Input::Tick);
         assert_eq!(
             leader.sent_to(3).iter().filter(|body| matches!(body, Body::SnapshotChunk { .. })).count(),
-            pieces
+            chunks
         );
     }
 }

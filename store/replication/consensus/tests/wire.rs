@@ -44,7 +44,7 @@ fn proposal_id() -> impl Strategy<Value = ProposalId> {
 }
 
 fn forward_id() -> impl Strategy<Value = ForwardId> {
-    (any::<u64>(), any::<u64>()).prop_map(|(life, number)| ForwardId { life, number })
+    (any::<u64>(), any::<u64>()).prop_map(|(incarnation, number)| ForwardId { incarnation, number })
 }
 
 fn rejection() -> impl Strategy<Value = Rejection> {
@@ -211,7 +211,7 @@ fn golden_messages() -> Vec<(&'static str, Message)> {
         entry(303, Payload::Configuration(configuration.clone())),
     ];
     let meta = SnapshotMeta { index: last_index, term: last_term, configuration };
-    let forward = ForwardId { life: u64::MAX, number: 9 };
+    let forward = ForwardId { incarnation: u64::MAX, number: 9 };
     let id = ProposalId { origin: NodeId(2), sequence: 1 << 33 };
     let (data, reason) = (Bytes::from_static(b"piece"), Rejection::NotLeader { leader: Some(NodeId(3)) });
     let bodies = [

@@ -12,8 +12,8 @@
 
 use crate::Leaderless;
 use crate::config::Durability;
+use crate::coverage_points;
 use crate::input::Effect;
-use crate::marks;
 use crate::message::{Acknowledgment, Body, RequestId};
 use crate::replicas::{Epoch, Members};
 use quorate_types::{NodeId, Time, VersionVector, bug};
@@ -140,7 +140,7 @@ impl Leaderless {
         peer.unix_ms = has.unix_ms;
         bug!(StableInMemory, peer.durable.merge(&has.version));
         if let Some(request) = has.request {
-            self.on_answer(from, request, &has.version);
+            self.on_response(from, request, &has.version);
             if self.fetcher.take_open(request).is_some() {
                 self.on_stable_elsewhere(&has.version);
             }
@@ -254,13 +254,13 @@ impl Leaderless {
         // Nobody would hear of a write on a node that has left the cluster.
         let is_member = !self.replicas.removed.contains(&self.replica.node);
         let can_write =
-            self.has_data() && !self.is_starting() && !self.is_stopped && is_member && self.has_room();
+            self.has_data() && !self.is_starting() && !self.is_stopped && is_member && self.has_capacity();
         can_write && (!is_strict || is_replicable())
     }
 
     /// Whether the log keeps up with what is written.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.log.journal.unsynced_bytes() < self.config.max_unsynced_bytes
     }
 
@@ -306,7 +306,7 @@ impl Leaderless {
             self.log.version().includes(&common.all)
         };
         if self.fetcher.has_rows() {
-            return marks::STABILITY_WAITED.reach();
+            return coverage_points::STABILITY_WAITED.reach();
         }
         match self.stability.next.take_if(is_here) {
             Some(Common { version, unix_ms, .. }) => {
@@ -314,7 +314,7 @@ impl Leaderless {
                 self.log.on_stable(&version);
                 out.push(Effect::Stable { version, unix_ms });
             }
-            None => marks::STABILITY_WAITED.reach(),
+            None => coverage_points::STABILITY_WAITED.reach(),
         }
     }
 

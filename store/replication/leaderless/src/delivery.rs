@@ -10,9 +10,9 @@
 //! missing cause is fetched from the replica that sent the update, because that replica has it.
 
 use crate::config::{Config, Durability};
+use crate::coverage_points;
 use crate::input::{Effect, NewUpdate};
 use crate::journal::Journal;
-use crate::marks;
 use crate::message::{Acknowledgment, Body, Record, RequestId, Update};
 use crate::recent::Recent;
 use crate::{Data, Leaderless};
@@ -34,7 +34,7 @@ impl Waiting {
             return;
         }
         if len_bytes > max_bytes {
-            return marks::WAITING_FULL.reach();
+            return coverage_points::WAITING_FULL.reach();
         }
         self.len_bytes = len_bytes;
         self.updates.insert(update.dot, (from, update));
@@ -236,8 +236,8 @@ impl Leaderless {
         if request.is_some() {
             self.fetcher.on_response(updates.iter().map(Update::len_bytes).sum());
         }
-        if !self.has_room() {
-            marks::LOG_FULL.reach();
+        if !self.has_capacity() {
+            coverage_points::LOG_FULL.reach();
             // Requested again soon, not only when the response counts as lost: a slow disk must not stop a replica that
             // catches up for a second each time.
             return request.into_iter().for_each(|request| self.on_fetched(request, false));

@@ -11,8 +11,8 @@
 //! Source: Petersen et al.: "Flexible update propagation for weakly consistent replication" (Bayou, 1997).
 
 use crate::Leaderless;
+use crate::coverage_points;
 use crate::input::Effect;
-use crate::marks;
 use crate::message::{Body, Fetch, RequestId, Rows};
 use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::time::Duration;
@@ -45,13 +45,13 @@ struct Open {
     /// Repeated as it is, so that the source can respond with what it has read already.
     fetch: Fetch,
     attempts: u32,
-    piece: Piece,
+    chunk: Chunk,
     /// The state that the first piece came from: its number and its version.
     state: (u64, VersionVector),
 }
 
 #[derive(PartialEq)]
-enum Piece {
+enum Chunk {
     Wanted,
     BeingStored,
     LastBeingStored,
@@ -60,7 +60,7 @@ enum Piece {
 impl Fetcher {
     /// Whether some of another replica's rows have arrived, and not all of them are merged.
     pub(crate) fn has_rows(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.fetch.sequence > 0 || open.piece != Piece::Wanted)
+        self.open.as_ref().is_some_and(|open| open.fetch.sequence > 0 || open.chunk != Chunk::Wanted)
     }
 
     /// A response of this size has arrived.
@@ -76,7 +76,7 @@ impl Fetcher {
     pub(crate) fn take_open(&mut self, request: RequestId) -> Option<NodeId> {
         // A request that was repeated can be answered in several ways: once rows have begun to arrive, only they count.
         let is_wanted = |open: &mut Open| {
-            open.fetch.request == request && open.fetch.sequence == 0 && open.piece == Piece::Wanted
+            open.fetch.request == request && open.fetch.sequence == 0 && open.chunk == Chunk::Wanted
         };
         let open = self.open.take_if(is_wanted)?;
         self.due = None;
@@ -89,7 +89,7 @@ impl Fetcher {
     }
 
     fn is_storing(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.piece != Piece::Wanted)
+        self.open.as_ref().is_some_and(|open| open.chunk != Chunk::Wanted)
     }
 }
 
@@ -132,7 +132,7 @@ impl Leaderless {
         let open = match open.filter(may_respond) {
             Some(open) => {
                 if open.fetch.sequence > 0 {
-                    marks::PIECE_FETCHED_AGAIN.reach();
+                    coverage_points::CHUNK_FETCHED_AGAIN.reach();
                 }
                 Open { attempts: open.attempts + 1, ..open }
             }
@@ -140,7 +140,7 @@ impl Leaderless {
                 self.fetcher.first_choice = NodeId(source.0.wrapping_add(1));
                 let version = if self.has_data() { self.log.version().clone() } else { VersionVector::new() };
                 let fetch = Fetch { request: self.new_request(), version, sequence: 0 };
-                Open { source, fetch, attempts: 1, piece: Piece::Wanted, state: (0, VersionVector::new()) }
+                Open { source, fetch, attempts: 1, chunk: Chunk::Wanted, state: (0, VersionVector::new()) }
             }
         };
         self.send_fetch(open, out);
@@ -194,10 +194,10 @@ impl Leaderless {
         }
         let is_wanted = |open: &&mut Open| {
             (open.fetch.request, open.fetch.sequence) == (rows.request, rows.sequence)
-                && open.piece == Piece::Wanted
+                && open.chunk == Chunk::Wanted
         };
         let Some(open) = self.fetcher.open.as_mut().filter(is_wanted) else {
-            return marks::LATE_ROWS_DROPPED.reach();
+            return coverage_points::LATE_ROWS_DROPPED.reach();
         };
         if rows.sequence == 0 {
             let mut is_new_enough = rows.version.includes(self.stability.version());
@@ -205,17 +205,17 @@ impl Leaderless {
             if !is_new_enough {
                 // An outdated source needs a moment to notice that it is one.
                 (self.fetcher.open, self.fetcher.due) = (None, None);
-                return marks::LATE_ROWS_DROPPED.reach();
+                return coverage_points::LATE_ROWS_DROPPED.reach();
             }
             open.state = (rows.state, rows.version.clone());
         }
         if open.state.0 != rows.state {
             // The source has selected a state twice, because the request arrived twice or the source restarted.
-            marks::ROWS_OF_TWO_STATES.reach();
+            coverage_points::ROWS_OF_TWO_STATES.reach();
             (self.fetcher.open, self.fetcher.due) = (None, Some(self.now));
             return;
         }
-        open.piece = if rows.is_last { Piece::LastBeingStored } else { Piece::BeingStored };
+        open.chunk = if rows.is_last { Chunk::LastBeingStored } else { Chunk::BeingStored };
         bug!(RowsClaimedBeforeStored, {
             if rows.is_last {
                 self.merge_rows(&rows.version);
@@ -226,14 +226,14 @@ impl Leaderless {
 
     pub(crate) fn on_rows_stored(&mut self, out: &mut Vec<Effect>) {
         let mut open = self.fetcher.open.take().expect("rows are stored for an open request");
-        match open.piece {
-            Piece::Wanted => unreachable!("a piece was being stored"),
-            Piece::BeingStored => {
+        match open.chunk {
+            Chunk::Wanted => unreachable!("a piece was being stored"),
+            Chunk::BeingStored => {
                 open.fetch.sequence += 1;
-                self.send_fetch(Open { attempts: 1, piece: Piece::Wanted, ..open }, out);
+                self.send_fetch(Open { attempts: 1, chunk: Chunk::Wanted, ..open }, out);
             }
-            Piece::LastBeingStored => {
-                marks::ROWS_MERGED.reach();
+            Chunk::LastBeingStored => {
+                coverage_points::ROWS_MERGED.reach();
                 self.fetcher.rounds = self.fetcher.rounds.saturating_add(1);
                 (self.fetcher.due, self.fetcher.first_choice) = (Some(self.now), open.source);
                 if self.log.version().includes(&open.state.1) {

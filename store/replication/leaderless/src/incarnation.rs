@@ -11,8 +11,8 @@
 //! **Invariant:** no dot is used twice, and a replica has every update that is stable on another one, or replaces its
 //! state.
 
+use crate::coverage_points;
 use crate::input::Effect;
-use crate::marks;
 use crate::message::{Acknowledgment, RequestId};
 use crate::reads::Waiter;
 use crate::{Data, Leaderless};
@@ -59,7 +59,7 @@ impl Leaderless {
     pub(crate) fn choose_incarnation(&mut self) {
         let Some(next) = self.next_incarnation else { return };
         let Some(read) = self.reads.query_for(&Waiter::Start) else { return };
-        let mut is_confirmed = self.is_answered(read) && self.log.version().includes(&read.version);
+        let mut is_confirmed = self.has_response(read) && self.log.version().includes(&read.version);
         bug!(IncarnationUnconfirmed, is_confirmed = true);
         if is_confirmed {
             self.end_start();
@@ -116,7 +116,7 @@ impl Leaderless {
     /// The response to a request for what is missing here: these updates are stable.
     pub(crate) fn on_stable_elsewhere(&mut self, stable: &VersionVector) {
         if !self.log.version().includes(stable) {
-            marks::STATE_OUTDATED.reach();
+            coverage_points::STATE_OUTDATED.reach();
             if let Some(next) = self.next_incarnation {
                 self.begin_incarnation(next);
             }

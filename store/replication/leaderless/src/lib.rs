@@ -23,12 +23,12 @@
 
 mod config;
 mod copies;
+mod coverage_points;
 mod delivery;
 mod fetch;
 mod incarnation;
 mod input;
 mod journal;
-mod marks;
 mod membership;
 mod message;
 mod reads;
@@ -38,8 +38,8 @@ mod session;
 mod wire;
 
 pub use config::{Config, Durability, InvalidConfig};
+pub use coverage_points::COVERAGE_POINTS;
 pub use input::{Effect, Input, NewUpdate, ReadId, Recovered};
-pub use marks::MARKS;
 pub use message::{Acknowledgment, Body, Fetch, Message, Record, RequestId, Rows, Update};
 pub use replicas::{Epoch, Members, Placement, Replicas};
 
@@ -180,12 +180,12 @@ impl Leaderless {
     fn on_message(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) {
         let Message { incarnation, epoch, body } = message;
         if !self.admits(from, epoch, &body) {
-            return marks::EPOCH_REFUSED.reach();
+            return coverage_points::EPOCH_REFUSED.reach();
         }
         let mut is_earlier = self.log.version().newest_incarnation(from) > Some(incarnation);
         bug!(EarlierIncarnationHeard, is_earlier = false);
         if is_earlier {
-            return marks::EARLIER_INCARNATION_REFUSED.reach();
+            return coverage_points::EARLIER_INCARNATION_REFUSED.reach();
         }
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.heard_at = self.now;

@@ -10,8 +10,8 @@
 //! Source: DeCandia et al.: "Dynamo" (2007), §4.5. Difference: replicas compare one version vector for all keys.
 
 use crate::Leaderless;
+use crate::coverage_points;
 use crate::input::{Effect, ReadId};
-use crate::marks;
 use crate::message::{Body, RequestId};
 use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,7 @@ impl Leaderless {
         let (heard, version) = (BTreeSet::from([self.replica.node]), VersionVector::new());
         let read = Read { waiter, heard, version, deadline: self.now + self.config.response_timeout };
         let request = self.new_request();
-        if !self.is_answered(&read) {
+        if !self.has_response(&read) {
             self.query(request, &read, out);
             self.announce_soon();
         }
@@ -115,12 +115,12 @@ impl Leaderless {
 
     /// Repeats the queries that have no response yet.
     pub(crate) fn repeat_queries(&self, out: &mut Vec<Effect>) {
-        for (request, read) in self.reads.open.iter().filter(|(_, read)| !self.is_answered(read)) {
+        for (request, read) in self.reads.open.iter().filter(|(_, read)| !self.has_response(read)) {
             self.query(*request, read, out);
         }
     }
 
-    pub(crate) fn is_answered(&self, read: &Read) -> bool {
+    pub(crate) fn has_response(&self, read: &Read) -> bool {
         match &read.waiter {
             Waiter::Start => self.has_heard(&read.heard, usize::MAX),
             Waiter::Arrival => self.has_arrival_quorum(&read.heard),
@@ -133,9 +133,9 @@ impl Leaderless {
     }
 
     /// `from` had `version` after the request was made.
-    pub(crate) fn on_answer(&mut self, from: NodeId, request: RequestId, version: &VersionVector) {
+    pub(crate) fn on_response(&mut self, from: NodeId, request: RequestId, version: &VersionVector) {
         let Some(mut read) = self.reads.open.remove(&request) else { return };
-        if !self.is_answered(&read) {
+        if !self.has_response(&read) {
             read.heard.insert(from);
             read.version.merge(version);
         }
@@ -160,12 +160,12 @@ impl Leaderless {
                 let ready = reads.extract_if(.., |(_, copies)| self.has_heard(&read.heard, *copies));
                 out.extend(ready.map(|(id, _)| Effect::ReadReady { id }));
             }
-            let is_done = is_here && self.is_answered(&read);
+            let is_done = is_here && self.has_response(&read);
             match read.waiter {
                 Waiter::Start => drop(self.reads.open.insert(request, read)),
                 _ if !is_done && read.deadline > self.now => drop(self.reads.open.insert(request, read)),
                 Waiter::Clients(reads) if !reads.is_empty() => {
-                    marks::READ_TIMED_OUT.reach();
+                    coverage_points::READ_TIMED_OUT.reach();
                     out.extend(reads.into_iter().map(|(id, _)| Effect::ReadUnavailable { id }));
                 }
                 Waiter::Arrival if is_done => {

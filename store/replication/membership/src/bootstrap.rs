@@ -24,7 +24,7 @@ pub struct Bootstrapper {
     bootstrap_id: u64,
     /// Groups on this node whose first voters may not be recorded, each with its number of copies.
     groups: Vec<(GroupId, Option<u8>)>,
-    /// Keyspaces without a leader, or parts of them, whose first replicas may not be recorded, each with its number of
+    /// Keyspaces without a leader, or shards of them, whose first replicas may not be recorded, each with its number of
     /// replicas.
     replicas: Vec<(GroupId, Option<u8>)>,
     retry_at: Option<Time>,
@@ -44,7 +44,7 @@ impl Bootstrapper {
         Bootstrapper { me, members, bootstrap_id, groups, ..Bootstrapper::default() }
     }
 
-    /// It also proposes the first replicas of these keyspaces without a leader or of parts of them, and their number.
+    /// It also proposes the first replicas of these keyspaces without a leader or of shards of them, and their number.
     /// Without a number, all members keep the data.
     #[must_use]
     pub fn with_replicas(self, replicas: Vec<(GroupId, Option<u8>)>) -> Self {

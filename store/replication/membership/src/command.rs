@@ -31,7 +31,7 @@ pub enum MemberCommand {
         /// How many of them keep each group; all unless given.
         copies: Option<u8>,
     },
-    /// Records the first replicas of keyspaces without a leader, or of parts of them. If there are some, only their
+    /// Records the first replicas of keyspaces without a leader, or of shards of them. If there are some, only their
     /// number changes.
     StartReplicas {
         groups: Vec<GroupId>,
@@ -47,7 +47,7 @@ pub enum MemberCommand {
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
     Remove { id: NodeId },
-    /// Gives up the data of keyspaces without a leader, or of parts of them, that only this member has. They start
+    /// Gives up the data of keyspaces without a leader, or of shards of them, that only this member has. They start
     /// anew, empty, on other members. Then it can be removed.
     Abandon { id: NodeId },
     /// Changes where a member's peers reach it.

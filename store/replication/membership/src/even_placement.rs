@@ -1,11 +1,11 @@
-//! Places the parts of a keyspace evenly on the members.
+//! Places the shards of a keyspace evenly on the members.
 //!
 //! **Problem:** the fullest member limits the cluster, but every move costs time and bandwidth. A hash ring gives some
 //! members almost twice the average.
 //!
-//! **Idea:** each part keeps its members. Missing copies go to the emptiest members. Then single copies move from the
+//! **Idea:** each shard keeps its members. Missing copies go to the emptiest members. Then single copies move from the
 //! fullest member to the emptiest one, as long as that makes them more even. A member of weight 2 counts as equally
-//! full with twice as many parts. Copies in different regions are more important than even members.
+//! full with twice as many shards. Copies in different regions are more important than even members.
 //!
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
@@ -22,9 +22,9 @@ pub(crate) struct Candidate {
     pub(crate) weight: u16,
 }
 
-/// One part of a keyspace.
+/// One shard of a keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Part {
+pub(crate) struct Shard {
     pub(crate) group: GroupId,
     /// How many members should keep it.
     pub(crate) copies: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Part {
     pub(crate) nodes: BTreeSet<NodeId>,
 }
 
-/// The parts of a keyspace have consecutive ids, which differ only in the last byte.
+/// The shards of a keyspace have consecutive ids, which differ only in the last byte.
 pub(crate) fn keyspace(group: GroupId) -> u32 {
     group.0 >> 8
 }
@@ -40,57 +40,59 @@ pub(crate) fn keyspace(group: GroupId) -> u32 {
 /// A fraction that can be compared. Smaller: the member has more room.
 #[derive(Clone, Copy)]
 struct Fullness {
-    parts: u64,
+    shards: u64,
     weight: u64,
 }
 
 impl Fullness {
     fn is_less(self, other: Fullness) -> bool {
-        self.parts * other.weight < other.parts * self.weight
+        self.shards * other.weight < other.shards * self.weight
     }
 }
 
 struct Shares<'a, F> {
     places: BTreeMap<NodeId, &'a Candidate>,
-    /// The number of parts that each one keeps.
+    /// The number of shards that each one keeps.
     loads: BTreeMap<NodeId, u64>,
     can_keep: F,
-    /// Different for each keyspace, so that not always the same members keep one part more.
+    /// Different for each keyspace, so that not always the same members keep one shard more.
     keyspace: u32,
 }
 
-/// Moves as few copies of `parts` as needed. `can_keep` says whether a member can keep a part.
+/// Moves as few copies of `shards` as needed. `can_keep` says whether a member can keep a shard.
 pub(crate) fn place_evenly(
     places: &[Candidate],
-    parts: &mut [Part],
+    shards: &mut [Shard],
     can_keep: impl Fn(GroupId, NodeId) -> bool,
 ) {
     let places: BTreeMap<NodeId, &Candidate> = places.iter().map(|place| (place.node, place)).collect();
     let loads = places.keys().map(|node| (*node, 0)).collect();
-    let keyspace = parts.first().map_or(0, |part| keyspace(part.group));
+    let keyspace = shards.first().map_or(0, |shard| keyspace(shard.group));
     let mut members = Shares { places, loads, can_keep, keyspace };
-    for part in parts.iter_mut() {
-        part.nodes.retain(|node| members.places.contains_key(node) && (members.can_keep)(part.group, *node));
-        part.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
+    for shard in shards.iter_mut() {
+        shard
+            .nodes
+            .retain(|node| members.places.contains_key(node) && (members.can_keep)(shard.group, *node));
+        shard.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
     }
-    parts.iter_mut().for_each(|part| members.complete(part));
-    while members.move_one(parts) {}
+    shards.iter_mut().for_each(|shard| members.complete(shard));
+    while members.move_one(shards) {}
 }
 
 impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
-    /// How full a member is halfway between its present number of parts and one more, or one less.
+    /// How full a member is halfway between its present number of shards and one more, or one less.
     fn fullness(&self, node: NodeId, with_one_more: bool) -> Fullness {
         let twice = 2 * self.loads[&node];
-        let parts = if with_one_more { twice + 1 } else { twice.saturating_sub(1) };
-        Fullness { parts, weight: self.places[&node].weight.max(1).into() }
+        let shards = if with_one_more { twice + 1 } else { twice.saturating_sub(1) };
+        Fullness { shards, weight: self.places[&node].weight.max(1).into() }
     }
 
-    /// All members, the one with the most room for another part first.
+    /// All members, the one with the most room for another shard first.
     fn emptiest_first(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.places.keys().copied().collect();
         nodes.sort_by(|a, b| {
             let (full_a, full_b) = (self.fullness(*a, true), self.fullness(*b, true));
-            let order = (full_a.parts * full_b.weight).cmp(&(full_b.parts * full_a.weight));
+            let order = (full_a.shards * full_b.weight).cmp(&(full_b.shards * full_a.weight));
             order.then_with(|| a.0.rotate_left(self.keyspace).cmp(&b.0.rotate_left(self.keyspace)))
         });
         nodes
@@ -104,59 +106,59 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         nodes.iter().map(|node| self.region(*node)).collect::<BTreeSet<_>>().len()
     }
 
-    fn add(&mut self, part: &mut Part, node: NodeId) {
-        part.nodes.insert(node);
+    fn add(&mut self, shard: &mut Shard, node: NodeId) {
+        shard.nodes.insert(node);
         *self.loads.entry(node).or_default() += 1;
     }
 
-    fn remove(&mut self, part: &mut Part, node: NodeId) {
-        part.nodes.remove(&node);
+    fn remove(&mut self, shard: &mut Shard, node: NodeId) {
+        shard.nodes.remove(&node);
         *self.loads.entry(node).or_default() -= 1;
     }
 
-    /// The member that should take the next copy of the part: in a new region if possible.
-    fn next(&self, part: &Part) -> Option<NodeId> {
-        let regions: BTreeSet<&str> = part.nodes.iter().map(|node| self.region(*node)).collect();
-        let can_take = |node: &NodeId| !part.nodes.contains(node) && (self.can_keep)(part.group, *node);
+    /// The member that should take the next copy of the shard: in a new region if possible.
+    fn next(&self, shard: &Shard) -> Option<NodeId> {
+        let regions: BTreeSet<&str> = shard.nodes.iter().map(|node| self.region(*node)).collect();
+        let can_take = |node: &NodeId| !shard.nodes.contains(node) && (self.can_keep)(shard.group, *node);
         let nodes = self.emptiest_first().into_iter().filter(can_take);
         nodes.min_by_key(|node| regions.contains(self.region(*node)))
     }
 
     /// The member that should give up its copy: the fullest one of those whose region has another copy.
-    fn last(&self, part: &Part) -> Option<NodeId> {
+    fn last(&self, shard: &Shard) -> Option<NodeId> {
         let is_alone = |node: &NodeId| {
-            !part.nodes.iter().any(|other| other != node && self.region(*other) == self.region(*node))
+            !shard.nodes.iter().any(|other| other != node && self.region(*other) == self.region(*node))
         };
-        let nodes = self.emptiest_first().into_iter().rev().filter(|node| part.nodes.contains(node));
+        let nodes = self.emptiest_first().into_iter().rev().filter(|node| shard.nodes.contains(node));
         nodes.min_by_key(is_alone)
     }
 
-    /// Gives the part as many copies as it should have, in as many regions as possible.
-    fn complete(&mut self, part: &mut Part) {
-        while part.nodes.len() < part.copies
-            && let Some(node) = self.next(part)
+    /// Gives the shard as many copies as it should have, in as many regions as possible.
+    fn complete(&mut self, shard: &mut Shard) {
+        while shard.nodes.len() < shard.copies
+            && let Some(node) = self.next(shard)
         {
-            self.add(part, node);
+            self.add(shard, node);
         }
-        while part.nodes.len() > part.copies
-            && let Some(node) = self.last(part)
+        while shard.nodes.len() > shard.copies
+            && let Some(node) = self.last(shard)
         {
-            self.remove(part, node);
+            self.remove(shard, node);
         }
-        while let (Some(to), Some(from)) = (self.next(part), self.last(part)) {
-            let mut moved = part.nodes.clone();
+        while let (Some(to), Some(from)) = (self.next(shard), self.last(shard)) {
+            let mut moved = shard.nodes.clone();
             moved.remove(&from);
             moved.insert(to);
-            if self.regions(&moved) <= self.regions(&part.nodes) {
+            if self.regions(&moved) <= self.regions(&shard.nodes) {
                 return;
             }
-            self.remove(part, from);
-            self.add(part, to);
+            self.remove(shard, from);
+            self.add(shard, to);
         }
     }
 
     /// Moves one copy from the fullest member to the emptiest one. Returns false if no move makes them more even.
-    fn move_one(&mut self, parts: &mut [Part]) -> bool {
+    fn move_one(&mut self, shards: &mut [Shard]) -> bool {
         let nodes = self.emptiest_first();
         let mut pairs = Vec::new();
         for (position, to) in nodes.iter().enumerate() {
@@ -165,18 +167,18 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
             pairs.extend(fuller.filter(is_fuller).map(|from| (*from, *to)));
         }
         for (from, to) in pairs {
-            let can_move = |part: &&mut Part| {
-                let is_there = part.nodes.contains(&from) && !part.nodes.contains(&to);
-                is_there && (self.can_keep)(part.group, to) && {
-                    let mut moved = part.nodes.clone();
+            let can_move = |shard: &&mut Shard| {
+                let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
+                is_there && (self.can_keep)(shard.group, to) && {
+                    let mut moved = shard.nodes.clone();
                     moved.remove(&from);
                     moved.insert(to);
-                    self.regions(&moved) >= self.regions(&part.nodes)
+                    self.regions(&moved) >= self.regions(&shard.nodes)
                 }
             };
-            if let Some(part) = parts.iter_mut().find(can_move) {
-                self.remove(part, from);
-                self.add(part, to);
+            if let Some(shard) = shards.iter_mut().find(can_move) {
+                self.remove(shard, from);
+                self.add(shard, to);
                 return true;
             }
         }
@@ -186,7 +188,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, Part, place_evenly};
+    use super::{Candidate, Shard, place_evenly};
     use quorate_types::{GroupId, NodeId};
     use std::collections::BTreeSet;
 
@@ -199,24 +201,25 @@ mod tests {
         (1..).zip(weights).map(place).collect()
     }
 
-    fn parts(count: u32, copies: usize) -> Vec<Part> {
-        (0..count).map(|id| Part { group: GroupId(256 + id), copies, nodes: BTreeSet::new() }).collect()
+    fn shards(count: u32, copies: usize) -> Vec<Shard> {
+        (0..count).map(|id| Shard { group: GroupId(256 + id), copies, nodes: BTreeSet::new() }).collect()
     }
 
-    fn loads(places: &[Candidate], parts: &[Part]) -> Vec<usize> {
-        let load = |place: &Candidate| parts.iter().filter(|part| part.nodes.contains(&place.node)).count();
+    fn loads(places: &[Candidate], shards: &[Shard]) -> Vec<usize> {
+        let load =
+            |place: &Candidate| shards.iter().filter(|shard| shard.nodes.contains(&place.node)).count();
         places.iter().map(load).collect()
     }
 
-    /// Returns how many parts each member keeps.
+    /// Returns how many shards each member keeps.
     fn place(weights: &[u16], copies: usize) -> Vec<usize> {
-        let (places, mut parts) = (places(weights, 1), parts(32, copies));
-        place_evenly(&places, &mut parts, |_, _| true);
-        assert!(parts.iter().all(|part| part.nodes.len() == copies.min(places.len())));
-        let placed = parts.clone();
-        place_evenly(&places, &mut parts, |_, _| true);
-        assert_eq!(parts, placed, "nothing moves without a reason");
-        loads(&places, &parts)
+        let (places, mut shards) = (places(weights, 1), shards(32, copies));
+        place_evenly(&places, &mut shards, |_, _| true);
+        assert!(shards.iter().all(|shard| shard.nodes.len() == copies.min(places.len())));
+        let placed = shards.clone();
+        place_evenly(&places, &mut shards, |_, _| true);
+        assert_eq!(shards, placed, "nothing moves without a reason");
+        loads(&places, &shards)
     }
 
     #[test]
@@ -226,7 +229,7 @@ mod tests {
         assert_eq!(
             place(&[1, 100, 1, 1], 2).into_iter().max(),
             Some(32),
-            "a member keeps one copy of a part"
+            "a member keeps one copy of a shard"
         );
         assert_eq!(place(&[1; 2], 3), [32; 2], "fewer members than copies");
         let most_and_least = |loads: Vec<usize>| (loads.iter().max().copied(), loads.iter().min().copied());
@@ -236,39 +239,39 @@ mod tests {
 
     #[test]
     fn only_as_many_copies_move_as_must() {
-        let mut parts = parts(128, 3);
-        place_evenly(&places(&[1; 3], 1), &mut parts, |_, _| true);
+        let mut shards = shards(128, 3);
+        place_evenly(&places(&[1; 3], 1), &mut shards, |_, _| true);
         for count in 4..30 {
-            let (before, places) = (parts.clone(), places(&vec![1; count], 1));
-            place_evenly(&places, &mut parts, |_, _| true);
+            let (before, places) = (shards.clone(), places(&vec![1; count], 1));
+            place_evenly(&places, &mut shards, |_, _| true);
             let moved: usize =
-                before.iter().zip(&parts).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
+                before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
             assert!(moved <= 3 * 128 / count + 1, "{moved} moved to member {count}");
-            let loads = loads(&places, &parts);
+            let loads = loads(&places, &shards);
             assert!(loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref(), "{loads:?}");
         }
-        let (before, remaining) = (parts.clone(), &places(&[1; 29], 1)[1..]);
-        place_evenly(remaining, &mut parts, |_, _| true);
-        let lost = before.iter().filter(|part| part.nodes.contains(&NodeId(1))).count();
-        let moved: usize = before.iter().zip(&parts).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
+        let (before, remaining) = (shards.clone(), &places(&[1; 29], 1)[1..]);
+        place_evenly(remaining, &mut shards, |_, _| true);
+        let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
+        let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
         assert_eq!(moved, lost, "only the copies of the removed member move");
     }
 
     #[test]
     fn each_region_has_a_copy_first() {
-        let mut parts = parts(32, 3);
+        let mut shards = shards(32, 3);
         for (count, regions) in [(4, 2), (5, 3), (9, 3), (7, 5)] {
             let places = places(&vec![1; count], regions);
-            place_evenly(&places, &mut parts, |_, _| true);
-            for part in &parts {
-                let in_regions: BTreeSet<u64> = part.nodes.iter().map(|node| node.0 % regions).collect();
-                assert_eq!(in_regions.len() as u64, regions.min(3), "{part:?}");
+            place_evenly(&places, &mut shards, |_, _| true);
+            for shard in &shards {
+                let in_regions: BTreeSet<u64> = shard.nodes.iter().map(|node| node.0 % regions).collect();
+                assert_eq!(in_regions.len() as u64, regions.min(3), "{shard:?}");
             }
         }
         assert_eq!(
             loads(&places(&[1; 9], 3), &{
-                place_evenly(&places(&[1; 9], 3), &mut parts, |_, _| true);
-                parts.clone()
+                place_evenly(&places(&[1; 9], 3), &mut shards, |_, _| true);
+                shards.clone()
             })
             .into_iter()
             .max(),
@@ -277,10 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn members_that_cannot_keep_a_part_get_none() {
-        let (places, mut parts) = (places(&[1; 4], 1), parts(32, 2));
-        place_evenly(&places, &mut parts, |group, node| node != NodeId(4) || group.0 % 2 == 0);
-        assert!(parts.iter().all(|part| part.group.0 % 2 == 0 || !part.nodes.contains(&NodeId(4))));
-        assert_eq!(loads(&places, &parts), [16; 4]);
+    fn members_that_cannot_keep_a_shard_get_none() {
+        let (places, mut shards) = (places(&[1; 4], 1), shards(32, 2));
+        place_evenly(&places, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
+        assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));
+        assert_eq!(loads(&places, &shards), [16; 4]);
     }
 }

@@ -20,12 +20,12 @@
 mod bootstrap;
 mod codec;
 mod command;
+mod coverage_points;
 mod even_placement;
 pub mod failure_detector;
 mod group_placement;
 mod known;
 mod list;
-mod marks;
 mod member;
 mod preferred_leader;
 mod reconciler;
@@ -36,9 +36,9 @@ mod version;
 
 pub use bootstrap::Bootstrapper;
 pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand, MemberRefusal};
+pub use coverage_points::COVERAGE_POINTS;
 pub use known::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{GroupPlacement, InitialVoters, Members};
-pub use marks::MARKS;
 pub use member::{DeclaredGroups, Member};
 pub use preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;

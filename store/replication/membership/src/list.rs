@@ -1,6 +1,6 @@
 //! The list of members.
 
-use crate::even_placement::{Candidate, Part, keyspace, place_evenly};
+use crate::even_placement::{Candidate, Shard, keyspace, place_evenly};
 use crate::member::Member;
 use crate::version::{ClusterVersion, TooOld};
 use quorate_leaderless::Placement;
@@ -19,7 +19,7 @@ pub struct Members {
     pub bootstrap_id: u64,
     /// The first voters of each group other than the default keyspace's, and where it is placed.
     pub groups: BTreeMap<GroupId, InitialVoters>,
-    /// Which members keep each part of the keyspaces without a leader.
+    /// Which members keep each shard of the keyspaces without a leader.
     pub replicas: BTreeMap<GroupId, Placement>,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
@@ -153,17 +153,17 @@ impl Members {
         groups: Vec<(GroupId, Option<u8>, BTreeSet<NodeId>)>,
         can_keep: impl Fn(GroupId, NodeId) -> bool,
     ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
-        let part = |(group, copies, nodes): (GroupId, Option<u8>, _)| Part {
+        let shard = |(group, copies, nodes): (GroupId, Option<u8>, _)| Shard {
             group,
             copies: copies.map_or(usize::MAX, usize::from),
             nodes,
         };
-        let mut parts: Vec<Part> = groups.into_iter().map(part).collect();
-        let same_keyspace = |one: &Part, other: &Part| keyspace(one.group) == keyspace(other.group);
-        for parts in parts.chunk_by_mut(same_keyspace) {
-            place_evenly(places, parts, &can_keep);
+        let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
+        let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
+        for shards in shards.chunk_by_mut(same_keyspace) {
+            place_evenly(places, shards, &can_keep);
         }
-        parts.into_iter().map(|part| (part.group, part.nodes)).collect()
+        shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }
 
     /// Puts the newest version in force that all members support.

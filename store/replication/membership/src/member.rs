@@ -70,7 +70,7 @@ impl Member {
         self.groups != DeclaredGroups::default() && !self.groups.contains(group)
     }
 
-    /// How parts of the data are placed on it.
+    /// How shards of the data are placed on it.
     pub(crate) fn place(&self) -> Candidate {
         Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
     }

@@ -19,8 +19,8 @@ pub struct PreferredLeader {
     /// The leader should be in this region.
     region: Option<String>,
     /// The number of the group among those of its keyspace, if these should have different leaders.
-    part: Option<usize>,
-    /// The members with a vote that should lead. With `part`, the first one is preferred.
+    shard: Option<usize>,
+    /// The members with a vote that should lead. With `shard`, the first one is preferred.
     members: Vec<NodeId>,
     look_at: Time,
     /// When this member was first seen to lead, if it does.
@@ -31,13 +31,13 @@ pub struct PreferredLeader {
 }
 
 impl PreferredLeader {
-    /// The leader should be in this region, if there is one, and parts with successive numbers should have different
+    /// The leader should be in this region, if there is one, and shards with successive numbers should have different
     /// leaders.
     #[must_use]
-    pub fn new(region: Option<String>, part: Option<usize>) -> PreferredLeader {
+    pub fn new(region: Option<String>, shard: Option<usize>) -> PreferredLeader {
         PreferredLeader {
             region,
-            part,
+            shard,
             members: Vec::new(),
             look_at: Time(0),
             leads_since: None,
@@ -54,12 +54,12 @@ impl PreferredLeader {
                 && placement.is_none_or(|placement| placement.nodes.contains(id))
         };
         self.members = list.voters().filter(is_there).collect();
-        if let Some(part) = self.part
+        if let Some(shard) = self.shard
             && !self.members.is_empty()
         {
             let placed = placement
                 .and_then(|placement| self.members.iter().position(|member| *member == placement.leader));
-            let first = placed.unwrap_or(part % self.members.len());
+            let first = placed.unwrap_or(shard % self.members.len());
             self.members.rotate_left(first);
         }
     }
@@ -98,7 +98,7 @@ impl PreferredLeader {
         }
         let better = match self.members.iter().position(|member| *member == me) {
             None => &self.members[..],
-            Some(place) if place > 0 && self.part.is_some() => &self.members[..1],
+            Some(place) if place > 0 && self.shard.is_some() => &self.members[..1],
             Some(_) => &[],
         };
         let next = better.iter().copied().find(|member| can_lead(*member))?;
@@ -114,14 +114,14 @@ mod tests {
     use quorate_types::{GroupId, NodeId, Time};
 
     /// The successors that a leader in one region and then others choose, one after the other.
-    fn check(part: Option<usize>, region: Option<&str>, steps: &[(u64, bool, &[u64], Option<u64>)]) {
+    fn check(shard: Option<usize>, region: Option<&str>, steps: &[(u64, bool, &[u64], Option<u64>)]) {
         let regions = [(1, "us"), (2, "eu"), (3, "eu")];
         let member = |(id, region): (u64, &str)| Member {
             id: NodeId(id),
             region: region.to_owned(),
             ..Member::default()
         };
-        let mut preferred = PreferredLeader::new(region.map(str::to_owned), part);
+        let mut preferred = PreferredLeader::new(region.map(str::to_owned), shard);
         preferred.set_members(&Members::of(regions.map(member), 7), GroupId(5));
         let mut now = Time(0);
         for (me, leads, able, expect) in steps {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn successive_parts_prefer_different_members() {
+    fn successive_shards_prefer_different_members() {
         check(Some(0), None, &[(2, true, &[1, 3], Some(1)), (2, true, &[3], None), (1, true, &[2, 3], None)]);
         check(Some(4), None, &[(1, true, &[2, 3], Some(2))]);
         check(Some(5), None, &[(1, true, &[2, 3], Some(3))]);

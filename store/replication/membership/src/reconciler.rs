@@ -7,8 +7,8 @@
 //! seen every earlier change. In other groups, a leader whose copy of the list is old may take a step back. A newer
 //! list corrects that. A list that does not contain the group yet gives it no target.
 
+use crate::coverage_points;
 use crate::list::Members;
-use crate::marks;
 use crate::member::Member;
 use quorate_consensus::raft::Configuration;
 use quorate_types::{GroupId, Time};
@@ -87,7 +87,7 @@ impl MembershipReconciler {
         let target = self.target.as_ref().filter(|target| leads && present != *target);
         self.compare_at = target.map(|_| now + INTERVAL);
         if target.is_some() {
-            marks::CONFIGURATION_CHANGED.reach();
+            coverage_points::CONFIGURATION_CHANGED.reach();
         }
         target.cloned()
     }

@@ -6,8 +6,8 @@
 //! cluster its quorum.
 
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
+use crate::coverage_points;
 use crate::list::{InitialVoters, Members};
-use crate::marks;
 use crate::member::Member;
 use quorate_types::NodeId;
 
@@ -47,7 +47,7 @@ impl Members {
             MemberCommand::Arrived { group, id, epoch } => {
                 let placement = list.replicas.get_mut(group);
                 placement.into_iter().for_each(|placement| placement.on_arrived(*id, *epoch));
-                // The data belongs where it did before. There is such a command for each part that moves.
+                // The data belongs where it did before. There is such a command for each shard that moves.
                 return Ok(list);
             }
             MemberCommand::Add { member } => {
@@ -67,7 +67,7 @@ impl Members {
                 if !std::mem::take(&mut list.member(*id)?.is_learner) {
                     return Err(MemberRefusal::NotALearner);
                 }
-                marks::LEARNER_PROMOTED.reach();
+                coverage_points::LEARNER_PROMOTED.reach();
             }
             MemberCommand::Publish { member } => list.member(member.id)?.publish(member),
         }
@@ -86,7 +86,7 @@ impl Members {
             return Err(MemberRefusal::LastReplica);
         }
         if member.is_learner {
-            marks::LEARNER_REMOVED.reach();
+            coverage_points::LEARNER_REMOVED.reach();
         }
         self.present.remove(&id);
         self.removed.insert(id, member);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_members_keep_a_part_and_their_number_can_change() {
+    fn a_few_members_keep_a_shard_and_their_number_can_change() {
         let mut list = of_three();
         let groups: Vec<GroupId> = (1..=32).map(GroupId).collect();
         let start = |copies| MemberCommand::StartReplicas {
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_placed_evenly() {
+    fn shards_are_placed_evenly() {
         let mut list = Members::of((1..=8).map(member), 7);
         let (groups, nodes) = ((256..288).map(GroupId).collect(), (1..=8).map(NodeId).collect());
         let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(3) };
@@ -354,9 +354,9 @@ mod tests {
         assert_eq!(refused, Err(MemberRefusal::LastReplica), "nobody else can keep it");
     }
 
-    /// If each arrival placed all parts anew, this test would take minutes.
+    /// If each arrival placed all shards anew, this test would take minutes.
     #[test]
-    fn many_parts_move_between_heavy_members() {
+    fn many_shards_move_between_heavy_members() {
         let heavy = |id| Member { weight: 100, ..member(id) };
         let mut list = Members::of((1..=3).map(heavy), 7);
         let groups: Vec<GroupId> = (1..=512).map(GroupId).collect();

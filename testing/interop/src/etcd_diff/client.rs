@@ -98,7 +98,7 @@ fn page(out: &[u8], err: &[u8], end: &str) -> String {
 struct Running {
     child: Child,
     /// Its output on both streams; closed once it has exited.
-    pieces: Receiver<(Stream, Vec<u8>)>,
+    chunks: Receiver<(Stream, Vec<u8>)>,
     out: Vec<u8>,
     err: Vec<u8>,
 }
@@ -111,25 +111,25 @@ enum Stream {
 
 impl Running {
     fn start(mut child: Child) -> Running {
-        let (sender, pieces) = mpsc::channel();
+        let (sender, chunks) = mpsc::channel();
         let (out, err) = (child.stdout.take(), child.stderr.take());
         out.into_iter().for_each(|pipe| forward(Stream::Out, pipe, sender.clone()));
         err.into_iter().for_each(|pipe| forward(Stream::Err, pipe, sender.clone()));
-        Running { child, pieces, out: Vec::new(), err: Vec::new() }
+        Running { child, chunks, out: Vec::new(), err: Vec::new() }
     }
 
     fn wait_for_silence(&mut self) {
-        while let Ok((stream, piece)) = self.pieces.recv_timeout(SILENCE) {
+        while let Ok((stream, chunk)) = self.chunks.recv_timeout(SILENCE) {
             match stream {
-                Stream::Out => self.out.extend(piece),
-                Stream::Err => self.err.extend(piece),
+                Stream::Out => self.out.extend(chunk),
+                Stream::Err => self.err.extend(chunk),
             }
         }
     }
 
     /// Stops the client, and returns its output; it may have exited before.
     fn stop(mut self) -> String {
-        let ended = matches!(self.pieces.try_recv(), Err(TryRecvError::Disconnected));
+        let ended = matches!(self.chunks.try_recv(), Err(TryRecvError::Disconnected));
         if !ended {
             // This fails only for a client that has just exited.
             let _ = self.child.kill();

@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout for responses that are not streams.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const METHODS: [&str; 3] = ["POST /", "GET /", "PUT /"];
 
 /// The HTTP API of one system.
@@ -42,33 +42,33 @@ impl JsonApi {
     /// # Errors
     /// If there is no connection, or no value to name.
     pub fn run(&mut self, step: &Step) -> Result<String, String> {
-        let answer = match &step.meanwhile {
-            None => self.call(&step.call, ANSWER_TIMEOUT),
-            Some(meanwhile) => self.converse(&step.call, meanwhile),
+        let response = match &step.meanwhile {
+            None => self.call(&step.call, RESPONSE_TIMEOUT),
+            Some(meanwhile) => self.run_stream(&step.call, meanwhile),
         };
-        let answer = answer.map_err(|error| format!("{}: {error}", step.call.text))?;
+        let response = response.map_err(|error| format!("{}: {error}", step.call.text))?;
         if let Some(name) = &step.name
-            && !self.names.bind_field(name, &answer)
+            && !self.names.bind_field(name, &response)
         {
             return Err(format!(
-                "the response has no ID or token to name {name}: {}\n{answer}",
+                "the response has no ID or token to name {name}: {}\n{response}",
                 step.call.text
             ));
         }
-        Ok(mask_message(&answer, &self.names))
+        Ok(mask_message(&response, &self.names))
     }
 
-    fn call(&self, call: &Invocation, patience: Duration) -> io::Result<String> {
+    fn call(&self, call: &Invocation, timeout: Duration) -> io::Result<String> {
         let mut stream = self.send(call)?;
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         Ok(written(&heard(&mut stream)?))
     }
 
-    fn converse(&self, opening: &Invocation, meanwhile: &[Invocation]) -> io::Result<String> {
+    fn run_stream(&self, opening: &Invocation, meanwhile: &[Invocation]) -> io::Result<String> {
         let mut stream = self.send(opening)?;
         std::thread::sleep(SILENCE);
         let others =
-            meanwhile.iter().map(|call| Ok(format!("{}\n{}", call.text, self.call(call, ANSWER_TIMEOUT)?)));
+            meanwhile.iter().map(|call| Ok(format!("{}\n{}", call.text, self.call(call, RESPONSE_TIMEOUT)?)));
         let others: String = others.collect::<io::Result<_>>()?;
         stream.set_read_timeout(Some(SILENCE))?;
         Ok(others + &written(&heard(&mut stream)?))
@@ -94,11 +94,11 @@ impl JsonApi {
 
 /// Reads until the other side closes the connection, or is silent.
 fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let (mut all, mut piece) = (Vec::new(), [0; 4096]);
+    let (mut all, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
-        match stream.read(&mut piece) {
+        match stream.read(&mut chunk) {
             Ok(0) => return Ok(all),
-            Ok(len) => all.extend_from_slice(&piece[..len]),
+            Ok(len) => all.extend_from_slice(&chunk[..len]),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
                 return Ok(all);
             }
@@ -108,8 +108,8 @@ fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 /// The status, and one line for each field.
-fn written(answer: &[u8]) -> String {
-    let text = String::from_utf8_lossy(answer);
+fn written(response: &[u8]) -> String {
+    let text = String::from_utf8_lossy(response);
     let Some((head, body)) = text.split_once("\r\n\r\n") else { return "no answer in time\n".to_owned() };
     let status = head.split(' ').nth(1).unwrap_or_default();
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn answers_become_lines() {
-        let check = |answer: &str, expect: &str| assert_eq!(written(answer.as_bytes()), expect);
+    fn responses_become_lines() {
+        let check = |response: &str, expect: &str| assert_eq!(written(response.as_bytes()), expect);
         check(
             "HTTP/1.1 200 OK\r\nA: b\r\n\r\n{\"kvs\":[{\"key\":\"YQ==\",\"version\":\"1\"}],\"more\":true,\"n\":2}",
             "200\n {\n  kvs {\n    key: \"YQ==\"\n    version: 1\n  }\n  more: true\n  n: 2 as a number\n}\n",

@@ -144,8 +144,8 @@ pub fn mask(text: &str, names: &Names) -> String {
 /// Masks generated values without a name.
 fn mask_drawn(text: &str) -> String {
     let masked = words(text).map(
-        |(word, piece)| {
-            if is_drawn(word) { piece.replace(word, MASK) } else { piece.to_owned() }
+        |(word, chunk)| {
+            if is_drawn(word) { chunk.replace(word, MASK) } else { chunk.to_owned() }
         },
     );
     masked.collect()
@@ -153,14 +153,14 @@ fn mask_drawn(text: &str) -> String {
 
 /// Removes the padding that `etcdctl` adds to generated numbers with fewer digits; one in sixteen has fewer.
 fn without_padding(text: &str) -> String {
-    words(text).fold(String::new(), |mut out, (word, piece)| {
+    words(text).fold(String::new(), |mut out, (word, chunk)| {
         if is_drawn(word) {
             let padding = "  ";
             for _ in word.len()..MOST_DIGITS {
                 out.truncate(out.len() - usize::from(out.ends_with(padding)));
             }
         }
-        out + piece
+        out + chunk
     })
 }
 
@@ -171,7 +171,7 @@ fn is_drawn(word: &str) -> bool {
 /// Splits a text into words, each also with the next character.
 fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let is_between = |c: char| !c.is_ascii_alphanumeric();
-    text.split_inclusive(is_between).map(move |piece| (piece.trim_end_matches(is_between), piece))
+    text.split_inclusive(is_between).map(move |chunk| (chunk.trim_end_matches(is_between), chunk))
 }
 
 /// The client's log repeats errors that it also prints.
@@ -213,11 +213,11 @@ fn mask_json(value: Value) -> Value {
 
 /// Masks the text between each `before` and the next character for which `ends` returns true.
 fn mask_after(text: &str, before: &str, ends: impl Fn(char) -> bool) -> String {
-    let mut pieces = text.split(before);
-    let mut out = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let end = piece.find(&ends).unwrap_or(piece.len());
-        out.extend([before, MASK, &piece[end..]]);
+    let mut chunks = text.split(before);
+    let mut out = chunks.next().unwrap_or_default().to_owned();
+    for chunk in chunks {
+        let end = chunk.find(&ends).unwrap_or(chunk.len());
+        out.extend([before, MASK, &chunk[end..]]);
     }
     out
 }

@@ -56,7 +56,7 @@ struct Play<'a> {
 }
 
 /// The responses of both systems.
-type Answers = Result<(Vec<String>, Vec<String>), String>;
+type Responses = Result<(Vec<String>, Vec<String>), String>;
 
 /// Runs the scripts and prints the differences.
 ///
@@ -75,8 +75,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let plays: Vec<Play<'_>> =
         scripts.iter().flat_map(|(script, steps)| plays_of(script, steps, &clients)).collect();
     let mut report = Report::new(options.only.clone());
-    for (play, answers) in plays.iter().zip(perform(&plays, &binaries, &root.join("target/etcd-diff"))) {
-        let (theirs, ours) = answers.map_err(|reason| format!("{}: {reason}", play.title))?;
+    for (play, responses) in plays.iter().zip(perform(&plays, &binaries, &root.join("target/etcd-diff"))) {
+        let (theirs, ours) = responses.map_err(|reason| format!("{}: {reason}", play.title))?;
         report.add(&play.title, play.steps, &theirs, &ours);
     }
     report.end()
@@ -93,7 +93,7 @@ fn plays_of<'a>(script: &str, steps: &'a [Step], clients: &'a [(String, PathBuf)
 }
 
 /// Runs the scripts, several at a time, and returns the responses in the order of `plays`.
-fn perform(plays: &[Play<'_>], binaries: &Binaries, dir: &Path) -> Vec<Answers> {
+fn perform(plays: &[Play<'_>], binaries: &Binaries, dir: &Path) -> Vec<Responses> {
     let next = AtomicUsize::new(0);
     let act = || {
         let mut done = Vec::new();
@@ -103,12 +103,12 @@ fn perform(plays: &[Play<'_>], binaries: &Binaries, dir: &Path) -> Vec<Answers> 
             done.push((at, self::play(play, binaries, &dir.join(at.to_string()))));
         }
     };
-    let mut done: Vec<(usize, Answers)> = thread::scope(|scope| {
+    let mut done: Vec<(usize, Responses)> = thread::scope(|scope| {
         let actors: Vec<_> = (0..PLAYS_AT_ONCE).map(|_| scope.spawn(act)).collect();
         actors.into_iter().flat_map(|actor| actor.join().expect("asking does not panic")).collect()
     });
     done.sort_by_key(|(at, _)| *at);
-    done.into_iter().map(|(_, answers)| answers).collect()
+    done.into_iter().map(|(_, responses)| responses).collect()
 }
 
 /// Whether a step changes the members.
@@ -118,14 +118,14 @@ fn changes_members(step: &Step) -> bool {
 }
 
 /// Runs a script against both systems at the same time.
-fn play(play: &Play<'_>, binaries: &Binaries, dir: &Path) -> Answers {
-    let answers = |system: System, name: &str| {
+fn play(play: &Play<'_>, binaries: &Binaries, dir: &Path) -> Responses {
+    let responses = |system: System, name: &str| {
         let own: PathBuf = dir.join(name);
         let servers = Servers::start(system, binaries, &own, 1)?;
         let mut client = Client::new(play.etcdctl, servers.endpoints(), &own);
         let mut rpc = Rpc::new(&servers.endpoints())?;
         let mut json_api = JsonApi::new(servers.endpoints());
-        let answer = |step: &Step| {
+        let respond = |step: &Step| {
             if system == System::Etcd && changes_members(step) {
                 thread::sleep(ETCD_SETTLES);
             }
@@ -135,16 +135,16 @@ fn play(play: &Play<'_>, binaries: &Binaries, dir: &Path) -> Answers {
                 () => client.run(step),
             }
         };
-        play.steps.iter().map(answer).collect::<Result<Vec<_>, String>>()
+        play.steps.iter().map(respond).collect::<Result<Vec<_>, String>>()
     };
     thread::scope(|scope| {
         let theirs = scope.spawn(|| {
-            let again = (1..ETCD_TRIES).find_map(|_| answers(System::Etcd, "etcd").ok());
+            let again = (1..ETCD_TRIES).find_map(|_| responses(System::Etcd, "etcd").ok());
             again
-                .map_or_else(|| answers(System::Etcd, "etcd"), Ok)
+                .map_or_else(|| responses(System::Etcd, "etcd"), Ok)
                 .map_err(|reason| format!("etcd: {reason}"))
         });
-        let ours = answers(System::Quorate, "quorate").map_err(|reason| format!("quorate: {reason}"));
+        let ours = responses(System::Quorate, "quorate").map_err(|reason| format!("quorate: {reason}"));
         Ok((theirs.join().expect("asking etcd does not panic")?, ours?))
     })
 }

@@ -72,8 +72,8 @@ fn shown(step: &Step, etcd: &str, quorate: &str) -> String {
     head + &indented("etcd", etcd) + &indented("quorate", quorate)
 }
 
-fn indented(who: &str, answer: &str) -> String {
-    answer.lines().map(|line| format!("   {who:<8}{line}\n")).collect()
+fn indented(who: &str, response: &str) -> String {
+    response.lines().map(|line| format!("   {who:<8}{line}\n")).collect()
 }
 
 #[cfg(test)]

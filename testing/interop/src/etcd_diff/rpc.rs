@@ -64,19 +64,19 @@ impl Rpc {
     /// # Errors
     /// If the step is invalid.
     pub fn run(&mut self, step: &Step) -> Result<String, String> {
-        let answer = match &step.meanwhile {
+        let response = match &step.meanwhile {
             None => self.runtime.block_on(self.call(&step.call))?,
-            Some(meanwhile) => self.runtime.block_on(self.converse(&step.call, meanwhile))?,
+            Some(meanwhile) => self.runtime.block_on(self.run_stream(&step.call, meanwhile))?,
         };
         if let Some(name) = &step.name
-            && !self.names.bind_field(name, &answer)
+            && !self.names.bind_field(name, &response)
         {
             return Err(format!(
-                "the response has no ID or token to name {name}: {}\n{answer}",
+                "the response has no ID or token to name {name}: {}\n{response}",
                 step.call.text
             ));
         }
-        Ok(mask_message(&answer, &self.names))
+        Ok(mask_message(&response, &self.names))
     }
 
     async fn call(&self, call: &Invocation) -> Result<String, String> {
@@ -85,16 +85,16 @@ impl Rpc {
             return Err(format!("streams begin with `&`: {}", call.text));
         }
         let mut grpc = self.grpc().await?;
-        let answer = grpc.unary(request, path(&method)?, Dynamic { answer: method.output() });
-        Ok(match timeout(CALL_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => written(answer.get_ref()),
+        let response = grpc.unary(request, path(&method)?, Dynamic { response: method.output() });
+        Ok(match timeout(CALL_TIMEOUT, response).await {
+            Ok(Ok(response)) => written(response.get_ref()),
             Ok(Err(status)) => refusal(&status),
             Err(_) => "no answer in time\n".to_owned(),
         })
     }
 
     /// Opens a stream and records the responses, to the first message and to each later one.
-    async fn converse(&self, opening: &Invocation, meanwhile: &[Invocation]) -> Result<String, String> {
+    async fn run_stream(&self, opening: &Invocation, meanwhile: &[Invocation]) -> Result<String, String> {
         let (method, request) = self.request(opening)?;
         let (sender, mut incoming) = self.open(&method, request).await?;
         let mut page = heard(&mut incoming).await;
@@ -123,14 +123,14 @@ impl Rpc {
         let mut grpc = self.grpc().await?;
         let (sender, outgoing) = mpsc::channel(QUEUE_MESSAGES);
         let (forward, incoming) = mpsc::channel(QUEUE_MESSAGES);
-        let (path, codec) = (path(method)?, Dynamic { answer: method.output() });
+        let (path, codec) = (path(method)?, Dynamic { response: method.output() });
         let (metadata, extensions, first) = request.into_parts();
         let request = Request::from_parts(metadata, extensions, ReceiverStream::new(outgoing));
         sender.try_send(first).map_err(|_| "a new queue is full".to_owned())?;
         // The response headers may only arrive after the first message, so another task waits for them.
         tokio::spawn(async move {
             let mut stream = match grpc.streaming(request, path, codec).await {
-                Ok(answer) => answer.into_inner(),
+                Ok(response) => response.into_inner(),
                 Err(status) => return drop(forward.send(Err(status)).await),
             };
             while let Some(next) = stream.message().await.transpose() {
@@ -208,7 +208,7 @@ fn refusal(status: &Status) -> String {
 
 /// Messages described by their descriptors.
 struct Dynamic {
-    answer: MessageDescriptor,
+    response: MessageDescriptor,
 }
 
 impl Codec for Dynamic {
@@ -222,7 +222,7 @@ impl Codec for Dynamic {
     }
 
     fn decoder(&mut self) -> Reads {
-        Reads { answer: self.answer.clone() }
+        Reads { response: self.response.clone() }
     }
 }
 
@@ -238,7 +238,7 @@ impl Encoder for Writes {
 }
 
 struct Reads {
-    answer: MessageDescriptor,
+    response: MessageDescriptor,
 }
 
 impl Decoder for Reads {
@@ -246,7 +246,7 @@ impl Decoder for Reads {
     type Error = Status;
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let message = DynamicMessage::decode(self.answer.clone(), from);
+        let message = DynamicMessage::decode(self.response.clone(), from);
         message.map(Some).map_err(|wrong| Status::internal(wrong.to_string()))
     }
 }

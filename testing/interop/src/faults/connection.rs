@@ -29,7 +29,7 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Connection::pipeline`], or the reply is an error.
-    pub async fn ask(&mut self, command: &str) -> Result<Reply, String> {
+    pub async fn send_request(&mut self, command: &str) -> Result<Reply, String> {
         match self.pipeline(command).await? {
             Reply::Error(text) => Err(String::from_utf8_lossy(&text).into_owned()),
             reply => Ok(reply),
@@ -44,25 +44,25 @@ impl Connection {
         let mut request = Vec::new();
         commands.lines().for_each(|line| put_request(&mut request, &line.split(' ').collect::<Vec<_>>()));
         let limit = self.timeout;
-        let answer = async {
+        let response = async {
             self.stream.write_all(&request).await.map_err(|error| error.to_string())?;
             for _ in commands.lines().skip(1) {
                 self.receive().await?;
             }
             self.receive().await
         };
-        timeout(limit, answer).await.map_err(|_| "no answer in time")?
+        timeout(limit, response).await.map_err(|_| "no answer in time")?
     }
 
     async fn receive(&mut self) -> Result<Reply, String> {
-        let mut piece = [0; 4 << 10];
+        let mut chunk = [0; 4 << 10];
         loop {
             if let Some(reply) = self.parser.next_reply().map_err(|error| format!("{error:?}"))? {
                 return Ok(reply);
             }
-            match self.stream.read(&mut piece).await.map_err(|error| error.to_string())? {
+            match self.stream.read(&mut chunk).await.map_err(|error| error.to_string())? {
                 0 => return Err("the connection was closed".to_owned()),
-                len => self.parser.feed(&piece[..len]),
+                len => self.parser.feed(&chunk[..len]),
             }
         }
     }

@@ -58,7 +58,7 @@ pub fn fill(dir: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// The error of the file system.
-pub fn make_room(dir: &Path) -> Result<(), String> {
+pub fn make_space(dir: &Path) -> Result<(), String> {
     fs::remove_file(dir.join(BALLAST)).map_err(|source| format!("cannot free the disk space: {source}"))
 }
 

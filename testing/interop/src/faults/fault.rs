@@ -157,7 +157,7 @@ impl Active {
                 Ok(())
             }
             Fault::FullDisk => {
-                disk::make_room(&members.data_dir(self.target))?;
+                disk::make_space(&members.data_dir(self.target))?;
                 members.restart(self.target)
             }
         }

@@ -1,15 +1,15 @@
 //! `cargo xtask scaling`: a cluster of twelve nodes grows, shrinks and loses nodes while clients work.
 //!
-//! **Problem.** The simulator moves parts between a few nodes. It does not show how long real clients wait in a large
-//! cluster. **Idea.** The nodes run in network namespaces, with a linearizable keyspace whose parts have three copies.
-//! Three nodes are added, two are removed, and then each one is killed and restarted. A step ends when all parts have a
-//! leader and none is moving. The clients check their replies all the time, and measure how long they wait.
+//! **Problem.** The simulator moves shards between a few nodes. It does not show how long real clients wait in a large
+//! cluster. **Idea.** The nodes run in network namespaces, with a linearizable keyspace whose shards have three copies.
+//! Three nodes are added, two are removed, and then each one is killed and restarted. A step ends when all shards have
+//! a leader and none is moving. The clients check their replies all the time, and measure how long they wait.
 
 use super::members::{DECLARATIONS, Members, make_dirs};
 use super::network;
 use super::system::Programs;
 use super::transfers::{self, Load};
-use crate::cluster::{WITH_PARTS, empty_dir};
+use crate::cluster::{WITH_SHARDS, empty_dir};
 use crate::enclosure::{self, INSIDE};
 use crate::etcd::System;
 use serde_json::Value;
@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 use xtask::binary;
 use xtask::interop::EXIT_SKIPPED;
 
-/// The name in [`WITH_PARTS`].
-const KEYSPACE: &str = "divided";
-/// All nodes share the cores of one machine. With the default timeouts, the elections of their parts can take so much
+/// The name in [`WITH_SHARDS`].
+const KEYSPACE: &str = "sharded";
+/// All nodes share the cores of one machine. With the default timeouts, the elections of their shards can take so much
 /// processor time that no vote arrives in time.
 const TIMING: &str = "heartbeat-ms = 250\nelection-ms = 1000\n";
 const INITIAL: usize = 12;
@@ -63,7 +63,7 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     network::build(INITIAL + ADDED)?;
     empty_dir(dir)?;
     make_dirs(dir, INITIAL + ADDED)?;
-    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_PARTS].concat());
+    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_SHARDS].concat());
     written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
     let mut members = Members::start(System::Quorate, &programs, dir, INITIAL, None)?;
@@ -105,15 +105,15 @@ fn remove(members: &mut Members, at: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until all nodes report that each of them keeps parts, that all parts have a leader, and that none is moving.
+/// Waits until all nodes report that each of them keeps shards, that all shards have a leader, and that none is moving.
 fn settle(members: &Members) -> Result<(), String> {
     let count = members.running().len();
     let check = |node: &Value| {
         let mut keyspaces = node["status"]["keyspaces"].as_array().into_iter().flatten();
         let keyspace = keyspaces.find(|keyspace| keyspace["name"] == KEYSPACE);
         let placement = &keyspace.ok_or_else(|| node.to_string())?["placement"];
-        let shares = placement["parts"].as_object().into_iter().flatten();
-        let is_placed = shares.filter(|(_, parts)| **parts != 0).count() == count;
+        let shares = placement["shards"].as_object().into_iter().flatten();
+        let is_placed = shares.filter(|(_, shards)| **shards != 0).count() == count;
         match is_placed && placement["moving"] == 0 && placement["without_leader"] == 0 {
             true => Ok(()),
             false => Err(format!("{} reports {placement}", node["endpoint"])),

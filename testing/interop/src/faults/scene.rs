@@ -18,7 +18,7 @@ const MAX_OPS: usize = 500_000;
 const PACE: Duration = Duration::from_millis(8);
 const PAUSE: Duration = Duration::from_millis(40);
 /// How long to retry what must succeed after the fault.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The shared state of the clients.
 pub struct Scene {
@@ -158,9 +158,9 @@ impl Scene {
         let begun = Instant::now();
         loop {
             match call().await {
-                Ok(answer) => return Ok(answer),
-                Err(error) if begun.elapsed() > PATIENCE => {
-                    return Err(format!("{what} did not succeed within {PATIENCE:?}: {error}"));
+                Ok(response) => return Ok(response),
+                Err(error) if begun.elapsed() > TIMEOUT => {
+                    return Err(format!("{what} did not succeed within {TIMEOUT:?}: {error}"));
                 }
                 Err(_) => sleep(PAUSE).await,
             }

@@ -1,4 +1,4 @@
-//! Redis clients that increment counters and transfer money between accounts in different parts.
+//! Redis clients that increment counters and transfer money between accounts in different shards.
 //!
 //! **Idea.** Each counter has one writer, which therefore knows what the next reply must be. Each transfer increments
 //! such a counter in the same transaction. So a write that is lost or applied twice shows in the next reply, and half a
@@ -34,7 +34,7 @@ const CLIENTS: [(Job, u64); 8] = [
     (Job::Transfer, 200),
     (Job::Sum, 500),
 ];
-/// For each client. So the increments go to nearly all parts.
+/// For each client. So the increments go to nearly all shards.
 const COUNTERS: usize = 128;
 const ACCOUNTS: u64 = 12;
 /// The pause after a failed attempt.
@@ -44,7 +44,7 @@ const REQUESTS_PER_NODE: u64 = 20;
 /// Longer than the timeout of the nodes, so that clients see their errors.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a client repeats a request.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The errors that promise that nothing was done.
 const REFUSALS: [&str; 5] = ["CLUSTERDOWN", "LOADING", "TRYAGAIN", "MISCONF", "EXECABORT"];
 
@@ -73,7 +73,7 @@ struct Shared {
 /// What the clients have seen during a step.
 #[derive(Default)]
 struct Tally {
-    /// These need one part, and never wait for a lock.
+    /// These need one shard, and never wait for a lock.
     increments: Waits,
     transactions: Waits,
     /// The number of failed attempts for each error code.
@@ -212,7 +212,7 @@ impl Client {
     /// Repeats a request until it succeeds. Returns the reply, and how many other attempts may have taken effect.
     async fn insist(&mut self, commands: &str) -> Result<(Reply, i64), String> {
         let (begun, mut refused, mut unknown) = (Instant::now(), None, 0);
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TIMEOUT {
             let Some(connection) = &mut self.connection else {
                 self.connect_to_next().await;
                 continue;
@@ -238,7 +238,7 @@ impl Client {
             self.connection = None;
             sleep(PAUSE).await;
         }
-        Err(format!("{commands:?} did not succeed within {PATIENCE:?}"))
+        Err(format!("{commands:?} did not succeed within {TIMEOUT:?}"))
     }
 
     async fn connect_to_next(&mut self) {

@@ -93,7 +93,7 @@ impl Brokers {
         Ok(brokers)
     }
 
-    fn ask(&mut self, command: &str) -> Result<String, String> {
+    fn send_request(&mut self, command: &str) -> Result<String, String> {
         let input = self.process.stdin.as_mut().expect("it is a pipe");
         writeln!(input, "{command}").map_err(|error| format!("the Kafka brokers have ended: {error}"))?;
         self.response()
@@ -127,7 +127,7 @@ impl Pipeline {
     fn command(&self, words: &[&'static str]) -> Reply {
         let address = format!("127.0.0.1:{}", self.cluster.ports[1]).parse().expect("it is an address");
         let words: Vec<Bytes> = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-        Connection::open(address, Protocol::Resp2).ask(&words)
+        Connection::open(address, Protocol::Resp2).send_request(&words)
     }
 
     fn start(&self, name: &str, arguments: &[&str]) -> Process {
@@ -170,7 +170,7 @@ impl Pipeline {
                     drop(relay);
                     relay = self.relay(&[]);
                 }
-                1 => drop(self.brokers.ask(&format!("down {lost}"))?),
+                1 => drop(self.brokers.send_request(&format!("down {lost}"))?),
                 2 => {
                     drop(consumer);
                     consumer = self.consumer(&[]);
@@ -180,11 +180,11 @@ impl Pipeline {
                     let pid =
                         read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
                     signal(pid.trim().parse().map_err(|_| "a process ID must be a number")?, "KILL")?;
-                    self.brokers.ask(&format!("up {lost}"))?;
+                    self.brokers.send_request(&format!("up {lost}"))?;
                 }
             }
             println!("{} is lost", ["the relay", "a broker", "the consumer", "a node"][fault]);
-            self.brokers.ask(&format!("write {} {half} {PLAYERS}", first + half))?;
+            self.brokers.send_request(&format!("write {} {half} {PLAYERS}", first + half))?;
             sleep(PAUSE);
         }
         Ok(())
@@ -213,7 +213,7 @@ impl Pipeline {
         if found != expect {
             return Err(format!("the leaderboard has {found:?}, but the game servers wrote {expect:?}"));
         }
-        let read = self.brokers.ask("read")?;
+        let read = self.brokers.send_request("read")?;
         let numbers: Vec<usize> = read.split(' ').filter_map(|number| number.parse().ok()).collect();
         let [messages, different, elsewhere] = numbers[..] else { return Err(read) };
         if different != total || elsewhere > 0 {

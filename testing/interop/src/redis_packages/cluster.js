@@ -1,4 +1,4 @@
-// Clients of Redis Cluster use a keyspace with parts. Arguments: the ports of the nodes, which redirect clients.
+// Clients of Redis Cluster use a keyspace with shards. Arguments: the ports of the nodes, which redirect clients.
 
 const assert = require('node:assert');
 

@@ -1,4 +1,4 @@
-"""Clients of Redis Cluster use a keyspace with parts. Arguments: the ports of the nodes, which redirect clients."""
+"""Clients of Redis Cluster use a keyspace with shards. Arguments: the ports of the nodes, which redirect clients."""
 
 import subprocess
 import sys
@@ -9,7 +9,7 @@ from redis.cluster import RedisCluster
 PORTS = [port for port in sys.argv[1:] if port.isdigit()]
 KEYS = [f"python:{number}" for number in range(500)]
 
-# The client must send requests to all nodes, once each of them leads some parts.
+# The client must send requests to all nodes, once each of them leads some shards.
 until = time.monotonic() + 60
 while True:
     cluster = RedisCluster(host="127.0.0.1", port=int(PORTS[0]))

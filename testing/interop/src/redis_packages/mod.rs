@@ -2,12 +2,12 @@
 //!
 //! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
 //! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.
-//! With `--parts`, they run on six nodes with a keyspace with parts, after the clients of Redis Cluster in `cluster.py`
-//! and `cluster.js`. `docs/redis-compatibility.md` lists the results.
+//! With `--shards`, they run on six nodes with a keyspace with shards, after the clients of Redis Cluster in
+//! `cluster.py` and `cluster.js`. `docs/redis-compatibility.md` lists the results.
 
 mod jobs;
 
-use crate::cluster::{WITH_PARTS, empty_dir};
+use crate::cluster::{WITH_SHARDS, empty_dir};
 use crate::libraries::Libraries;
 use quorate_processes::{Process, free_address};
 use std::fs;
@@ -57,14 +57,14 @@ const JAVASCRIPT: [&str; 19] = [
 ];
 /// The functions in `packages.py` that run with `--smoke`, and what they need.
 const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
-/// All nodes share the cores of one machine, so they get fewer parts than by default.
-const FEW_PARTS: &str = "parts = 32\n";
+/// All nodes share the cores of one machine, so they get fewer shards than by default.
+const FEW_SHARDS: &str = "shards = 32\n";
 /// What the cluster prints when it is ready.
 const READY: &str = "redis-cli";
 
 const USAGE: &str = "options:
   --binary FILE   test this binary instead of building one
-  --parts         use a keyspace with parts on six nodes, also with clients of Redis Cluster
+  --shards         use a keyspace with shards on six nodes, also with clients of Redis Cluster
   --smoke         run only two libraries
   --speed         measure BullMQ beside Redis instead";
 
@@ -75,7 +75,7 @@ const USAGE: &str = "options:
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (mode, arguments) = match arguments {
         [rest @ .., mode] | [mode, rest @ ..]
-            if ["--parts", "--smoke", "--speed"].contains(&mode.as_str()) =>
+            if ["--shards", "--smoke", "--speed"].contains(&mode.as_str()) =>
         {
             (mode.as_str(), rest)
         }
@@ -117,7 +117,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     packages::need(&["redis-tools"])?;
     let config = dir.join("keyspaces.toml").display().to_string();
-    fs::write(&config, [WITH_PARTS, FEW_PARTS].concat())
+    fs::write(&config, [WITH_SHARDS, FEW_SHARDS].concat())
         .map_err(|source| format!("cannot write {config}: {source}"))?;
     let options = ["--nodes", "6", "--config", &config];
     run("cluster", &[&options[..], &["--redis-followers", "redirect"]].concat())?;

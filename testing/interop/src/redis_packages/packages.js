@@ -1,14 +1,14 @@
 // Each function lets a library do its main job: once in peace, and once while the leader is killed. Arguments: the ports
-// of the nodes for Redis clients, and `--parts` if the keyspace has parts, so that there are several leaders.
+// of the nodes for Redis clients, and `--shards` if the keyspace has shards, so that there are several leaders.
 
 const assert = require('node:assert');
 const { default: Redis } = require('ioredis');
 
 const ports = process.argv.slice(1).map(Number).filter(Boolean);
-const hasParts = process.argv.includes('--parts');
+const hasShards = process.argv.includes('--shards');
 const client = (node = 0) => new Redis({ port: ports[node % ports.length] }).on('error', () => {});
-// With parts, the prefix becomes a hash tag, which keeps all keys of a queue in one part.
-const tag = (prefix) => (hasParts ? `{${prefix}}` : prefix);
+// With shards, the prefix becomes a hash tag, which keeps all keys of a queue in one shard.
+const tag = (prefix) => (hasShards ? `{${prefix}}` : prefix);
 
 // Asks a node with a connection of its own.
 const ask = async (port, ...command) => {

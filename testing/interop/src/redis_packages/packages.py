@@ -1,7 +1,7 @@
 """Each function lets a library do its main job: once in peace, and once while the leader is killed.
 
 Arguments: the ports of the nodes for Redis clients. If names of functions follow, only these run, and only in peace.
-`--parts` says that the keyspace has parts, so that there are several leaders.
+`--shards` says that the keyspace has shards, so that there are several leaders.
 """
 
 import logging
@@ -17,7 +17,7 @@ import redis
 logging.disable(logging.CRITICAL)
 PORTS = [int(port) for port in sys.argv[1:] if port.isdigit()]
 NAMES = [name for name in sys.argv[1:] if name.isidentifier()]
-HAS_PARTS = "--parts" in sys.argv
+HAS_SHARDS = "--shards" in sys.argv
 URL = f"redis://127.0.0.1:{PORTS[0]}/0"
 
 
@@ -26,8 +26,8 @@ def client(node):
 
 
 def tag(name):
-    """With parts, the name becomes a hash tag, which keeps all keys that contain it in one part."""
-    return f"{{{name}}}" if HAS_PARTS else name
+    """With shards, the name becomes a hash tag, which keeps all keys that contain it in one shard."""
+    return f"{{{name}}}" if HAS_SHARDS else name
 
 
 def kill_leader():
@@ -41,7 +41,7 @@ def kill_leader():
 
 def follower():
     """The port of a node that `kill_leader` spares."""
-    return PORTS[0] if HAS_PARTS or client(0).role()[0] != b"master" else PORTS[1]
+    return PORTS[0] if HAS_SHARDS or client(0).role()[0] != b"master" else PORTS[1]
 
 
 def redis_py():
@@ -138,7 +138,7 @@ def celery():
     from celery.contrib.testing.worker import start_worker
 
     app = Celery("celery", broker=URL, backend=URL)
-    if HAS_PARTS:
+    if HAS_SHARDS:
         app.conf.broker_transport_options = {"global_keyprefix": tag("celery")}
 
     @app.task

@@ -74,7 +74,7 @@ pub fn run(source: &Path, redis: SocketAddr, endpoint: SocketAddr) -> Result<(),
 fn passed(source: &Path, unit: &str, server: SocketAddr) -> Result<usize, String> {
     // A test that fails can leave this limit behind, and all later ones would fail.
     let words = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
-    Connection::open(server, Protocol::Resp2).ask(&words);
+    Connection::open(server, Protocol::Resp2).send_request(&words);
     let (host, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("timeout");
     command.args([UNIT_TIMEOUT_S, "./runtest", "--host", &host, "--port", &port, "--single", unit]);

@@ -44,13 +44,13 @@ impl Redis {
     }
 
     /// Sends one request. It fails like [`Redis::send`].
-    pub async fn ask(&mut self, request: Request) -> Result<Reply, String> {
+    pub async fn send_request(&mut self, request: Request) -> Result<Reply, String> {
         Ok(self.send(&[request]).await?.swap_remove(0))
     }
 
     /// Sends one request whose reply is a number. It fails like [`Redis::send`].
     pub async fn count(&mut self, request: Request) -> Result<u64, String> {
-        match self.ask(request).await? {
+        match self.send_request(request).await? {
             Reply::Integer(count) => Ok(count.unsigned_abs()),
             other => Err(format!("expected a number, but got {other:?}")),
         }

@@ -46,7 +46,7 @@ pub(super) fn postpone(command: &mut [Bytes]) {
 pub(super) async fn restore(link: &mut RedisLink) -> io::Result<()> {
     let mut cursor = Bytes::from_static(b"0");
     loop {
-        let (next, keys) = match link.ask(&[b"SCAN", &cursor, b"COUNT", KEYS]).await? {
+        let (next, keys) = match link.send_request(&[b"SCAN", &cursor, b"COUNT", KEYS]).await? {
             Reply::Array(parts) => match <[Reply; 2]>::try_from(parts) {
                 Ok([Reply::Bulk(next), Reply::Array(keys)]) => (next, keys),
                 other => return Err(io::Error::other(format!("{other:?}"))),

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// last batch.
 const OFFSET_KEY: &[u8] = b"quorate:import";
 /// How long a cluster can be without a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Errors after which the same request can succeed later. After `UNKNOWN`, it may have been executed.
 const TEMPORARY: [&[u8]; 5] = [b"CLUSTERDOWN", b"TRYAGAIN", b"LOADING", b"MISCONF", b"UNKNOWN"];
@@ -80,7 +80,7 @@ impl Destination {
                     error.to_string()
                 }
             };
-            if started_at.elapsed() > PATIENCE {
+            if started_at.elapsed() > TIMEOUT {
                 let addresses = self.addresses.join(", ");
                 return Err(Failure::new(format!("{addresses}: {why}; the last changes are missing there")));
             }
@@ -98,14 +98,14 @@ impl Destination {
         if self.link.is_none() {
             let mut link = RedisLink::open(&self.addresses[self.current], self.tls.as_ref()).await?;
             if let Some(User { name, password }) = &self.user {
-                let reply = link.ask(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
+                let reply = link.send_request(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
                 expect_success(&reply)?;
             }
             self.link = Some(link);
         }
         let link = self.link.as_mut().expect("it was just opened");
         if self.database != Some(database) {
-            expect_success(&link.ask(&[b"SELECT", database.to_string().as_bytes()]).await?)?;
+            expect_success(&link.send_request(&[b"SELECT", database.to_string().as_bytes()]).await?)?;
             self.database = Some(database);
         }
         Ok(link)
@@ -181,7 +181,7 @@ impl Destination {
                     self.used.remove(&database);
                     started_at = Instant::now();
                 }
-                Err(error) if started_at.elapsed() > PATIENCE => {
+                Err(error) if started_at.elapsed() > TIMEOUT => {
                     let address = &self.addresses[self.current];
                     return Err(Failure::new(format!(
                         "{address}: {error}; everything is there, but keys with a time to live do not expire"
@@ -199,7 +199,7 @@ impl Destination {
     async fn finish_database(&mut self, database: u64) -> io::Result<()> {
         let link = self.connected(database).await?;
         deadlines::restore(link).await?;
-        expect_success(&link.ask(&[b"DEL", OFFSET_KEY]).await?)
+        expect_success(&link.send_request(&[b"DEL", OFFSET_KEY]).await?)
     }
 }
 

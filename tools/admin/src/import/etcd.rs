@@ -21,11 +21,11 @@ const TOGETHER_MAX: usize = 100;
 /// and bytes; the default limit for a request is 1.5 MiB.
 const TOGETHER_LEN_MAX_BYTES: usize = 512 << 10;
 /// How long the destination can be without a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often leases are checked, and how far the watch is.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A lease is renewed so often during its time to live.
-const RENEWALS_PER_LIFE: u32 = 3;
+const RENEWALS_PER_LIFETIME: u32 = 3;
 
 /// See the module.
 ///
@@ -39,7 +39,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let source = Client::connect(config)?;
     let endpoints = args.destination(|| args.connection.endpoints())?;
     let destination = args.connection.connect_with(&endpoints, |config| {
-        (config.exactly_once, config.timeout) = (true, config.timeout.max(PATIENCE));
+        (config.exactly_once, config.timeout) = (true, config.timeout.max(TIMEOUT));
     })?;
     if !args.replace {
         let any = destination.range(pb::RangeRequest { limit: 1, ..all_from(Bytes::new(), 0) }).await?;
@@ -183,8 +183,8 @@ impl Import {
             }
             self.destination.keep_alive(id).renew().await?;
             if let Some(lease) = self.leases.get_mut(&id) {
-                let life = Duration::from_secs(lease.ttl_s.unsigned_abs());
-                lease.renew_at = Instant::now() + life / RENEWALS_PER_LIFE;
+                let lifetime = Duration::from_secs(lease.ttl_s.unsigned_abs());
+                lease.renew_at = Instant::now() + lifetime / RENEWALS_PER_LIFETIME;
             }
         }
         Ok(())

@@ -24,7 +24,8 @@ To move without a pause: start the command with --follow and wait for \"caught u
 
 The source is never changed. In it, the command looks like a replica, or like a client with a watch. Clients of the destination see keys appear one after the other.")]
 pub struct Args {
-    /// redis://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed; rediss:// and etcds:// use TLS
+    /// redis://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed; rediss:// and etcds:// use
+    /// TLS
     source: Source,
     /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]

@@ -23,7 +23,7 @@ const USUAL_ADDRESS: &str = "127.0.0.1:6379";
 /// How often this replica sends the source a sign of life.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the source can be unreachable.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -125,9 +125,11 @@ impl Link<'_> {
         if let Some(user) = &self.args.source.user {
             let words = [&b"AUTH"[..], user.name.as_bytes(), user.password.as_bytes()];
             let words = words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>();
-            link.ask(&words).await.ok()?;
+            link.send_request(&words).await.ok()?;
         }
-        let Reply::Bulk(text) = link.ask(&[b"INFO", b"replication"]).await.ok()? else { return None };
+        let Reply::Bulk(text) = link.send_request(&[b"INFO", b"replication"]).await.ok()? else {
+            return None;
+        };
         let text = String::from_utf8_lossy(&text).into_owned();
         let field = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"))?;
         field.trim().parse().ok()
@@ -190,7 +192,7 @@ impl Following<'_> {
                         self.source.address
                     )));
                 }
-                Err(error) if lost_at.elapsed() > PATIENCE => return Err(self.source.unreachable(&error)),
+                Err(error) if lost_at.elapsed() > TIMEOUT => return Err(self.source.unreachable(&error)),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }

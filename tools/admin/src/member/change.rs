@@ -24,12 +24,16 @@ pub(crate) struct Add {
 
 impl Add {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
-        let answer = client.member_add(self.peer_urls.clone(), self.learner).await?;
-        let added = answer.member.unwrap_or_default();
+        let response = client.member_add(self.peer_urls.clone(), self.learner).await?;
+        let added = response.member.unwrap_or_default();
         if json {
             return Ok(print_json(&json!({ "added": as_json(&added) }))?);
         }
-        println!("added member {:x}; start it with:\n  {}", added.id, start_command(&added, &answer.members));
+        println!(
+            "added member {:x}; start it with:\n  {}",
+            added.id,
+            start_command(&added, &response.members)
+        );
         Ok(())
     }
 }
@@ -50,11 +54,11 @@ pub(crate) struct Remove {
 impl Remove {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let member = find(client, &self.member).await?;
-        let answer = client.member_remove(member.id, self.accept_lost_data).await.map_err(explained)?;
+        let response = client.member_remove(member.id, self.accept_lost_data).await.map_err(explained)?;
         if !json {
             println!("removed member {}", shown(&member));
         }
-        print_rest(&answer.members, json)
+        print_rest(&response.members, json)
     }
 }
 
@@ -73,11 +77,11 @@ pub(crate) struct Update {
 impl Update {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let member = find(client, &self.member).await?;
-        let answer = client.member_update(member.id, self.peer_urls.clone()).await?;
+        let response = client.member_update(member.id, self.peer_urls.clone()).await?;
         if !json {
             println!("member {} now has the peer address {}", shown(&member), self.peer_urls.join(", "));
         }
-        print_rest(&answer.members, json)
+        print_rest(&response.members, json)
     }
 }
 
@@ -93,11 +97,11 @@ pub(crate) struct Promote {
 impl Promote {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let member = find(client, &self.member).await?;
-        let answer = client.member_promote(member.id).await?;
+        let response = client.member_promote(member.id).await?;
         if !json {
             println!("promoted member {}", shown(&member));
         }
-        print_rest(&answer.members, json)
+        print_rest(&response.members, json)
     }
 }
 

@@ -88,12 +88,12 @@ impl Args {
     }
 
     async fn add(&self, client: &Client) -> Result<pb::Member, Failure> {
-        let answer = client.member_add(vec![self.new.clone()], false).await?;
-        let added = answer.member.unwrap_or_default();
+        let response = client.member_add(vec![self.new.clone()], false).await?;
+        let added = response.member.unwrap_or_default();
         eprintln!(
             "added member {:x}; start it with:\n  {}",
             added.id,
-            start_command(&added, &answer.members)
+            start_command(&added, &response.members)
         );
         Ok(added)
     }

@@ -27,15 +27,15 @@ impl Commands {
     /// Adds a part of the key. `put` gets each complete command.
     pub(super) fn add(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
         let words = match part {
-            Part::Text(text) if text.len() > TEXT_LEN_MAX_BYTES => {
+            Part::String(text) if text.len() > TEXT_LEN_MAX_BYTES => {
                 let name = &self.key.as_ref().expect("a part follows its key").name;
-                for (number, piece) in text.chunks(TEXT_LEN_MAX_BYTES).enumerate() {
+                for (number, chunk) in text.chunks(TEXT_LEN_MAX_BYTES).enumerate() {
                     let command: &[u8] = if number == 0 { b"SET" } else { b"APPEND" };
-                    put(&[command, name, piece]);
+                    put(&[command, name, chunk]);
                 }
                 return;
             }
-            Part::Text(text) | Part::Element(text) => [Some(text), None],
+            Part::String(text) | Part::Element(text) => [Some(text), None],
             Part::Field(field, value) => [Some(field), Some(value)],
             Part::Scored(member, score) => [Some(format!("{score:?}").into()), Some(member)],
         };
@@ -61,7 +61,7 @@ impl Commands {
         self.words_len_bytes = 0;
         let Some(key) = self.key.as_ref().filter(|_| !self.words.is_empty()) else { return };
         let command: &[u8] = match key.kind {
-            Kind::Text => b"SET",
+            Kind::String => b"SET",
             Kind::List => b"RPUSH",
             Kind::Set => b"SADD",
             Kind::Hash => b"HSET",

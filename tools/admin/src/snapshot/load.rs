@@ -8,7 +8,7 @@ use quorate_command::connection::{ConnectionArgs, block_on, login};
 use quorate_command::failure::Failure;
 use quorate_command::output::{progress_line, text};
 use quorate_redis_client::RedisLink;
-use quorate_redis_data::rdb::{Key, Part, Piece};
+use quorate_redis_data::rdb::{Item, Key, Part};
 use quorate_redis_server::VALUE_LEN_MAX_BYTES;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
@@ -74,18 +74,18 @@ impl Args {
     fn look_through(&self) -> Result<(u64, BTreeSet<u64>), Failure> {
         let (mut keys, mut databases, mut name) = (0, BTreeSet::new(), Bytes::new());
         let mut reader = redis_file::open(&self.file)?;
-        while let Some(piece) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
-            let longest = match piece {
-                Piece::Key(key) if !is_taken(key.kind) => 0,
-                Piece::Key(key) => {
+        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
+            let longest = match item {
+                Item::Key(key) if !is_taken(key.kind) => 0,
+                Item::Key(key) => {
                     keys += 1;
                     databases.insert(key.database);
                     name = key.name;
                     name.len()
                 }
-                Piece::Part(Part::Text(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),
-                Piece::Part(Part::Field(field, value)) => field.len().max(value.len()),
-                Piece::Command(words) => words.iter().map(Bytes::len).max().unwrap_or(0),
+                Item::Part(Part::String(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),
+                Item::Part(Part::Field(field, value)) => field.len().max(value.len()),
+                Item::Command(words) => words.iter().map(Bytes::len).max().unwrap_or(0),
             };
             if longest > VALUE_LEN_MAX_BYTES {
                 let key = text(&name[..name.len().min(100)]).into_owned();
@@ -113,7 +113,7 @@ impl Args {
             loading.exchange().await?;
         }
         // A node that redirects clients forwards these commands. Another one refuses this, which does not matter.
-        loading.link.ask(&[b"ASKING"]).await.map_err(|error| self.unreachable(&error))?;
+        loading.link.send_request(&[b"ASKING"]).await.map_err(|error| self.unreachable(&error))?;
         for database in databases {
             loading.enter(*database).await?;
         }
@@ -125,16 +125,16 @@ impl Args {
         let progress = progress_line("{pos} of {len} keys");
         progress.set_length(keys);
         let mut reader = redis_file::open(&self.file)?;
-        while let Some(piece) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
-            match piece {
-                Piece::Key(key) if !is_taken(key.kind) => left_out.add(key.kind),
-                Piece::Key(key) => {
+        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
+            match item {
+                Item::Key(key) if !is_taken(key.kind) => left_out.add(key.kind),
+                Item::Key(key) => {
                     progress.inc(1);
                     loaded.add(key.kind);
                     loading.begin(key).await?;
                 }
-                Piece::Part(part) => loading.add(part).await?,
-                Piece::Command(words) => {
+                Item::Part(part) => loading.add(part).await?,
+                Item::Command(words) => {
                     loading.link.put(&words.iter().map(|word| &word[..]).collect::<Vec<_>>());
                     loading.exchange_much().await?;
                 }
@@ -153,8 +153,8 @@ impl Args {
     /// Deletes the existing keys that are also in the file.
     async fn remove_present(&self, loading: &mut Loading<'_>) -> Result<(), Failure> {
         let mut reader = redis_file::open(&self.file)?;
-        while let Some(piece) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
-            if let Piece::Key(key) = piece
+        while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
+            if let Item::Key(key) = item
                 && is_taken(key.kind)
             {
                 loading.enter(key.database).await?;
@@ -198,7 +198,8 @@ impl Loading<'_> {
         if !self.entered.insert(database) {
             return Ok(());
         }
-        let size = self.link.ask(&[b"DBSIZE"]).await.map_err(|error| self.args.unreachable(&error))?;
+        let size =
+            self.link.send_request(&[b"DBSIZE"]).await.map_err(|error| self.args.unreachable(&error))?;
         match size {
             Reply::Integer(0) => Ok(()),
             Reply::Integer(_) if self.args.replace => Ok(()),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_node::RestoredRedis;
-use quorate_redis_data::rdb::{Kind, Piece, Reader};
+use quorate_redis_data::rdb::{Item, Kind, Reader};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -47,9 +47,9 @@ pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, F
         data.execute(database, words.iter().map(|word| Bytes::copy_from_slice(word)).collect());
     };
     let mut reader = open(path)?;
-    while let Some(piece) = reader.next().map_err(|error| unreadable(path, &error))? {
-        match piece {
-            Piece::Key(key) => {
+    while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
+        match item {
+            Item::Key(key) => {
                 commands.end_key(0, |words| put(database, words));
                 database = key.database;
                 if is_taken(key.kind) {
@@ -57,8 +57,8 @@ pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, F
                     commands.begin(key);
                 }
             }
-            Piece::Part(part) => commands.add(part, |words| put(database, words)),
-            Piece::Command(words) => put(database, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()),
+            Item::Part(part) => commands.add(part, |words| put(database, words)),
+            Item::Command(words) => put(database, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()),
         }
     }
     commands.end_key(0, |words| put(database, words));
@@ -74,8 +74,8 @@ impl Census {
     pub(super) fn of(path: &Path) -> Result<BTreeMap<u64, Census>, Failure> {
         let mut reader = open(path)?;
         let mut databases: BTreeMap<u64, Census> = BTreeMap::new();
-        while let Some(piece) = reader.next().map_err(|error| unreadable(path, &error))? {
-            if let Piece::Key(key) = piece {
+        while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
+            if let Item::Key(key) = item {
                 databases.entry(key.database).or_default().add(key.kind);
             }
         }
@@ -108,7 +108,7 @@ impl Census {
 /// Singular and plural.
 fn names(kind: Kind) -> (&'static str, &'static str) {
     match kind {
-        Kind::Text => ("string", "strings"),
+        Kind::String => ("string", "strings"),
         Kind::List => ("list", "lists"),
         Kind::Set => ("set", "sets"),
         Kind::Hash => ("hash", "hashes"),

@@ -125,7 +125,7 @@ impl Args {
         }
         for file in later {
             println!(
-                "once the cluster is running: quorate snapshot load {} --to HOST:PORT (a keyspace with parts or without a \
+                "once the cluster is running: quorate snapshot load {} --to HOST:PORT (a keyspace with shards or without a \
                  leader)",
                 file.display()
             );
@@ -134,7 +134,7 @@ impl Args {
     }
 
     /// The keyspaces in a directory from `quorate snapshot save --all`, and the files for those without a leader or
-    /// with parts, which need a running cluster.
+    /// with shards, which need a running cluster.
     fn directory(&self, dir: &Path) -> Result<(Sources, Vec<PathBuf>), Failure> {
         if self.revision.is_some() || !self.keyspace.is_empty() {
             return Err(Failure::Usage(
@@ -149,7 +149,7 @@ impl Args {
         let (mut sources, mut later) = (Sources::new(), Vec::new());
         for keyspace in declared.iter() {
             let file = dir.join(file_name(&keyspace.name, keyspace.data));
-            if !keyspace.level.has_leader() || keyspace.is_divided() {
+            if !keyspace.level.has_leader() || keyspace.is_sharded() {
                 later.push(file);
                 continue;
             }

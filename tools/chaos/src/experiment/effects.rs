@@ -28,8 +28,8 @@ pub(crate) async fn idle_faults(method: &[Activity]) -> Vec<String> {
     for (base, proxy) in method.iter().filter_map(created_toxic) {
         let request =
             HttpRequest { url: format!("{base}/effects"), timeout: Some(5.into()), ..HttpRequest::default() };
-        let Ok(answer) = provider::run(&Provider::Http(request)).await else { continue };
-        let toxics = answer["body"][&proxy].as_object().into_iter().flatten();
+        let Ok(response) = provider::run(&Provider::Http(request)).await else { continue };
+        let toxics = response["body"][&proxy].as_object().into_iter().flatten();
         let without_effect = toxics.filter(|(_, effects)| effects["connections"].as_u64() == Some(0));
         idle.extend(
             without_effect.map(|(toxic, _)| format!("the toxic {toxic} of {proxy} reached no connection")),

@@ -90,9 +90,9 @@ impl<'a> Deep<'a> {
         self.best.order.len().max(self.frames.len())
     }
 
-    /// Continues the search until it ends, or until `patience` configurations in a row have failed without getting
+    /// Continues the search until it ends, or until `timeout` configurations in a row have failed without getting
     /// farther than before.
-    pub fn run(&mut self, space: &mut Space<'a>, patience: usize) -> Result<Option<End>, Exhausted> {
+    pub fn run(&mut self, space: &mut Space<'a>, timeout: usize) -> Result<Option<End>, Exhausted> {
         let mut stalled = 0;
         loop {
             space.budget.step(1)?;
@@ -124,7 +124,7 @@ impl<'a> Deep<'a> {
                 let order = straighten(self.timeline, &std::mem::take(&mut self.best.order));
                 return Ok(Some(End::NoOrder(NoOrder { order, front })));
             }
-            if stalled > patience {
+            if stalled > timeout {
                 return Ok(None);
             }
         }

@@ -5,7 +5,7 @@
 
 use super::timeline::Timeline;
 use crate::limits::{Budget, Exhausted, Held};
-use crate::model::{ErasedModel, Item, Look, States};
+use crate::model::{CallEffect, ErasedModel, Item, States};
 
 /// With more classes than this, steps are rarely repeated.
 const CLASSES_MAX: usize = 256;
@@ -63,10 +63,10 @@ impl<'a> Machine<'a> {
     }
 
     /// The effect of an operation on a state.
-    pub fn look(&mut self, state: u32, op: u32) -> Result<Look, Exhausted> {
+    pub fn look(&mut self, state: u32, op: u32) -> Result<CallEffect, Exhausted> {
         if self.entry(state, op).is_some() {
             let next = self.step(state, op)?;
-            return Ok(Look { is_legal: next.is_some(), stays: next == Some(state) });
+            return Ok(CallEffect { is_legal: next.is_some(), stays: next == Some(state) });
         }
         let (call, seen) = self.call(op);
         Ok(self.states.look(state, call, seen))

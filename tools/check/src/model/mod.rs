@@ -24,7 +24,7 @@ mod register;
 mod set;
 mod stack;
 
-pub use calls::{Calls, ErasedModel, Look, Objects, States};
+pub use calls::{CallEffect, Calls, ErasedModel, Objects, States};
 pub use counter::Counter;
 pub use fenced_lock::FencedLock;
 pub use intern::Interner;

@@ -2,7 +2,7 @@ use super::{How, Plan, Summary, run};
 use crate::outcome::{Counts, Outcome};
 use crate::trace::{Actor, Event, EventKind, Trace};
 use crate::violation::{Invariant, Violation};
-use quorate_types::{Mark, Time};
+use quorate_types::{CoveragePoint, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -94,10 +94,11 @@ fn a_panic_fails_only_its_seed() {
 #[test]
 fn marks_that_no_seed_reached_are_listed() {
     let summary = run(&plan(5, 1, 1), &outcome, &|| false, &|_: &_| {});
-    let never = summary.never_reached(&[&[Mark("common"), Mark("rare")], &[Mark("unheard")]]);
+    let never = summary
+        .never_reached(&[&[CoveragePoint("common"), CoveragePoint("rare")], &[CoveragePoint("unheard")]]);
     assert_eq!(never, ["rare", "unheard"]);
     let summary = run(&plan(9, 1, 1), &outcome, &|| false, &|_: &_| {});
-    assert!(summary.never_reached(&[&[Mark("rare")]]).is_empty());
+    assert!(summary.never_reached(&[&[CoveragePoint("rare")]]).is_empty());
 }
 
 #[test]

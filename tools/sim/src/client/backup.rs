@@ -1,9 +1,9 @@
-//! Reads keys from a backup of all parts. So the checks of histories prove that a backup shows one moment.
+//! Reads keys from a backup of all shards. So the checks of histories prove that a backup shows one moment.
 
 use super::course::{End, Knowledge, Next, Request, Why};
-use quorate_node::Parts;
+use quorate_node::ShardMap;
 use quorate_node::declaration::SELECT_END;
-use quorate_redis_data::{Command, CutRequest, Dataset, Request as RedisRequest, Response, UnixMs};
+use quorate_redis_data::{BarrierRequest, Command, Dataset, Request as RedisRequest, Response, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{MemoryTables, SnapshotWriter};
 use quorate_types::LogIndex;
@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 
 /// 1 of this many calls that could use a backup does.
 const BACKUP_ONE_OF: u64 = 3;
-/// Each part gets these steps, one part after the other.
+/// Each shard gets these steps, one shard after the other.
 const CUT: usize = 0;
 const RESUME: usize = 1;
 const READ: usize = 2;
@@ -28,21 +28,21 @@ pub(super) struct Backup {
     count: usize,
     /// How many responses have arrived.
     responses: usize,
-    cuts: Vec<LogIndex>,
-    parts: Vec<Dataset>,
+    barriers: Vec<LogIndex>,
+    shards: Vec<Dataset>,
 }
 
 impl Backup {
-    /// Begins a backup for some of the calls that only read several parts. `reads` are their commands.
+    /// Begins a backup for some of the calls that only read several shards. `reads` are their commands.
     pub(super) fn instead_of(reads: &[Command], knows: &Knowledge) -> Option<(Backup, Next)> {
-        let count = knows.parts.filter(|_| knows.position.0 % BACKUP_ONE_OF == 1)?;
+        let count = knows.shards.filter(|_| knows.position.0 % BACKUP_ONE_OF == 1)?;
         let reads = reads.to_vec();
         let backup = knows.position.0;
-        let next = Next::Send(Request::Part(0, RedisRequest::Cut(CutRequest::Begin { backup })));
-        Some((Backup { reads, backup, count, responses: 0, cuts: Vec::new(), parts: Vec::new() }, next))
+        let next = Next::Send(Request::Shard(0, RedisRequest::Barrier(BarrierRequest::Begin { backup })));
+        Some((Backup { reads, backup, count, responses: 0, barriers: Vec::new(), shards: Vec::new() }, next))
     }
 
-    /// The next step and its part.
+    /// The next step and its shard.
     fn step(&self) -> (usize, usize) {
         (self.responses / self.count, self.responses % self.count)
     }
@@ -54,39 +54,39 @@ impl Backup {
         seen: LogIndex,
     ) -> ControlFlow<Vec<Reply>, Next> {
         match (self.step(), response) {
-            ((CUT, _), _) => self.cuts.push(seen),
-            ((RESUME, part), Response::Replies(replies)) if let [Reply::Integer(cut)] = replies[..] => {
-                self.cuts[part] = LogIndex(cut.cast_unsigned());
+            ((CUT, _), _) => self.barriers.push(seen),
+            ((RESUME, shard), Response::Replies(replies)) if let [Reply::Integer(barrier)] = replies[..] => {
+                self.barriers[shard] = LogIndex(barrier.cast_unsigned());
             }
-            // The other parts must resume, too.
-            ((RESUME, part), _) => self.cuts[part] = LogIndex(0),
+            // The other shards must resume, too.
+            ((RESUME, shard), _) => self.barriers[shard] = LogIndex(0),
             ((READ, _), Response::Rows { rows, is_last: true }) => {
                 let mut tables = SnapshotWriter::new(Box::new(MemoryTables::new()));
                 tables.store(&rows).expect("the rows are intact");
                 let tables = tables.finish().expect("it was the last piece");
-                self.parts.push(Dataset::load(&*tables, SELECT_END).expect("the rows are valid"));
+                self.shards.push(Dataset::load(&*tables, SELECT_END).expect("the rows are valid"));
             }
             ((END, _), _) => {}
             _ => return ControlFlow::Continue(Next::End(End::failed(Why::Said("the backup has failed")))),
         }
         self.responses += 1;
-        let (step, part) = self.step();
+        let (step, shard) = self.step();
         let request = match step {
-            CUT => CutRequest::Begin { backup: self.backup },
-            RESUME => CutRequest::Resume { upto: self.cuts[part] },
-            READ => CutRequest::Read { cut: self.cuts[part], reader: 1, piece: 0 },
-            END => CutRequest::End { backup: self.backup },
+            CUT => BarrierRequest::Begin { backup: self.backup },
+            RESUME => BarrierRequest::Resume { upto: self.barriers[shard] },
+            READ => BarrierRequest::Read { barrier: self.barriers[shard], reader: 1, chunk: 0 },
+            END => BarrierRequest::End { backup: self.backup },
             _ => return ControlFlow::Break(self.replies()),
         };
-        ControlFlow::Continue(Next::Send(Request::Part(part, RedisRequest::Cut(request))))
+        ControlFlow::Continue(Next::Send(Request::Shard(shard, RedisRequest::Barrier(request))))
     }
 
     fn replies(&mut self) -> Vec<Reply> {
         let mut decided = BTreeSet::new();
-        self.parts.iter_mut().rev().for_each(|part| part.finish_all(&mut decided));
-        let parts = Parts { count: self.count, have_leaders: true };
+        self.shards.iter_mut().rev().for_each(|shard| shard.finish_all(&mut decided));
+        let shards = ShardMap { count: self.count, have_leaders: true };
         let read =
-            |read: &Command| self.parts[parts.of(&read.arguments()[1])].read(UnixMs(i64::MIN), 0, read);
+            |read: &Command| self.shards[shards.of(&read.arguments()[1])].read(UnixMs(i64::MIN), 0, read);
         vec![Reply::Array(self.reads.iter().map(read).collect())]
     }
 }

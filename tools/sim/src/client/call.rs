@@ -49,7 +49,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         ApiCall::Get { .. } | ApiCall::Transact { .. } | ApiCall::Increment { .. } => {
             return (Step::Read, Next::Send(Request::Read(Duration::ZERO)));
         }
-        ApiCall::GetLocal { .. } => return (Step::Read, Next::Send(Request::Look)),
+        ApiCall::GetLocal { .. } => return (Step::Read, Next::Send(Request::LocalRead)),
         ApiCall::GetRecent { max_staleness_ms, .. } => {
             let max_staleness = Duration::from_millis(*max_staleness_ms);
             return (Step::Read, Next::Send(Request::Read(max_staleness)));
@@ -102,10 +102,10 @@ impl Step {
     /// Handles the response to a request of `call`.
     pub(super) fn on_response(&mut self, call: &ApiCall, response: Response, knows: &mut Knowledge) -> Next {
         match response {
-            Response::Answered(answer) => {
-                knows.learn(answer.revision);
-                match answer.outcome {
-                    Ok(outcome) => self.on_done(call, &outcome, answer.revision, knows),
+            Response::Answered(reply) => {
+                knows.learn(reply.revision);
+                match reply.outcome {
+                    Ok(outcome) => self.on_done(call, &outcome, reply.revision, knows),
                     Err(refusal) => Next::End(self.on_not_done(call, false, Why::Refused(refusal), knows)),
                 }
             }

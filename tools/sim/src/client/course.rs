@@ -25,7 +25,7 @@ pub(super) struct Knowledge {
     /// Whether keys can be evicted at any time.
     pub(super) is_cache: bool,
     /// The number of Raft groups, if the keyspace is divided into several.
-    pub(super) parts: Option<usize>,
+    pub(super) shards: Option<usize>,
 }
 
 impl Knowledge {
@@ -33,8 +33,8 @@ impl Knowledge {
         let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
-        let parts = redis.and_then(|redis| redis.parts).map(usize::from);
-        Knowledge { value_bytes, keyspace, is_cache, parts, ..Knowledge::default() }
+        let shards = redis.and_then(|redis| redis.shards).map(usize::from);
+        Knowledge { value_bytes, keyspace, is_cache, shards, ..Knowledge::default() }
     }
 
     pub(super) fn learn(&mut self, revision: Revision) {
@@ -48,10 +48,10 @@ pub(super) enum Request {
     Write(Envelope),
     /// Returns a view with at most this staleness.
     Read(Duration),
-    Look,
+    LocalRead,
     Redis(quorate_redis_data::Request),
-    /// A request without keys to one part of the Redis keyspace.
-    Part(usize, quorate_redis_data::Request),
+    /// A request without keys to one shard of the Redis keyspace.
+    Shard(usize, quorate_redis_data::Request),
 }
 
 /// The result of a call.

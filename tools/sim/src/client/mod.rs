@@ -10,9 +10,9 @@ mod backup;
 mod call;
 mod command;
 mod course;
+mod coverage_points;
 mod expiries;
 mod lagging;
-mod marks;
 mod merged;
 mod numbered;
 mod process;
@@ -26,10 +26,10 @@ mod words;
 pub(crate) use command::member;
 pub(crate) use replies::delivered;
 
-pub use marks::MARKS;
+pub use coverage_points::COVERAGE_POINTS;
 
 pub use process::Tally;
-pub use recording::{Histories, Promise};
+pub use recording::{Guarantee, Histories};
 pub use request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
 pub(crate) use words::words as call_words;
 

@@ -8,7 +8,7 @@
 //! about earlier attempts.
 
 use super::course::Why;
-use super::marks;
+use super::coverage_points;
 use super::request::Response;
 use quorate_kv::{Command, Envelope, Outcome, Refusal, SessionWrite};
 use quorate_types::SessionId;
@@ -104,8 +104,8 @@ impl Attempted {
     }
 
     fn on_opened(&mut self, response: &Response, numbers: &mut Numbers) -> Then {
-        if let Response::Answered(answer) = response
-            && let Ok(Outcome::SessionOpened { id }) = answer.outcome
+        if let Response::Answered(reply) = response
+            && let Ok(Outcome::SessionOpened { id }) = reply.outcome
         {
             *numbers = Numbers { session: Some(id), ..Numbers::default() };
             return Then::Send(self.again(numbers));
@@ -120,12 +120,12 @@ impl Attempted {
 
     fn on_sent(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> Then {
         let why = match &response {
-            Response::Answered(answer) => match answer.outcome {
+            Response::Answered(reply) => match reply.outcome {
                 Ok(Outcome::DoneBefore) => {
                     return Then::InDoubt(Why::Said("the response is no longer stored"));
                 }
                 Ok(_) => {
-                    self.note_answer(elsewhere);
+                    self.note_response(elsewhere);
                     return Then::Ended(response);
                 }
                 Err(refusal) => return self.on_refused(response, refusal, numbers),
@@ -154,23 +154,23 @@ impl Attempted {
         }
         if self.is_in_doubt {
             if is_gone {
-                marks::SESSION_LOST_IN_DOUBT.reach();
+                coverage_points::SESSION_LOST_IN_DOUBT.reach();
             }
             return Then::InDoubt(Why::Refused(refusal));
         }
         if !is_gone || self.opens >= OPENS_MAX {
             return Then::Ended(response);
         }
-        marks::SESSION_LOST.reach();
+        coverage_points::SESSION_LOST.reach();
         self.number = None;
         Then::Send(self.again(numbers))
     }
 
-    fn note_answer(&self, elsewhere: bool) {
+    fn note_response(&self, elsewhere: bool) {
         if self.is_in_doubt {
-            marks::DOUBT_SETTLED.reach();
+            coverage_points::DOUBT_SETTLED.reach();
             if elsewhere {
-                marks::REPEATED_ELSEWHERE.reach();
+                coverage_points::REPEATED_ELSEWHERE.reach();
             }
         }
     }
@@ -181,11 +181,11 @@ mod tests {
     use super::{Attempted, Numbers, Then};
     use crate::client::Response;
     use quorate_kv::{Command, Envelope, Outcome, Refusal};
-    use quorate_node::Answer;
+    use quorate_node::WriteResult;
     use quorate_types::{LogIndex, RequestFailure, Revision, SessionId, Term};
 
     fn response(outcome: Result<Outcome, Refusal>) -> Response {
-        Response::Answered(Answer { outcome, revision: Revision(1), term: Term(1), index: LogIndex(1) })
+        Response::Answered(WriteResult { outcome, revision: Revision(1), term: Term(1), index: LogIndex(1) })
     }
 
     fn opened(id: u64) -> Response {
@@ -250,15 +250,15 @@ mod tests {
             "the result is still unknown"
         );
         assert_eq!(numbers_of(&write.again(&mut numbers)), [9, 1, 0]);
-        let answer = response(Ok(Outcome::Done));
-        assert!(matches!(write.on_response(answer, true, &mut numbers), Then::Ended(Response::Answered(_))));
+        let reply = response(Ok(Outcome::Done));
+        assert!(matches!(write.on_response(reply, true, &mut numbers), Then::Ended(Response::Answered(_))));
     }
 
     #[test]
     fn a_certain_failure_ends_the_write_immediately() {
         for response in [
             Response::Gone { sent: false },
-            Response::Failed(RequestFailure::TimedOutUnsent),
+            Response::Failed(RequestFailure::NotApplied),
             response(Err(Refusal::LeaseNotFound)),
         ] {
             let (mut numbers, mut write) = sent();

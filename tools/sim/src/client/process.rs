@@ -29,11 +29,11 @@ const AGAIN_MIN_MS: u64 = 1;
 /// Maximum delay before a write with an unknown result is repeated.
 const AGAIN_MAX_MS: u64 = 150;
 /// 1 of this many responses to numbered writes is lost on its way to the client.
-const ANSWER_LOST_ONE_OF: u64 = 40;
-/// The client abandons 1 of this many attempts after at most `IMPATIENCE_MAX_MS`, although the node continues to
+const RESPONSE_LOST_ONE_OF: u64 = 40;
+/// The client abandons 1 of this many attempts after at most `ABANDON_AFTER_MAX_MS`, although the node continues to
 /// process it.
 const IMPATIENT_ONE_OF: u64 = 12;
-const IMPATIENCE_MAX_MS: u64 = 120;
+const ABANDON_AFTER_MAX_MS: u64 = 120;
 /// With fewer sessions, many results stay unknown, and the checker must consider them in every order. Therefore clients
 /// abandon only 1 of `IMPATIENT_OF_FEW_ONE_OF` attempts.
 const FEW_SESSIONS: u64 = 10;
@@ -129,7 +129,7 @@ impl Running {
 #[derive(Debug)]
 enum Waits {
     /// For the response to the last request.
-    Answer(Step),
+    Response(Step),
     /// For a message on the client's stream, until this time.
     Stream(Time),
 }
@@ -206,7 +206,7 @@ impl Process {
             self.end(&if is_watch { End::unknown(why) } else { End::failed(why) }, turn);
         }
         if self.running.as_ref().and_then(|running| running.again_at).is_some_and(|at| at <= turn.now) {
-            self.ask_again(turn);
+            self.request_again(turn);
         }
         if self.running.as_ref().and_then(|running| running.leave_at).is_some_and(|at| at <= turn.now) {
             self.leave(turn);
@@ -242,7 +242,7 @@ impl Process {
             return;
         }
         let (step, next) = call::begin(call, &self.knows);
-        self.running = Some(Running::new(operation, *node, Waits::Answer(step)));
+        self.running = Some(Running::new(operation, *node, Waits::Response(step)));
         self.go_on(next, turn);
     }
 
@@ -263,7 +263,8 @@ impl Process {
                 self.watching = Some(Watching::open(self.client, *node, start, lot, turn.out));
             }
             _ => {
-                let could = self.watching.as_ref().is_some_and(|watching| watching.ask_progress(turn.out));
+                let could =
+                    self.watching.as_ref().is_some_and(|watching| watching.request_progress(turn.out));
                 if !could {
                     self.end(&End::failed(Why::Said("there is no watch stream")), turn);
                 }
@@ -298,14 +299,14 @@ impl Process {
         let mut lot = turn.attempt_lot(running.operation, running.requests);
         let may_be_impatient = running.attempted.as_ref().is_some_and(Attempted::is_sent);
         if may_be_impatient && lot.chance(1, self.impatient_one_of) {
-            let patience = Duration::from_millis(lot.between(1, IMPATIENCE_MAX_MS));
-            running.again_at = Some(turn.now + patience);
+            let max_wait = Duration::from_millis(lot.between(1, ABANDON_AFTER_MAX_MS));
+            running.again_at = Some(turn.now + max_wait);
         }
         let what = match request {
             Request::Write(envelope) => RequestKind::Write { request: name, envelope, timeout },
             Request::Read(max_staleness) => RequestKind::Read { request: name, timeout, max_staleness },
-            Request::Look => RequestKind::Look { request: name },
-            Request::Part(part, body) => RequestKind::Part { request: name, part, body, timeout },
+            Request::LocalRead => RequestKind::LocalRead { request: name },
+            Request::Shard(shard, body) => RequestKind::Shard { request: name, shard, body, timeout },
             Request::Redis(body) => {
                 let call = &turn.operations[running.operation].call;
                 let (leave, max_staleness) = (call.leave_after(), call.max_staleness());
@@ -319,7 +320,7 @@ impl Process {
     }
 
     /// Repeats the pending write, at the same node or at another one.
-    fn ask_again(&mut self, turn: &mut Turn<'_>) {
+    fn request_again(&mut self, turn: &mut Turn<'_>) {
         let running = self.running.as_mut().expect("a call is pending");
         let name = running.request();
         let (attempted, numbers) =
@@ -392,7 +393,7 @@ impl Process {
     /// Handles the final response to a request.
     fn on_ended(&mut self, response: Response, turn: &mut Turn<'_>) {
         let running = self.running.as_mut().expect("the call of a request is pending");
-        let Waits::Answer(step) = &mut running.waits else { unreachable!("watch calls use a stream") };
+        let Waits::Response(step) = &mut running.waits else { unreachable!("watch calls use a stream") };
         let next = step.on_response(&turn.operations[running.operation].call, response, &mut self.knows);
         self.go_on(next, turn);
     }
@@ -407,7 +408,7 @@ impl Process {
             .expect("callers check that there is a numbered write");
         let Operation { node: first, call, .. } = &turn.operations[running.operation];
         let mut lot = turn.attempt_lot(running.operation, running.requests).fork();
-        let is_lost = attempted.is_sent() && lot.chance(1, ANSWER_LOST_ONE_OF);
+        let is_lost = attempted.is_sent() && lot.chance(1, RESPONSE_LOST_ONE_OF);
         let response = if is_lost { Response::Gone { sent: true } } else { response };
         let (may_be_done, why) = match attempted.on_response(response, running.node != *first, numbers) {
             Then::Send(envelope) => return self.send(Request::Write(envelope), turn),
@@ -423,7 +424,7 @@ impl Process {
             Then::Unsent(why) => (false, why),
             Then::InDoubt(why) => (true, why),
         };
-        let Waits::Answer(step) = &running.waits else { unreachable!("watch calls use a stream") };
+        let Waits::Response(step) = &running.waits else { unreachable!("watch calls use a stream") };
         let end = step.on_not_done(call, may_be_done, why, &mut self.knows);
         self.end(&end, turn);
     }

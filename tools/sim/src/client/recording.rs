@@ -25,7 +25,7 @@ use std::sync::Arc;
 quorate_types::named! {
     /// The guarantee that a history must satisfy.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-    pub enum Promise (name) {
+    pub enum Guarantee (name) {
         /// Each register is linearizable, with reads, writes, conditional writes and deletions.
         Registers = "the registers",
         /// Local reads are consistent with a single order of all writes, if they are sorted by their revisions. Deleted
@@ -52,20 +52,20 @@ quorate_types::named! {
     }
 }
 
-impl Promise {
+impl Guarantee {
     /// The model of the history.
     #[must_use]
     pub fn subject(self) -> Subject {
         match self {
-            Promise::Registers
-            | Promise::LocalReads
-            | Promise::SessionRegisters
-            | Promise::CausalRegisters => Subject::Objects(Kind::Register),
-            Promise::Lists => Subject::Txns(txn::Kind::ListAppend),
-            Promise::Counters | Promise::SessionCounters => Subject::Objects(Kind::Counter),
-            Promise::Locks => Subject::Objects(Kind::FencedLock),
-            Promise::Queues => Subject::Objects(Kind::Queue),
-            Promise::Rankings | Promise::SessionRankings => Subject::Objects(Kind::Leaderboard),
+            Guarantee::Registers
+            | Guarantee::LocalReads
+            | Guarantee::SessionRegisters
+            | Guarantee::CausalRegisters => Subject::Objects(Kind::Register),
+            Guarantee::Lists => Subject::Txns(txn::Kind::ListAppend),
+            Guarantee::Counters | Guarantee::SessionCounters => Subject::Objects(Kind::Counter),
+            Guarantee::Locks => Subject::Objects(Kind::FencedLock),
+            Guarantee::Queues => Subject::Objects(Kind::Queue),
+            Guarantee::Rankings | Guarantee::SessionRankings => Subject::Objects(Kind::Leaderboard),
         }
     }
 
@@ -73,19 +73,19 @@ impl Promise {
     #[must_use]
     pub fn level(self) -> Level {
         match self {
-            Promise::LocalReads => Level::Sequential,
-            Promise::Lists => Level::StrictSerializable,
-            Promise::CausalRegisters => Level::CausalConvergence,
+            Guarantee::LocalReads => Level::Sequential,
+            Guarantee::Lists => Level::StrictSerializable,
+            Guarantee::CausalRegisters => Level::CausalConvergence,
             _ => Level::Linearizable,
         }
     }
 }
 
 /// The histories of a run with their guarantees. None is empty.
-pub type Histories = Vec<(Promise, History)>;
+pub type Histories = Vec<(Guarantee, History)>;
 
 /// A local read.
-struct Look {
+struct LocalRead {
     revision: i64,
     key: u64,
     value: Value,
@@ -131,7 +131,7 @@ pub(super) struct Recorder {
     /// that reappears is detected.
     is_cache: bool,
     expiries: Expiries,
-    looks: Vec<Look>,
+    looks: Vec<LocalRead>,
     holds: Vec<LockHold>,
     /// The lock that each client is acquiring, and the event number of the call.
     waiting: BTreeMap<u64, (u64, i64)>,
@@ -287,7 +287,7 @@ impl Recorder {
         if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) = (call, outcome) {
             // Redis data has no revisions. The oracle checks these reads.
             if self.keyspace == Keyspace::Default {
-                self.looks.push(Look { revision: end.seen_at.0, key: *key, value: output });
+                self.looks.push(LocalRead { revision: end.seen_at.0, key: *key, value: output });
             }
             return;
         }
@@ -401,24 +401,24 @@ impl Recorder {
         let local = self.local_reads(&registers);
         let finished = |builder: Builder| Some(builder.finish().expect(sound));
         let histories = [
-            (Promise::Registers, Some(registers)),
-            (Promise::LocalReads, finished(local)),
-            (Promise::Lists, finished(self.lists)),
-            (Promise::Counters, Some(counters)),
-            (Promise::Locks, finished(self.locks)),
-            (Promise::Queues, finished(self.queues)),
-            (Promise::SessionRegisters, session_registers),
-            (Promise::SessionCounters, session_counters),
-            (Promise::Rankings, Some(rankings)),
-            (Promise::SessionRankings, session_rankings),
-            (Promise::CausalRegisters, self.merged.map(MergedRegisters::finish)),
+            (Guarantee::Registers, Some(registers)),
+            (Guarantee::LocalReads, finished(local)),
+            (Guarantee::Lists, finished(self.lists)),
+            (Guarantee::Counters, Some(counters)),
+            (Guarantee::Locks, finished(self.locks)),
+            (Guarantee::Queues, finished(self.queues)),
+            (Guarantee::SessionRegisters, session_registers),
+            (Guarantee::SessionCounters, session_counters),
+            (Guarantee::Rankings, Some(rankings)),
+            (Guarantee::SessionRankings, session_rankings),
+            (Guarantee::CausalRegisters, self.merged.map(MergedRegisters::finish)),
         ];
         let mut histories: Histories =
-            histories.into_iter().filter_map(|(promise, history)| Some((promise, history?))).collect();
-        histories.retain(|(promise, history)| {
+            histories.into_iter().filter_map(|(guarantee, history)| Some((guarantee, history?))).collect();
+        histories.retain(|(guarantee, history)| {
             let has_order = !self.has_left_queue && in_doubt(history) <= QUEUE_DOUBTS_MAX;
-            let is_judged = !self.is_cache || promise.subject() == Subject::Objects(Kind::Register);
-            !history.ops.is_empty() && is_judged && (*promise != Promise::Queues || has_order)
+            let is_judged = !self.is_cache || guarantee.subject() == Subject::Objects(Kind::Register);
+            !history.ops.is_empty() && is_judged && (*guarantee != Guarantee::Queues || has_order)
         });
         histories
     }

@@ -12,7 +12,7 @@ use super::course::{End, Knowledge, Next, Request, Why, mops, number};
 use super::replies::{delivered, is_crossing, standing, value};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
-use quorate_node::{Optimistic, Parts, Progress, RedisResponse};
+use quorate_node::{Optimistic, Progress, RedisResponse, ShardMap};
 use quorate_redis_data::{Command, MissingKeys, Request as RedisRequest, Response, SLOTS, Watched};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
@@ -34,7 +34,7 @@ pub(super) enum Step {
     Backup(Backup),
     /// Runs a script that does not declare all its keys.
     Undeclared(RedisRequest),
-    /// Runs a script with keys of several parts.
+    /// Runs a script with keys of several shards.
     Optimistic {
         script: Optimistic,
         /// Requests that come next.
@@ -47,8 +47,8 @@ pub(super) enum Step {
 const INCREMENT: &str = "local value = redis.call('GET', KEYS[1]) or 0 redis.call('SET', KEYS[1], value + 1) \
                          return value + 1";
 
-/// Keys with the same slot are in the same part, however many parts there are.
-const SLOT_BY_SLOT: Parts = Parts { count: SLOTS as usize, have_leaders: true };
+/// Keys with the same slot are in the same shard, however many shards there are.
+const SLOT_BY_SLOT: ShardMap = ShardMap { count: SLOTS as usize, have_leaders: true };
 
 /// A script with the effect of a transfer. It returns the new balances, or nothing if there is too little money.
 const TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[2] < tonumber(ARGV[1]) then return false end \
@@ -110,7 +110,7 @@ fn take_entry(wait_ms: Option<u64>) -> Command {
 /// The second ranking is a leaderboard. Every writer declares it first.
 const DECLARED: u64 = 2;
 
-/// The accounts are in different parts, if the keyspace has several.
+/// The accounts are in different shards, if the keyspace has several.
 const ACCOUNTS: u64 = 4;
 /// How much money an account can owe.
 const CREDIT: i64 = 10;
@@ -136,7 +136,7 @@ fn balance(reply: &Reply) -> i64 {
 }
 
 fn ranking(ranking: u64) -> String {
-    // With a tag, all keys of a leaderboard are in one part.
+    // With a tag, all keys of a leaderboard are in one shard.
     format!("{{ranking/{ranking}}}")
 }
 
@@ -353,7 +353,7 @@ impl Step {
     fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &Knowledge) -> Next {
         match (&mut *self, call, body) {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
-                Next::End(End::failed(Why::Said("the keys are in several parts")))
+                Next::End(End::failed(Why::Said("the keys are in several shards")))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {

@@ -6,7 +6,7 @@ use quorate_check::history::Value;
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 
-/// Whether the request was refused because its keys are in several parts.
+/// Whether the request was refused because its keys are in several shards.
 pub(super) fn is_crossing(replies: &[Reply]) -> bool {
     matches!(replies, [Reply::Error(text)] if text.starts_with(b"CROSSSLOT"))
 }

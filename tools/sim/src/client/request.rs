@@ -3,7 +3,7 @@
 use crate::scenario::Keyspace;
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, View};
-use quorate_node::{Answer, RedisResponse};
+use quorate_node::{RedisResponse, WriteResult};
 use quorate_types::{LogIndex, NodeId, RequestFailure};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub enum RequestKind {
         max_staleness: Duration,
     },
     /// Reads the applied state of a node. The response is immediate: [`Response::Readable`] or [`Response::Gone`].
-    Look { request: RequestId },
+    LocalRead { request: RequestId },
     /// A Redis request. The response is [`Response::Redis`], [`Response::Failed`] or [`Response::Gone`], unless the
     /// client disconnects.
     Redis {
@@ -44,8 +44,8 @@ pub enum RequestKind {
         /// If absent, the timeout of the command applies.
         timeout: Option<Duration>,
     },
-    /// A request without keys to one part of the Redis keyspace, with the same responses.
-    Part { request: RequestId, part: usize, body: quorate_redis_data::Request, timeout: Duration },
+    /// A request without keys to one shard of the Redis keyspace, with the same responses.
+    Shard { request: RequestId, shard: usize, body: quorate_redis_data::Request, timeout: Duration },
     /// The client of a Redis request has disconnected.
     Leave { request: RequestId },
     /// Opens a watch stream for this client. If the node crashes, the stream ends with [`StreamEvent::Gone`].
@@ -60,7 +60,7 @@ pub enum RequestKind {
 #[derive(Clone, Debug)]
 pub enum Response {
     /// The result of a write.
-    Answered(Answer),
+    Answered(WriteResult),
     /// The view that a read is served from.
     Readable(Arc<View>),
     Redis(RedisResponse),

@@ -74,7 +74,7 @@ impl Watching {
     }
 
     /// Requests the progress of the watch. Returns false if there is no stream.
-    pub(super) fn ask_progress(&self, out: &mut Vec<ClientRequest>) -> bool {
+    pub(super) fn request_progress(&self, out: &mut Vec<ClientRequest>) -> bool {
         if self.reopen_at.is_none() {
             self.send(WatchRequest::Progress, out);
         }

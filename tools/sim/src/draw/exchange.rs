@@ -42,7 +42,7 @@ impl Exchange {
     /// The exchange of a seed, if it has one.
     pub fn of(
         seed: u64,
-        wish: Option<bool>,
+        request: Option<bool>,
         nodes: u64,
         new_members: u64,
         faulty_us: u64,
@@ -51,7 +51,7 @@ impl Exchange {
         let drawn = rng.chance(1, EXCHANGES_ONE_OF);
         let earliest_us = RECORDED_US.min(faulty_us / 2);
         let at_us = within(&mut rng, (earliest_us, earliest_us.max(faulty_us / 3 * 2)));
-        wish.unwrap_or(drawn).then_some(Exchange { rng, nodes, new_members, faulty_us, at_us })
+        request.unwrap_or(drawn).then_some(Exchange { rng, nodes, new_members, faulty_us, at_us })
     }
 
     /// Inserts the calls of the operators, and moves some of the other calls to new members.

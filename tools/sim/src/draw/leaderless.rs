@@ -29,14 +29,14 @@ const OLD_COPY_US: Range = (50_000, 2_000_000);
 const LAST_OTHER: u64 = 300;
 const APART: u64 = 100;
 /// 1 of this many eventual keyspaces is partitioned over the nodes.
-const DIVIDED_ONE_OF: u64 = 2;
-const PARTS: [(u64, u8); 3] = [(2, 1), (1, 2), (1, 3)];
+const SHARDED_ONE_OF: u64 = 2;
+const SHARDS: [(u64, u8); 3] = [(2, 1), (1, 2), (1, 3)];
 const REPLICAS: [(u64, u64); 2] = [(1, 2), (2, 3)];
 /// The seeds of this module's random streams.
 const OWN: u64 = 0x6c65_6164_6572_6c73;
 const OLD_COPIES: u64 = 0x6f6c_6463_6f70_6965;
 const PRESENCE: u64 = 0x7072_6573_656e_6365;
-const DIVISION: u64 = 0x6469_7669_7369_6f6e;
+const FAN_OUT: u64 = 0x6469_7669_7369_6f6e;
 
 /// Adds faults that start a node from an old copy of its replicas, in some clusters where the data never moves.
 pub fn add_old_copies(
@@ -44,13 +44,13 @@ pub fn add_old_copies(
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
-    wished: &BTreeSet<FaultClass>,
+    requested: &BTreeSet<FaultClass>,
     keyspaces: &[LeaderlessSettings],
     mut faults: Vec<Fault>,
 ) -> Vec<Fault> {
     let mut rng = Rng::new(Rng::new(seed ^ OLD_COPIES).next_u64());
     let data_moves = new_members > 0 || keyspaces.iter().any(|keyspace| keyspace.replicas.is_some());
-    let is_possible = !keyspaces.is_empty() && !data_moves && wished.contains(&FaultClass::Crash);
+    let is_possible = !keyspaces.is_empty() && !data_moves && requested.contains(&FaultClass::Crash);
     if is_possible && rng.chance(1, OLD_COPIES_ONE_OF) {
         // Two outdated replicas first ask each other for seconds, longer than a healed cluster may take.
         let target = Target::Node(rng.between(1, nodes));
@@ -68,8 +68,8 @@ pub fn add_old_copies(
 /// their clients to `calls`.
 pub fn draw(
     seed: u64,
-    wished: Option<bool>,
-    divided: Option<bool>,
+    requested: Option<bool>,
+    sharded: Option<bool>,
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
@@ -78,8 +78,8 @@ pub fn draw(
 ) -> Vec<LeaderlessSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let possible = possible(workloads, Keyspace::Causal);
-    let is_wished = wished.unwrap_or_else(|| Rng::new(seed ^ PRESENCE).chance(1, ONE_OF));
-    if !is_wished || possible.is_empty() {
+    let is_requested = requested.unwrap_or_else(|| Rng::new(seed ^ PRESENCE).chance(1, ONE_OF));
+    if !is_requested || possible.is_empty() {
         return Vec::new();
     }
     let mut keyspaces = Vec::new();
@@ -98,7 +98,7 @@ pub fn draw(
         let hosts = nodes + new_members;
         let mut settings = settings(&mut rng, *level, hosts, clients.into_iter().collect());
         if *level == Level::Eventual {
-            divide(seed, divided, hosts, &mut settings);
+            divide(seed, sharded, hosts, &mut settings);
         }
         keyspaces.push(settings);
     }
@@ -114,18 +114,27 @@ fn settings(rng: &mut Rng, level: Level, nodes: u64, clients: Vec<u64>) -> Leade
     let reads = if level == Level::Eventual { reads } else { 1 };
     let (writes, reads) = (writes as u8, reads as u8);
     let session_tokens = rng.clone().chance(1, 2);
-    LeaderlessSettings { level, durability, writes, reads, replicas: None, parts: 1, session_tokens, clients }
+    LeaderlessSettings {
+        level,
+        durability,
+        writes,
+        reads,
+        replicas: None,
+        shards: 1,
+        session_tokens,
+        clients,
+    }
 }
 
 /// Stores each partition on only some of the hosts, if there are enough.
-fn divide(seed: u64, wished: Option<bool>, hosts: u64, settings: &mut LeaderlessSettings) {
-    let mut rng = Rng::new(Rng::new(seed ^ DIVISION).next_u64());
-    let drawn = rng.chance(1, DIVIDED_ONE_OF);
+fn divide(seed: u64, requested: Option<bool>, hosts: u64, settings: &mut LeaderlessSettings) {
+    let mut rng = Rng::new(Rng::new(seed ^ FAN_OUT).next_u64());
+    let drawn = rng.chance(1, SHARDED_ONE_OF);
     let replicas = weighted(&mut rng, &REPLICAS).min(hosts - 1);
-    if wished.unwrap_or(drawn) && replicas > 1 {
+    if requested.unwrap_or(drawn) && replicas > 1 {
         let writes = rng.between(1, replicas);
         settings.writes = writes as u8;
         settings.reads = if settings.reads > 1 { (replicas + 1 - writes) as u8 } else { 1 };
-        (settings.replicas, settings.parts) = (Some(replicas as u8), weighted(&mut rng, &PARTS));
+        (settings.replicas, settings.shards) = (Some(replicas as u8), weighted(&mut rng, &SHARDS));
     }
 }

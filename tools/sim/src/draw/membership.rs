@@ -131,7 +131,7 @@ fn changes(rng: &mut Rng, nodes: u64, new_members: u64) -> Vec<ApiCall> {
 /// Adds some hosts as learners instead of voters. Inserts calls that promote or remove them.
 pub fn without_votes(
     seed: u64,
-    wish: Option<bool>,
+    request: Option<bool>,
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
@@ -139,7 +139,7 @@ pub fn without_votes(
 ) -> Vec<Operation> {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
     let drawn = rng.chance(1, LEARNERS_ONE_OF);
-    if !wish.unwrap_or(drawn) {
+    if !request.unwrap_or(drawn) {
         return operations;
     }
     for host in nodes + 1..=nodes + new_members {

@@ -67,7 +67,7 @@ const BARE_CORE_ONE_OF: u64 = 5;
 
 /// Restricts what a seed draws. By default, nothing is restricted, and the seed decides everything that is absent.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Wishes {
+pub struct DrawOptions {
     /// Number of initial members.
     pub nodes: Option<u64>,
     /// Number of hosts that can become members.
@@ -85,7 +85,7 @@ pub struct Wishes {
     /// Whether there are leaderless keyspaces.
     pub leaderless: Option<bool>,
     /// Whether eventual keyspaces are partitioned over the nodes, and linearizable Redis data has several groups.
-    pub divided: Option<bool>,
+    pub sharded: Option<bool>,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
     /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
@@ -98,9 +98,9 @@ pub struct Wishes {
     pub liars: Option<u64>,
 }
 
-impl Default for Wishes {
+impl Default for DrawOptions {
     fn default() -> Self {
-        Wishes {
+        DrawOptions {
             nodes: None,
             new_members: None,
             learners: None,
@@ -109,7 +109,7 @@ impl Default for Wishes {
             redis: None,
             etcd_clients: None,
             leaderless: None,
-            divided: None,
+            sharded: None,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
             faulty_ms: None,
@@ -124,35 +124,35 @@ impl Default for Wishes {
 /// # Panics
 /// If `wishes` contains a cluster without nodes or a run without time.
 #[must_use]
-pub fn draw(seed: u64, wishes: &Wishes) -> Scenario {
-    assert!(wishes.nodes != Some(0), "a cluster needs at least one node");
-    assert!(wishes.faulty_ms != Some(0), "a run needs a duration");
-    match wishes.protocol {
-        Some(protocol) => protocol::draw(seed, protocol, wishes),
-        None => draw_product(seed, wishes),
+pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
+    assert!(options.nodes != Some(0), "a cluster needs at least one node");
+    assert!(options.faulty_ms != Some(0), "a run needs a duration");
+    match options.protocol {
+        Some(protocol) => protocol::draw(seed, protocol, options),
+        None => draw_product(seed, options),
     }
 }
 
-fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
+fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(seed);
     let drawn_nodes = weighted(&mut rng, &NODES);
     let drawn_ms = banded(&mut rng, &FAULTY_MS);
-    let (nodes, faulty_ms) = (wishes.nodes.unwrap_or(drawn_nodes), wishes.faulty_ms.unwrap_or(drawn_ms));
+    let (nodes, faulty_ms) = (options.nodes.unwrap_or(drawn_nodes), options.faulty_ms.unwrap_or(drawn_ms));
     let noise = rng.next_u64() >> 1;
     // Without workloads, no client adds members.
-    let drawn_new_members = if wishes.workloads.is_empty() { 0 } else { membership::new_members(seed) };
-    let new_members = wishes.new_members.unwrap_or(drawn_new_members).min(MAX_NODES.saturating_sub(nodes));
-    let wishes_redis = wishes.redis.or_else(|| redis::implied(&wishes.workloads));
+    let drawn_new_members = if options.workloads.is_empty() { 0 } else { membership::new_members(seed) };
+    let new_members = options.new_members.unwrap_or(drawn_new_members).min(MAX_NODES.saturating_sub(nodes));
+    let wants_redis = options.redis.or_else(|| redis::implied(&options.workloads));
     let hosts = nodes + new_members;
-    let mut redis = redis::draw(seed, wishes_redis, wishes.divided, hosts);
+    let mut redis = redis::draw(seed, wants_redis, options.sharded, hosts);
     let ids: Vec<u64> = (1..=hosts).collect();
 
-    let mut classes = classes_of(&mut rng.fork(), nodes, wishes);
+    let mut classes = classes_of(&mut rng.fork(), nodes, options);
     let from_memory = redis.as_ref().is_some_and(|redis| redis.durability == Durability::Memory);
     classes
         .retain(|class| !(new_members > 0 && class.harms_disks() || from_memory && class.loses_unsynced()));
     let keyspace = if redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
-    let workloads = subset(&mut rng.fork(), &possible(&wishes.workloads, keyspace), ALONE_ONE_OF);
+    let workloads = subset(&mut rng.fork(), &possible(&options.workloads, keyspace), ALONE_ONE_OF);
     let allowed = Allowed {
         bad_network: classes.contains(&FaultClass::Degrade),
         bad_clocks: classes.contains(&FaultClass::Clock),
@@ -170,22 +170,22 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
     let mut faults = faults_of(&mut rng.fork(), &classes, &cluster);
     let mut operations = operations::draw(&mut rng.fork(), nodes, faulty_us, &workloads);
     redis::crowd(seed, redis.as_ref(), &mut operations);
-    let etcd_clients = set_up_reads(seed, wishes, nodes, faulty_us, redis.is_some(), &mut operations);
+    let etcd_clients = set_up_reads(seed, options, nodes, faulty_us, redis.is_some(), &mut operations);
     if new_members > 0 {
         (faults, operations) =
-            change_members(seed, wishes, nodes, new_members, faulty_us, faults, operations);
+            change_members(seed, options, nodes, new_members, faulty_us, faults, operations);
     }
-    let may_number = if redis.is_some() { Some(false) } else { wishes.numbered };
+    let may_number = if redis.is_some() { Some(false) } else { options.numbered };
     let (numbered, sessions_max) = numbered::draw(seed, may_number, &operations);
     settings.sessions_max = sessions_max.unwrap_or(settings.sessions_max);
     let leaderless = leaderless::draw(
         seed,
-        wishes.leaderless,
-        wishes.divided,
+        options.leaderless,
+        options.sharded,
         nodes,
         new_members,
         faulty_us,
-        &wishes.workloads,
+        &options.workloads,
         &mut operations,
     );
     let longer_ms = settings.election_max_ms.saturating_sub(USUAL_ELECTION_MS);
@@ -210,7 +210,7 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
             nodes,
             new_members,
             faulty_us,
-            &wishes.faults,
+            &options.faults,
             &leaderless,
             faults,
         ),
@@ -222,7 +222,7 @@ fn draw_product(seed: u64, wishes: &Wishes) -> Scenario {
 /// Limits the staleness of some reads. Returns the clients that use the default keyspace beside a Redis keyspace.
 fn set_up_reads(
     seed: u64,
-    wishes: &Wishes,
+    options: &DrawOptions,
     nodes: u64,
     faulty_us: u64,
     has_redis: bool,
@@ -233,27 +233,27 @@ fn set_up_reads(
         return Vec::new();
     }
     redis::read_only_redis(operations);
-    redis::add_etcd_clients(seed, wishes.etcd_clients, nodes, faulty_us, &wishes.workloads, operations)
+    redis::add_etcd_clients(seed, options.etcd_clients, nodes, faulty_us, &options.workloads, operations)
 }
 
 /// Adds membership changes.
 fn change_members(
     seed: u64,
-    wishes: &Wishes,
+    options: &DrawOptions,
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
     faults: Vec<Fault>,
     operations: Vec<Operation>,
 ) -> (Vec<Fault>, Vec<Operation>) {
-    let (faults, operations) = match Exchange::of(seed, wishes.exchange, nodes, new_members, faulty_us) {
+    let (faults, operations) = match Exchange::of(seed, options.exchange, nodes, new_members, faulty_us) {
         Some(mut exchange) => {
             let operations = exchange.draw(operations);
             (exchange.gather(faults), operations)
         }
         None => (faults, membership::draw(seed, nodes, new_members, faulty_us, operations)),
     };
-    (faults, membership::without_votes(seed, wishes.learners, nodes, new_members, faulty_us, operations))
+    (faults, membership::without_votes(seed, options.learners, nodes, new_members, faulty_us, operations))
 }
 
 /// The links that a partition of this shape cuts between `ids`, sorted and never empty. The link (a, b) means that
@@ -266,9 +266,9 @@ pub fn partition_links(rng: &mut Rng, shape: Shape, ids: &[u64]) -> Vec<Link> {
     partitions::links(rng, shape, ids)
 }
 
-fn classes_of(rng: &mut Rng, nodes: u64, wishes: &Wishes) -> Vec<FaultClass> {
+fn classes_of(rng: &mut Rng, nodes: u64, options: &DrawOptions) -> Vec<FaultClass> {
     let possible: Vec<FaultClass> =
-        wishes.faults.iter().copied().filter(|class| nodes >= class.least_nodes()).collect();
+        options.faults.iter().copied().filter(|class| nodes >= class.least_nodes()).collect();
     if rng.chance(1, CALM_ONE_OF) {
         return Vec::new();
     }
@@ -276,8 +276,8 @@ fn classes_of(rng: &mut Rng, nodes: u64, wishes: &Wishes) -> Vec<FaultClass> {
 }
 
 /// The workloads that a keyspace supports.
-fn possible(wished: &BTreeSet<Workload>, keyspace: Keyspace) -> Vec<Workload> {
-    wished.iter().copied().filter(|workload| workload.is_understood(keyspace)).collect()
+fn possible(requested: &BTreeSet<Workload>, keyspace: Keyspace) -> Vec<Workload> {
+    requested.iter().copied().filter(|workload| workload.is_understood(keyspace)).collect()
 }
 
 /// The nodes whose disks may be damaged, and the sorted nodes of the core.

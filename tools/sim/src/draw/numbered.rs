@@ -21,10 +21,10 @@ const OWN: u64 = 0x6e75_6d62_6572_6564;
 
 /// The clients in `operations` that number their writes, sorted, and the maximum number of sessions unless it is the
 /// default.
-pub fn draw(seed: u64, wish: Option<bool>, operations: &[Operation]) -> (Vec<u64>, Option<u64>) {
+pub fn draw(seed: u64, request: Option<bool>, operations: &[Operation]) -> (Vec<u64>, Option<u64>) {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let drawn = rng.chance(1, NUMBERED_ONE_OF);
-    if !wish.unwrap_or(drawn) {
+    if !request.unwrap_or(drawn) {
         return (Vec::new(), None);
     }
     let of_ten = weighted(&mut rng, &OF_TEN);

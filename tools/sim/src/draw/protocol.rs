@@ -2,7 +2,7 @@
 
 use super::choice::{Range, banded, shuffled, subset, weighted, within};
 use super::classes::{FaultClass, Workload};
-use super::{Wishes, draw_product};
+use super::{DrawOptions, draw_product};
 use crate::protocols::Protocol;
 use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
 use quorate_types::Rng;
@@ -24,16 +24,16 @@ const DOWN_US: Range = (0, 30_000);
 /// The seed of the random stream for these choices.
 const OWN: u64 = 0x0070_726f_746f_636f;
 
-pub fn draw(seed: u64, protocol: Protocol, wishes: &Wishes) -> Scenario {
+pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let (faulty_ms, calls) = (banded(&mut rng, &FAULTY_MS), banded(&mut rng, &CALLS));
     let is_pbft = protocol == Protocol::Pbft;
     let nodes = weighted(&mut rng, if is_pbft { &PBFT_NODES[..] } else { &NODES });
-    let nodes = wishes.nodes.unwrap_or(nodes);
-    let mut faults = wishes.faults.clone();
+    let nodes = options.nodes.unwrap_or(nodes);
+    let mut faults = options.faults.clone();
     // For PBFT, a damaged disk is one more way to lie.
     faults.retain(|class| !(class.needs_product() || is_pbft && class.harms_disks()));
-    let product = Wishes {
+    let product = DrawOptions {
         nodes: Some(nodes),
         new_members: Some(0),
         numbered: Some(false),
@@ -41,9 +41,9 @@ pub fn draw(seed: u64, protocol: Protocol, wishes: &Wishes) -> Scenario {
         leaderless: Some(false),
         faults,
         workloads: [Workload::Register, Workload::CompareAndSet].into(),
-        faulty_ms: Some(wishes.faulty_ms.unwrap_or(faulty_ms)),
+        faulty_ms: Some(options.faulty_ms.unwrap_or(faulty_ms)),
         protocol: None,
-        ..wishes.clone()
+        ..options.clone()
     };
     let mut scenario = draw_product(seed, &product);
     let step = scenario.operations.len().div_ceil(calls as usize).max(1);
@@ -62,19 +62,19 @@ pub fn draw(seed: u64, protocol: Protocol, wishes: &Wishes) -> Scenario {
     };
     scenario.protocol = Some(protocol);
     if rng.chance(1, STORM_ONE_OF) {
-        add_storm(&mut rng, wishes, &mut scenario);
+        add_storm(&mut rng, options, &mut scenario);
     }
     if is_pbft {
-        add_liars(&mut rng, wishes.liars, &mut scenario);
+        add_liars(&mut rng, options.liars, &mut scenario);
     }
     scenario
 }
 
 /// Many faults of up to three kinds: clocks that jump forward, so that their nodes suspect the leader; short power
 /// failures; and leaders or links that are cut off for about as long as an election takes.
-fn add_storm(rng: &mut Rng, wishes: &Wishes, scenario: &mut Scenario) {
+fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
     let classes = [FaultClass::Clock, FaultClass::Crash, FaultClass::Partition].into_iter();
-    let classes: Vec<FaultClass> = classes.filter(|class| wishes.faults.contains(class)).collect();
+    let classes: Vec<FaultClass> = classes.filter(|class| options.faults.contains(class)).collect();
     let election_ms = scenario.settings.election_max_ms;
     scenario.faulty_ms = scenario.faulty_ms.max(STORM_ELECTIONS * election_ms);
     for class in subset(rng, &classes, STORM_ALONE_ONE_OF) {
@@ -113,10 +113,10 @@ fn cut(rng: &mut Rng, nodes: u64) -> FaultKind {
 
 /// Less than a third of the members lie, unless the wishes say otherwise. The others are healed in the end, or at
 /// least a quorum of them.
-fn add_liars(rng: &mut Rng, wished: Option<u64>, scenario: &mut Scenario) {
+fn add_liars(rng: &mut Rng, requested: Option<u64>, scenario: &mut Scenario) {
     let faulty_max = (scenario.nodes - 1) / 3;
     let drawn = rng.below(faulty_max + 1);
-    let liars = wished.unwrap_or(drawn).min(scenario.nodes - 1) as usize;
+    let liars = requested.unwrap_or(drawn).min(scenario.nodes - 1) as usize;
     let ids: Vec<u64> = (1..=scenario.nodes).collect();
     let mut ids = shuffled(rng, &ids);
     scenario.core = ids.split_off(liars);

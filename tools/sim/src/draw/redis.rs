@@ -1,7 +1,7 @@
 //! Draws the Redis keyspace and the skew of wall clocks.
 //!
 //! **Invariant:** this module has its own random streams. It changes nothing else of a scenario, except that calls
-//! become Redis commands, and can begin earlier in a keyspace with parts.
+//! become Redis commands, and can begin earlier in a keyspace with shards.
 
 use super::choice::{Range, banded, either_way, subset, weighted, within};
 use super::classes::Workload;
@@ -34,11 +34,11 @@ const CACHE_ONE_OF: u64 = 4;
 /// Enough for a few keys.
 const MAX_MEMORY: Range = (200, 2_000);
 /// 1 of this many linearizable keyspaces has several groups.
-const DIVIDED_ONE_OF: u64 = 3;
+const SHARDED_ONE_OF: u64 = 3;
 /// In 1 of this many of these in larger clusters, three nodes keep each group.
 const PLACED_ONE_OF: u64 = 2;
-const PARTS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
-/// In 1 of this many keyspaces with parts, the clients crowd together: all calls of `CROWD_US` begin at once.
+const SHARDS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
+/// In 1 of this many keyspaces with shards, the clients crowd together: all calls of `CROWD_US` begin at once.
 const CROWDED_ONE_OF: u64 = 2;
 const CROWD_US: Range = (100_000, 1_000_000);
 /// The seeds of this module's random streams.
@@ -46,7 +46,7 @@ const OWN: u64 = 0x0062_6f61_7264_7321;
 const REGION: u64 = 0x7265_6769_6f6e_7321;
 const CACHE: u64 = 0x6361_6368_6573_2121;
 const CROWD: u64 = 0x6372_6f77_6473_2121;
-const DIVISION: u64 = 0x7061_7274_7321_2121;
+const FAN_OUT: u64 = 0x7061_7274_7321_2121;
 
 /// Whether the workloads require a Redis keyspace (true) or exclude it (false).
 pub fn implied(workloads: &BTreeSet<Workload>) -> Option<bool> {
@@ -61,16 +61,16 @@ pub fn implied(workloads: &BTreeSet<Workload>) -> Option<bool> {
 /// Adds clients that use the default keyspace beside a Redis keyspace, if the seed has some. Returns their numbers.
 pub fn add_etcd_clients(
     seed: u64,
-    wish: Option<bool>,
+    request: Option<bool>,
     nodes: u64,
     faulty_us: u64,
-    wished: &BTreeSet<Workload>,
+    requested: &BTreeSet<Workload>,
     operations: &mut Vec<Operation>,
 ) -> Vec<u64> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64()).fork();
     let drawn = rng.chance(1, BOTH_ONE_OF);
-    let possible = super::possible(wished, Keyspace::Default);
-    if !wish.unwrap_or(drawn) || possible.is_empty() {
+    let possible = super::possible(requested, Keyspace::Default);
+    if !request.unwrap_or(drawn) || possible.is_empty() {
         return Vec::new();
     }
     let workloads = subset(&mut rng, &possible, ALONE_ONE_OF);
@@ -82,11 +82,11 @@ pub fn add_etcd_clients(
     (LAST_OTHER + 1..=LAST_OTHER + ETCD_CLIENTS).collect()
 }
 
-/// Lets many calls begin at once, if the seed says so. Transactions across parts conflict only for a few milliseconds,
+/// Lets many calls begin at once, if the seed says so. Transactions across shards conflict only for a few milliseconds,
 /// so calls that are spread over seconds seldom meet.
 pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operation]) {
     let mut rng = Rng::new(Rng::new(seed ^ CROWD).next_u64());
-    if redis.is_some_and(|redis| redis.parts.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
+    if redis.is_some_and(|redis| redis.shards.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
         let crowd_us = within(&mut rng, CROWD_US);
         operations.iter_mut().for_each(|operation| operation.at_us -= operation.at_us % crowd_us);
     }
@@ -104,7 +104,7 @@ pub fn read_only_redis(operations: &mut [Operation]) {
 
 /// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `wish` and `divided` override what the seed
 /// decides.
-pub fn draw(seed: u64, wish: Option<bool>, divided: Option<bool>, nodes: u64) -> Option<RedisSettings> {
+pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64) -> Option<RedisSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let level = weighted(&mut rng, &LEVELS);
     let band = weighted(&mut rng, &SKEW_MS);
@@ -122,13 +122,13 @@ pub fn draw(seed: u64, wish: Option<bool>, divided: Option<bool>, nodes: u64) ->
     let mut cache = Rng::new(Rng::new(seed ^ CACHE).next_u64());
     let is_cache = cache.chance(1, CACHE_ONE_OF);
     let maxmemory = u32::try_from(within(&mut cache, MAX_MEMORY)).ok().filter(|_| is_cache);
-    let mut division = Rng::new(Rng::new(seed ^ DIVISION).next_u64());
-    let is_divided = divided.unwrap_or(division.chance(1, DIVIDED_ONE_OF)) && level == Level::Linearizable;
-    let parts = is_divided.then(|| weighted(&mut division, &PARTS));
-    let is_placed = is_divided && nodes > 3 && division.chance(1, PLACED_ONE_OF);
+    let mut fan_out = Rng::new(Rng::new(seed ^ FAN_OUT).next_u64());
+    let is_sharded = sharded.unwrap_or(fan_out.chance(1, SHARDED_ONE_OF)) && level == Level::Linearizable;
+    let shards = is_sharded.then(|| weighted(&mut fan_out, &SHARDS));
+    let is_placed = is_sharded && nodes > 3 && fan_out.chance(1, PLACED_ONE_OF);
     let replicas = is_placed.then_some(3);
-    // Each part has its share.
-    let maxmemory = maxmemory.map(|bytes| bytes * u32::from(parts.unwrap_or(1)));
+    // Each shard has its share.
+    let maxmemory = maxmemory.map(|bytes| bytes * u32::from(shards.unwrap_or(1)));
     let leader_region = None;
     let settings = RedisSettings {
         level,
@@ -136,11 +136,11 @@ pub fn draw(seed: u64, wish: Option<bool>, divided: Option<bool>, nodes: u64) ->
         max_staleness_ms,
         leader_region,
         maxmemory,
-        parts,
+        shards,
         replicas,
         skews_ms,
     };
-    wish.unwrap_or(is_served).then_some(settings)
+    request.unwrap_or(is_served).then_some(settings)
 }
 
 /// The preferred region of the leader, if the seed has one. `regions` are those of the initial members.

@@ -56,7 +56,7 @@ pub const ENTRIES_PER_S: u64 = 150;
 /// The approximate size of an entry.
 pub const ENTRY_BYTES: u64 = 120;
 /// Minimum piece size per millisecond that a piece can take, for a state of about 30 KiB.
-const PIECE_BYTES_PER_MS: u64 = 40;
+const CHUNK_BYTES_PER_MS: u64 = 40;
 
 /// Most limits are small. The others are large, so that the code behind them is also exercised.
 const APPEND_BYTES: [(u64, Range); 2] = [(3, (1, 1_000)), (1, (4_000, 64_000))];
@@ -72,7 +72,7 @@ const LOG_TAIL_BYTES: [(u64, Range); 2] = [(5, (0, 3_000)), (1, (64_000, 128_000
 const LOG_RETENTION_KIB: [(u64, Range); 3] = [(1, (0, 0)), (1, (1, 200)), (1, (1 << 20, 1 << 20))];
 const LOG_TAIL_ENTRIES: [(u64, Range); 2] = [(5, (0, 20)), (1, (200, 1_000))];
 const SNAPSHOT_RETRY_MS: Range = (100, 300);
-const PIECE_BYTES: [(u64, Range); 2] = [(1, (100, 600)), (1, (600, 4_100))];
+const CHUNK_BYTES: [(u64, Range); 2] = [(1, (100, 600)), (1, (600, 4_100))];
 const WATCH_WINDOW_BYTES: [(u64, Range); 3] = [(1, (512, 1_024)), (1, (1_024, 8_192)), (1, (8_192, 65_536))];
 /// Half of the runs start this many entries before a checkpoint.
 const BEFORE_CHECKPOINT: [(u64, Range); 1] = [(1, (1, 60))];
@@ -102,7 +102,7 @@ pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
     let disk = disk(&mut rng.fork(), (600 * election_min_ms).min(250 * disk_stall_ms));
     let apply_max_us = banded(rng, &APPLY_MAX_US);
     let mut bounds = bounds(&mut rng.fork());
-    let snapshot_piece_bytes = banded(rng, &PIECE_BYTES);
+    let snapshot_chunk_bytes = banded(rng, &CHUNK_BYTES);
     let watch_window_bytes = banded(rng, &WATCH_WINDOW_BYTES);
     let before = banded(rng, &BEFORE_CHECKPOINT);
     let first_index = if rng.chance(1, 2) { 0 } else { CHECKPOINT_INTERVAL - before };
@@ -110,7 +110,7 @@ pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
 
     let round_us = 2 * (slowest_us(&network) + disk.sync_max_us);
     keep_pace(&mut bounds, round_us, apply_max_us);
-    let piece_ms = (2 * slowest_us(&network) + apply_max_us) / 1_000;
+    let chunk_ms = (2 * slowest_us(&network) + apply_max_us) / 1_000;
     Settings {
         heartbeat_ms,
         election_min_ms,
@@ -123,7 +123,7 @@ pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
         bounds,
         clocks,
         first_index,
-        snapshot_piece_bytes: snapshot_piece_bytes.max(PIECE_BYTES_PER_MS * piece_ms),
+        snapshot_chunk_bytes: snapshot_chunk_bytes.max(CHUNK_BYTES_PER_MS * chunk_ms),
         watch_window_bytes,
         sessions_max: Settings::default().sessions_max,
         value_bytes: banded(rng, &VALUE_BYTES),

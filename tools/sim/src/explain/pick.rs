@@ -70,8 +70,8 @@ pub fn picked(events: &[Event], sent: &BTreeMap<u64, usize>) -> BTreeSet<usize> 
         all.map(|(at, _)| at).take(most).collect::<Vec<usize>>()
     };
     let mut picked: BTreeSet<usize> = last(MAX_CHANGES, Weight::Change).into_iter().collect();
-    let room = MAX_CHANGES - picked.len();
-    picked.extend(last(room, Weight::SmallChange));
+    let capacity = MAX_CHANGES - picked.len();
+    picked.extend(last(capacity, Weight::SmallChange));
     picked.extend(last(MAX_CALLS, Weight::Call));
     picked.extend(recent(events, sent));
     picked

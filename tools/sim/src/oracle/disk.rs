@@ -121,8 +121,8 @@ impl Disks {
 
     /// The configuration that was used to commit this log index.
     fn quorum_for(&self, index: LogIndex) -> &Configuration {
-        let piece = self.committed_by.partition_point(|(last, _)| *last < index);
-        self.committed_by.get(piece).map_or(&self.configuration, |(_, configuration)| configuration)
+        let chunk = self.committed_by.partition_point(|(last, _)| *last < index);
+        self.committed_by.get(chunk).map_or(&self.configuration, |(_, configuration)| configuration)
     }
 
     /// A node has truncated its log in memory from this index on.

@@ -11,21 +11,21 @@ use std::collections::BTreeMap;
 struct Leadership {
     by: NodeId,
     /// How often the node had started.
-    life: u64,
+    incarnation: u64,
     since: Time,
 }
 
 #[derive(Default)]
 pub(super) struct Elections {
     leaders: BTreeMap<Term, Leadership>,
-    lives: BTreeMap<NodeId, u64>,
+    incarnations: BTreeMap<NodeId, u64>,
     /// A cache, because the same leader is usually checked again.
     last: Option<(Term, NodeId)>,
 }
 
 impl Elections {
     pub(super) fn on_started(&mut self, node: NodeId) {
-        *self.lives.entry(node).or_default() += 1;
+        *self.incarnations.entry(node).or_default() += 1;
         self.last = None;
     }
 
@@ -33,16 +33,16 @@ impl Elections {
         if self.last == Some((term, node)) {
             return Ok(());
         }
-        let life = self.lives.get(&node).copied().unwrap_or_default();
-        let led = self.leaders.entry(term).or_insert(Leadership { by: node, life, since: now });
+        let incarnation = self.incarnations.get(&node).copied().unwrap_or_default();
+        let led = self.leaders.entry(term).or_insert(Leadership { by: node, incarnation, since: now });
         if led.by != node {
             let words = format!("Nodes {} and {node} both lead in term {term}.", led.by);
             return broken(Invariant::ElectionSafety, words);
         }
-        if led.life != life {
+        if led.incarnation != incarnation {
             let words = format!(
-                "Node {node} leads in term {term} after start {life}, and already did so after start {}.",
-                led.life
+                "Node {node} leads in term {term} after start {incarnation}, and already did so after start {}.",
+                led.incarnation
             );
             return broken(Invariant::ElectionSafety, words);
         }

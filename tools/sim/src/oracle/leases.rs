@@ -75,8 +75,8 @@ impl Leases {
             }
             (Command::LeaseExpire { leases, term }, _) => {
                 for (id, renewal) in leases {
-                    let lives = !matches!(view.lease(*id, false, 0), Ok(None));
-                    if !lives && let Some(lease) = self.leases.remove(id) {
+                    let incarnations = !matches!(view.lease(*id, false, 0), Ok(None));
+                    if !incarnations && let Some(lease) = self.leases.remove(id) {
                         self.check_end(now, *id, &lease, done, Term(*term), *renewal)?;
                     }
                 }
@@ -86,19 +86,26 @@ impl Leases {
         Ok(())
     }
 
-    fn on_renewed(&mut self, now: Time, id: LeaseId, lives: bool, since: Time, index: LogIndex) -> Check {
+    fn on_renewed(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        incarnations: bool,
+        since: Time,
+        index: LogIndex,
+    ) -> Check {
         match self.leases.get_mut(&id) {
-            Some(lease) if lives => {
+            Some(lease) if incarnations => {
                 lease.since = lease.since.max(since);
                 lease.applied_at = now;
                 lease.renewal += 1;
                 Ok(())
             }
-            None if !lives => Ok(()),
+            None if !incarnations => Ok(()),
             known => {
                 let words = format!(
                     "The renewal of lease {id} at log index {index} reports that it is {}, but it is {}.",
-                    if lives { "alive" } else { "expired" },
+                    if incarnations { "alive" } else { "expired" },
                     if known.is_some() { "alive" } else { "expired" }
                 );
                 broken(Invariant::Leases, words)

@@ -28,12 +28,12 @@ mod deadlines;
 mod disk;
 mod election;
 mod end;
+mod invariants;
 mod leaderless;
 mod leases;
 mod logs;
 mod machine;
 mod numbered;
-mod promises;
 mod queues;
 mod reads;
 mod redis_data;
@@ -47,13 +47,13 @@ pub use leaderless::LeaderlessOracle;
 use crate::client::RequestId;
 use crate::violation::Violation;
 use broken::{Broken, Check};
-use promises::Promises;
+use invariants::Invariants;
 use quorate_consensus::raft::{Entry, LogWrite, Role};
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::Level;
-use quorate_node::{Answer, Node, PeerMessage, RedisResponse};
+use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
 use quorate_redis_data::Request;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use redis_data::RedisData;
@@ -62,7 +62,7 @@ use std::time::Duration;
 /// Observes one Raft group; a run has one oracle per group. `now` is always simulated time. The id of a request is the
 /// sequence number of its proposal.
 pub struct Oracle {
-    promises: Promises,
+    invariants: Invariants,
     violation: Option<Violation>,
     /// The time of the last event.
     now: Time,
@@ -74,26 +74,29 @@ impl Oracle {
     /// jumps, and none drifts by more than `drift_ppm`.
     #[must_use]
     pub fn new(group: GroupId, kv: Kv, clocks_are_true: bool, drift_ppm: u64) -> Self {
-        let promises = Promises::new(group, kv, clocks_are_true, drift_ppm);
-        Oracle { promises, violation: None, now: Time(0) }
+        let invariants = Invariants::new(group, kv, clocks_are_true, drift_ppm);
+        Oracle { invariants, violation: None, now: Time(0) }
     }
 
     /// Expects Redis data with this consistency level, maximum staleness of reads, and number of databases.
     pub fn expect_redis(&mut self, level: Level, max_staleness: Option<Duration>, databases: u16) {
-        let base = self.promises.machines.newest();
-        let by_true_time = |bound| self.promises.longest(bound);
+        let base = self.invariants.machines.newest();
+        let by_true_time = |bound| self.invariants.longest(bound);
         let max_staleness = max_staleness.and_then(by_true_time);
-        self.promises.redis_data = Some(RedisData::new(level, max_staleness, databases, base));
+        self.invariants.redis_data = Some(RedisData::new(level, max_staleness, databases, base));
     }
 
     /// Expects that entries are acknowledged before they are on disk.
     pub fn expect_memory(&mut self) {
-        self.promises.disks.expect_memory();
+        self.invariants.disks.expect_memory();
     }
 
     pub fn on_redis_state(&mut self, now: Time, node: NodeId, index: LogIndex, hash: StateHash) {
-        self.look(now, |promises| {
-            promises.redis_data.as_ref().map_or(Ok(()), |redis_data| redis_data.on_stands(node, index, hash))
+        self.run_check(now, |invariants| {
+            invariants
+                .redis_data
+                .as_ref()
+                .map_or(Ok(()), |redis_data| redis_data.on_stands(node, index, hash))
         });
     }
 
@@ -109,12 +112,12 @@ impl Oracle {
         max_staleness: Option<Duration>,
         due: Option<Time>,
     ) {
-        self.look(now, |promises| {
+        self.run_check(now, |invariants| {
             // Without reliable clocks, any staleness is possible.
-            let longest = |max| promises.longest(max).unwrap_or(Duration::MAX);
+            let longest = |max| invariants.longest(max).unwrap_or(Duration::MAX);
             let max_staleness = max_staleness.map(longest);
-            due.into_iter().for_each(|due| promises.deadlines.on_request(node, request, due));
-            promises
+            due.into_iter().for_each(|due| invariants.deadlines.on_request(node, request, due));
+            invariants
                 .redis_data
                 .iter_mut()
                 .for_each(|redis_data| redis_data.on_request(now, request, body, seen, max_staleness));
@@ -124,17 +127,17 @@ impl Oracle {
 
     /// The client of a Redis request has disconnected.
     pub fn on_redis_cancel(&mut self, request: RequestId) {
-        self.look(self.now, |promises| {
-            promises.deadlines.on_ended(request);
+        self.run_check(self.now, |invariants| {
+            invariants.deadlines.on_ended(request);
             Ok(())
         });
     }
 
     /// The Redis state machine of `node` has failed. The node stops and ends its Redis requests.
     pub fn on_redis_failed(&mut self, node: NodeId) {
-        self.look(self.now, |promises| {
-            if promises.redis_data.is_some() {
-                promises.deadlines.on_failed(node);
+        self.run_check(self.now, |invariants| {
+            if invariants.redis_data.is_some() {
+                invariants.deadlines.on_failed(node);
             }
             Ok(())
         });
@@ -146,11 +149,11 @@ impl Oracle {
         request: RequestId,
         end: &Result<RedisResponse, RequestFailure>,
     ) {
-        self.look(now, |promises| {
-            promises.deadlines.on_ended(request);
-            match (&mut promises.redis_data, end) {
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_ended(request);
+            match (&mut invariants.redis_data, end) {
                 (None, _) => Ok(()),
-                (Some(redis_data), Ok(answer)) => redis_data.on_response(request, answer),
+                (Some(redis_data), Ok(response)) => redis_data.on_response(request, response),
                 (Some(redis_data), Err(failure)) => redis_data.on_failed(request, *failure),
             }
         });
@@ -165,14 +168,14 @@ impl Oracle {
     /// The newest member list that any node has applied.
     #[must_use]
     pub fn members(&self) -> &Members {
-        self.promises.machines.view().members()
+        self.invariants.machines.view().members()
     }
 
     /// Runs a check, unless there is already a violation.
-    fn look(&mut self, now: Time, look: impl FnOnce(&mut Promises) -> Check) {
+    fn run_check(&mut self, now: Time, run_check: impl FnOnce(&mut Invariants) -> Check) {
         self.now = self.now.max(now);
         if self.violation.is_none()
-            && let Err(Broken { invariant, words }) = look(&mut self.promises)
+            && let Err(Broken { invariant, words }) = run_check(&mut self.invariants)
         {
             self.violation = Some(Violation { invariant, words, at: now });
         }
@@ -180,37 +183,37 @@ impl Oracle {
 
     /// A node has started and has not handled any input yet. Its tables contain the log up to `stored`.
     pub fn on_started(&mut self, now: Time, node: NodeId, state: &Node, stored: LogIndex, view: &View) {
-        self.look(now, |promises| promises.on_started(node, state, stored, view));
+        self.run_check(now, |invariants| invariants.on_started(node, state, stored, view));
     }
 
     /// A node has stopped. Its clients get no more responses, and its watch streams are closed.
     pub fn on_crashed(&mut self, now: Time, node: NodeId) {
-        self.look(now, |promises| {
-            promises.on_crashed(node);
+        self.run_check(now, |invariants| {
+            invariants.on_crashed(node);
             Ok(())
         });
     }
 
     /// A node is paused and may resume later.
     pub fn on_paused(&mut self, now: Time, node: NodeId) {
-        self.look(now, |promises| {
-            promises.deadlines.on_paused(node);
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_paused(node);
             Ok(())
         });
     }
 
     /// A node's disk is damaged, so synced data may be lost. The node must not start with missing data.
     pub fn on_harmed(&mut self, now: Time, node: NodeId) {
-        self.look(now, |promises| {
-            promises.disks.on_harmed(node);
+        self.run_check(now, |invariants| {
+            invariants.disks.on_harmed(node);
             Ok(())
         });
     }
 
     /// A node passes a write to its log. Call this for each write, in order, before any other effect of the same step.
     pub fn on_appended(&mut self, now: Time, node: NodeId, write: &LogWrite) {
-        self.look(now, |promises| {
-            promises.disks.on_appended(node, write);
+        self.run_check(now, |invariants| {
+            invariants.disks.on_appended(node, write);
             Ok(())
         });
     }
@@ -218,13 +221,13 @@ impl Oracle {
     /// A write to the log is durable. Call this for each write, in order, before the messages that waited for it are
     /// sent.
     pub fn on_persisted(&mut self, now: Time, node: NodeId, write: &LogWrite) {
-        self.look(now, |promises| promises.on_persisted(node, write));
+        self.run_check(now, |invariants| invariants.on_persisted(node, write));
     }
 
     pub fn on_sent(&mut self, now: Time, node: NodeId, state: &Node, to: NodeId, message: &PeerMessage) {
         if let PeerMessage::Raft(message) = message {
-            self.look(now, |promises| match promises.raft(state) {
-                Some(raft) => promises.disks.on_sent(node, raft, to, message),
+            self.run_check(now, |invariants| match invariants.raft(state) {
+                Some(raft) => invariants.disks.on_sent(node, raft, to, message),
                 None => Ok(()),
             });
         }
@@ -232,47 +235,47 @@ impl Oracle {
 
     /// The role, the term or the known leader of a node has changed.
     pub fn on_became(&mut self, now: Time, node: NodeId, role: Role, term: Term, state: &Node) {
-        self.look(now, |promises| promises.on_became(now, node, role, term, state));
+        self.run_check(now, |invariants| invariants.on_became(now, node, role, term, state));
     }
 
     /// A node has handled an input. This is called after every step, so expensive checks run only from time to time.
     pub fn on_stepped(&mut self, now: Time, node: NodeId, state: &Node) {
-        self.look(now, |promises| promises.on_stepped(now, node, state));
+        self.run_check(now, |invariants| invariants.on_stepped(now, node, state));
     }
 
     /// A node is about to apply an entry.
     pub fn on_apply(&mut self, now: Time, node: NodeId, entry: &Entry) {
-        self.look(now, |promises| promises.on_apply(now, node, entry));
+        self.run_check(now, |invariants| invariants.on_apply(now, node, entry));
     }
 
     pub fn on_published(&mut self, now: Time, node: NodeId, view: &View) {
-        self.look(now, |promises| promises.machines.on_published(node, view));
+        self.run_check(now, |invariants| invariants.machines.on_published(node, view));
     }
 
     /// The tables of a node contain Redis data up to this log index.
     pub fn on_stored(&mut self, now: Time, node: NodeId, index: LogIndex) {
-        self.look(now, |promises| promises.machines.on_stored(node, index).map(drop));
+        self.run_check(now, |invariants| invariants.machines.on_stored(node, index).map(drop));
     }
 
     /// A client sends a write. The response is due by `due`.
     pub fn on_request(&mut self, now: Time, envelope: &Envelope, due: Time) {
-        self.look(now, |promises| {
-            promises.deadlines.on_request(envelope.id.origin, envelope.id.sequence, due);
-            promises.requests.on_request(now, envelope, promises.machines.newest());
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_request(envelope.id.origin, envelope.id.sequence, due);
+            invariants.requests.on_request(now, envelope, invariants.machines.newest());
             Ok(())
         });
     }
 
-    pub fn on_answered(&mut self, now: Time, node: NodeId, request: RequestId, answer: &Answer) {
-        self.look(now, |promises| promises.on_answered(node, request, answer));
+    pub fn on_answered(&mut self, now: Time, node: NodeId, request: RequestId, response: &WriteResult) {
+        self.run_check(now, |invariants| invariants.on_answered(node, request, response));
     }
 
     /// A write or a read has failed.
     pub fn on_failed(&mut self, now: Time, request: RequestId, failure: RequestFailure) {
-        self.look(now, |promises| {
-            promises.deadlines.on_ended(request);
-            promises.reads.on_failed(request);
-            promises.requests.on_failed(request, failure)
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_ended(request);
+            invariants.reads.on_failed(request);
+            invariants.requests.on_failed(request, failure)
         });
     }
 
@@ -285,53 +288,55 @@ impl Oracle {
         max_staleness: Duration,
         due: Time,
     ) {
-        self.look(now, |promises| {
-            promises.deadlines.on_request(node, request, due);
-            let floor = match promises.longest(max_staleness) {
-                _ if max_staleness.is_zero() => promises.machines.newest(),
-                Some(longest) => promises.machines.newest_at(now - longest),
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_request(node, request, due);
+            let floor = match invariants.longest(max_staleness) {
+                _ if max_staleness.is_zero() => invariants.machines.newest(),
+                Some(longest) => invariants.machines.newest_at(now - longest),
                 // Without reliable clocks, any staleness is possible.
                 None => LogIndex(0),
             };
-            promises.reads.on_request(node, request, floor);
+            invariants.reads.on_request(node, request, floor);
             Ok(())
         });
     }
 
     /// A read is served from this view.
     pub fn on_read(&mut self, now: Time, request: RequestId, view: &View) {
-        self.look(now, |promises| {
-            promises.deadlines.on_ended(request);
-            promises.machines.check_view(format_args!("Read {request} is served from a view"), view)?;
-            promises.reads.on_read(request, view.applied().0)
+        self.run_check(now, |invariants| {
+            invariants.deadlines.on_ended(request);
+            invariants.machines.check_view(format_args!("Read {request} is served from a view"), view)?;
+            invariants.reads.on_read(request, view.applied().0)
         });
     }
 
     /// A client has read the applied state of a node. The only guarantee is that this state existed.
-    pub fn on_looked(&mut self, now: Time, node: NodeId, view: &View) {
-        self.look(now, |promises| {
-            promises.machines.check_view(format_args!("Node {node} shows a view"), view)
+    pub fn on_polled(&mut self, now: Time, node: NodeId, view: &View) {
+        self.run_check(now, |invariants| {
+            invariants.machines.check_view(format_args!("Node {node} shows a view"), view)
         });
     }
 
     /// A client sends a request on its watch stream. Call this in the order in which the node's state machine handles
     /// the requests.
     pub fn on_watch_request(&mut self, now: Time, node: NodeId, client: u64, request: &WatchRequest) {
-        self.look(now, |promises| {
-            promises.watches.on_request(node, client, request);
+        self.run_check(now, |invariants| {
+            invariants.watches.on_request(node, client, request);
             Ok(())
         });
     }
 
     /// A client receives a message on its watch stream. Messages of closed streams are ignored.
     pub fn on_watch_message(&mut self, now: Time, client: u64, message: &WatchMessage) {
-        self.look(now, |promises| promises.watches.on_response(client, message, &promises.machines));
+        self.run_check(now, |invariants| {
+            invariants.watches.on_response(client, message, &invariants.machines)
+        });
     }
 
     /// A client's watch stream was closed or lost.
     pub fn on_stream_gone(&mut self, client: u64) {
-        self.look(self.now, |promises| {
-            promises.watches.on_gone(client);
+        self.run_check(self.now, |invariants| {
+            invariants.watches.on_gone(client);
             Ok(())
         });
     }
@@ -340,6 +345,6 @@ impl Oracle {
     /// arrived. No request may be overdue, the core must have one leader and one state, expired leases must be gone,
     /// and watchers must have all their events.
     pub fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &Node, &View)]) {
-        self.look(now, |promises| promises.on_end(now, healed, core));
+        self.run_check(now, |invariants| invariants.on_end(now, healed, core));
     }
 }

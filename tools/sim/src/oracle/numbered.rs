@@ -89,7 +89,7 @@ impl Numbered {
                 was.1,
                 placed.revision
             );
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         }
         Ok(Executed::Nothing)
     }

@@ -51,7 +51,7 @@ impl Queues {
         let Some((index, receiver)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {
             let words =
                 format!("Request {request} returned {}, but the log does not contain its removal.", words());
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         };
         if let Some(before) = receiver.replace(request) {
             let words = format!("Request {before} and request {request} both returned {}.", words());
@@ -62,7 +62,7 @@ impl Queues {
                 "Request {request} returned {} between log index {floor} and {seen}, but it was removed at {index}.",
                 words()
             );
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ impl Reads {
             let words = format!(
                 "Read {request} is served at log index {index}, but it has already ended or never existed."
             );
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         };
         if index < floor {
             let words = format!(

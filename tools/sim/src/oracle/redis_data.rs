@@ -129,14 +129,14 @@ impl RedisData {
         self.states.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other parts may rely
+    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other shards may rely
     /// on it: it adds a promise or a decision, ends a promise, or begins a term.
     pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
             return Ok(false);
         }
-        let promises = |dataset: &Dataset| dataset.promises().collect::<Vec<_>>();
-        let (promised, decisions) = (promises(&self.dataset), self.dataset.decisions().count());
+        let prepared_transactions = |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
+        let (prepared, decisions) = (prepared_transactions(&self.dataset), self.dataset.decisions().count());
         let mut redis_data = Vec::new();
         if let Payload::Command(command) = &entry.payload
             && RedisEntry::is_one(command)
@@ -161,13 +161,14 @@ impl RedisData {
         }
         let hash = self.dataset.state_hash();
         self.states.push(DataAfter { since: now, redis_data, hash, term: entry.term });
-        let has_step = promises(&self.dataset) != promised || self.dataset.decisions().count() > decisions;
+        let has_step =
+            prepared_transactions(&self.dataset) != prepared || self.dataset.decisions().count() > decisions;
         Ok(has_step || entry.payload == Payload::NoOp)
     }
 
     fn note(&mut self, index: LogIndex, change: &Change) -> Check {
         let (key, values) = match change {
-            Change::PutText { key, value, .. } => (key, std::slice::from_ref(value)),
+            Change::PutString { key, value, .. } => (key, std::slice::from_ref(value)),
             Change::Push { key, values, .. } => (key, &values[..]),
             Change::Stream { key, change: StreamChange::Add { pairs, .. } } => (key, &pairs[1..2]),
             Change::Stream { key, change: StreamChange::Group { change, .. } } => {
@@ -238,8 +239,8 @@ impl RedisData {
 
     /// Checks the final state, after all clients have stopped.
     pub(super) fn check_end(&self) -> Check {
-        if self.dataset.has_promises() {
-            let words = "At the end, a transaction across parts is still open.".to_owned();
+        if self.dataset.has_prepared() {
+            let words = "At the end, a transaction across shards is still open.".to_owned();
             return broken(Invariant::Liveness, words);
         }
         let open = self.open.values().filter(|open| taken_from(&open.body).is_some());
@@ -317,16 +318,16 @@ impl RedisData {
     }
 
     /// A request has succeeded.
-    pub(super) fn on_response(&mut self, request: RequestId, answer: &RedisResponse) -> Check {
+    pub(super) fn on_response(&mut self, request: RequestId, response: &RedisResponse) -> Check {
         let Some(OpenRequest { body, floor }) = self.open.remove(&request) else { return Ok(()) };
-        let seen = answer.seen;
+        let seen = response.seen;
         if seen > self.newest() {
             let words = format!(
                 "The response to request {request} refers to log index {seen}, which no node has applied."
             );
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         }
-        let Response::Replies(replies) = &answer.body else { return Ok(()) };
+        let Response::Replies(replies) = &response.body else { return Ok(()) };
         if body.is_read() {
             return self.check_read(request, &body, floor, replies, seen);
         }

@@ -10,7 +10,7 @@ use super::machine::AppliedEntry;
 use crate::client::RequestId;
 use crate::violation::Invariant;
 use quorate_kv::Envelope;
-use quorate_node::Answer;
+use quorate_node::WriteResult;
 use quorate_types::{LogIndex, NodeId, RequestFailure, Time, UNANSWERED};
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ impl Requests {
                 "Request {request} is applied at log index {index}, but entry {} had already been applied when the request started.",
                 open.floor
             );
-            return broken(Invariant::TrueAnswers, words);
+            return broken(Invariant::TrueResponses, words);
         }
         Ok(())
     }
@@ -101,11 +101,11 @@ impl Requests {
         &mut self,
         node: NodeId,
         request: RequestId,
-        answer: &Answer,
+        response: &WriteResult,
         placed: Option<&AppliedEntry>,
     ) -> Check {
-        let index = answer.index;
-        let wrong = |words: String| broken(Invariant::TrueAnswers, words);
+        let index = response.index;
+        let wrong = |words: String| broken(Invariant::TrueResponses, words);
         let Some(open) = self.open.get_mut(&request) else {
             return wrong(format!("Node {node} responds to request {request}, which no client sent."));
         };
@@ -126,7 +126,7 @@ impl Requests {
                 "The response to request {request} contains log index {index}, but the entry is at {at:?}."
             ));
         };
-        let newest = (answer.term, answer.revision);
+        let newest = (response.term, response.revision);
         let was = (placed.entry().term, placed.revision);
         if newest != was {
             return wrong(format!(
@@ -134,10 +134,10 @@ impl Requests {
                 newest.0, newest.1, was.0, was.1
             ));
         }
-        if answer.outcome != placed.outcome {
+        if response.outcome != placed.outcome {
             return wrong(format!(
                 "The response to request {request} at log index {index} is {:?}, but the result was {:?}.",
-                answer.outcome, placed.outcome
+                response.outcome, placed.outcome
             ));
         }
         if open.end.is_none() {
@@ -164,7 +164,7 @@ impl Requests {
             Some(end) => {
                 let words =
                     format!("Request {request} already ended as {end:?}, but then fails with {failure:?}.");
-                return broken(Invariant::TrueAnswers, words);
+                return broken(Invariant::TrueResponses, words);
             }
         }
         Ok(())

@@ -231,7 +231,7 @@ impl Stream {
             self.fragmented = Some(id);
             return Ok(());
         }
-        watcher.promise(id, revision, truth.events())
+        watcher.guarantee(id, revision, truth.events())
     }
 
     fn on_compacted(&mut self, id: i64, at: Revision, truth: &Machines) -> Result<(), String> {
@@ -263,7 +263,7 @@ impl Stream {
                 watcher.next
             ));
         }
-        watcher.promise(id, revision, truth.events())
+        watcher.guarantee(id, revision, truth.events())
     }
 
     fn on_stream_progress(&mut self, revision: Revision, truth: &Machines) -> Result<(), String> {
@@ -271,7 +271,9 @@ impl Stream {
             return Err(format!("there is a progress message for revision {revision} without a request."));
         }
         self.progress_requests -= 1;
-        self.watchers.iter_mut().try_for_each(|(id, watcher)| watcher.promise(*id, revision, truth.events()))
+        self.watchers
+            .iter_mut()
+            .try_for_each(|(id, watcher)| watcher.guarantee(*id, revision, truth.events()))
     }
 }
 
@@ -315,7 +317,7 @@ impl Watcher {
     }
 
     /// Handles the guarantee that the watcher has received everything up to `upto`.
-    fn promise(&mut self, id: i64, upto: Revision, events: &[Event]) -> Result<(), String> {
+    fn guarantee(&mut self, id: i64, upto: Revision, events: &[Event]) -> Result<(), String> {
         if let Some(event) = self.advance(upto, events) {
             return Err(format!(
                 "watcher {id} receives the guarantee that it has everything up to revision {upto}, but it lacks the change of {:?} at revision {}.",

@@ -95,12 +95,12 @@ impl Agreed {
     pub fn on_leader(
         &mut self,
         id: NodeId,
-        life: u64,
+        incarnation: u64,
         number: u64,
         keeps: impl Fn(Position, Value) -> bool,
     ) -> Result<(), Wrong> {
-        let (other, other_life) = *self.leaders.entry(number).or_insert((id, life));
-        if (other, other_life) != (id, life) {
+        let (other, other_incarnation) = *self.leaders.entry(number).or_insert((id, incarnation));
+        if (other, other_incarnation) != (id, incarnation) {
             let words = format!("node {id} leads with number {number}, as node {other} did before");
             return Err((Invariant::ElectionSafety, words));
         }

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A client repeats its request after this many times the longest timeout of a follower.
-const PATIENCE: u64 = 2;
+const TIMEOUT: u64 = 2;
 
 /// The clients of a run. A command is the position of its operation in the scenario.
 pub struct Clients {
     clients: BTreeMap<u64, Client>,
     /// Responses from this many members are needed, all equal. More than 1 if members can lie.
     replies_needed: usize,
-    patience: Duration,
+    timeout: Duration,
     /// The members that clients can reach.
     members: Vec<u64>,
     /// The highest position of a command whose client has its response.
@@ -59,8 +59,8 @@ impl Clients {
         for (at, operation) in scenario.operations.iter().enumerate() {
             clients.entry(operation.client).or_default().queue.push_back(at);
         }
-        let patience = Duration::from_millis(PATIENCE * scenario.settings.election_max_ms);
-        Clients { clients, replies_needed, patience, members: (1..=scenario.nodes).collect(), seen: 0 }
+        let timeout = Duration::from_millis(TIMEOUT * scenario.settings.election_max_ms);
+        Clients { clients, replies_needed, timeout, members: (1..=scenario.nodes).collect(), seen: 0 }
     }
 
     /// From now on, clients use only these members.
@@ -70,7 +70,7 @@ impl Clients {
 
     /// Whether a client needs responses from several members, so that all of them respond.
     #[must_use]
-    pub fn ask_all(&self) -> bool {
+    pub fn send_to_all(&self) -> bool {
         self.replies_needed > 1
     }
 
@@ -99,7 +99,7 @@ impl Clients {
         let is_reachable = self.members.contains(&operation.node);
         let node = if is_reachable { operation.node } else { self.members[0] };
         state.call = Some(OpenCall { command, node, replies, after: self.seen });
-        Some(Request { command, to: vec![NodeId(node)], again_at: now + self.patience })
+        Some(Request { command, to: vec![NodeId(node)], again_at: now + self.timeout })
     }
 
     /// The client repeats the request for this command, if it still needs responses. If members can lie, it asks all of
@@ -111,7 +111,7 @@ impl Clients {
         call.node = *next.unwrap_or(&self.members[0]);
         let asked = if self.replies_needed > 1 { &self.members[..] } else { &[call.node] };
         let to = asked.iter().map(|node| NodeId(*node)).collect();
-        Some(Request { command, to, again_at: now + self.patience })
+        Some(Request { command, to, again_at: now + self.timeout })
     }
 
     /// Handles a response. `position` is that of the command. Returns the end of the call, if this was the last

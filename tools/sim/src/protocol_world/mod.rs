@@ -29,7 +29,7 @@ use crate::protocols::{Core, Protocol, paxos, pbft, vr, zab};
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
-use quorate_types::mark;
+use quorate_types::coverage_point;
 use world::World;
 
 /// Runs a simulation, and returns the message if an assertion in it fails.
@@ -54,6 +54,6 @@ fn run_core<C: Core>(scenario: &Scenario, trace: Trace, guard: Guard<'_>) -> Out
     if let Some(words) = failed {
         violation = Some(Violation { invariant: Invariant::Assertion, words, at });
     }
-    let marks = mark::take_reached();
+    let marks = coverage_point::take_reached();
     Outcome { violation, inconclusive: None, counts, marks, trace, histories: Vec::new() }
 }

@@ -63,7 +63,7 @@ pub enum Message {
     /// The leader is alive. All slots up to `chosen` are chosen.
     Alive { ballot: Ballot, chosen: Position },
     /// Which values are chosen from this slot on?
-    Ask { first: Position },
+    Query { first: Position },
     /// These values are chosen, from slot `first` on.
     Learn { first: Position, values: Vec<Value> },
 }
@@ -164,7 +164,7 @@ impl Core for Paxos {
             Input::Disconnected { .. } => {}
             Input::Tick if self.now < self.deadline => {}
             Input::Tick => match self.role {
-                Role::Leader(_) => self.show_life(out),
+                Role::Leader(_) => self.show_incarnation(out),
                 _ => self.start_ballot(out),
             },
         }
@@ -208,7 +208,7 @@ impl Core for Paxos {
             Message::Accepted { .. } => ("Accepted", 3 * NUMBER),
             Message::Refused { .. } => ("Refused", 2 * NUMBER),
             Message::Alive { .. } => ("Alive", 3 * NUMBER),
-            Message::Ask { .. } => ("Ask", NUMBER),
+            Message::Query { .. } => ("Ask", NUMBER),
             Message::Learn { values, .. } => ("Learn", NUMBER + values.len() * COMMAND_BYTES),
         }
     }
@@ -255,12 +255,12 @@ impl Paxos {
                     if self.applied < chosen {
                         out.push(Effect::Send {
                             to: from,
-                            message: Message::Ask { first: self.applied + 1 },
+                            message: Message::Query { first: self.applied + 1 },
                         });
                     }
                 }
             }
-            Message::Ask { first } => {
+            Message::Query { first } => {
                 let values = (first..=self.applied).map(|slot| self.chosen[&slot]).collect();
                 out.push(Effect::Send { to: from, message: Message::Learn { first, values } });
             }
@@ -286,14 +286,14 @@ impl Paxos {
 
     fn on_promise(&mut self, from: NodeId, ballot: Ballot, reports: Vec<Report>, out: &mut Effects<Self>) {
         let quorum = self.phase_1_quorum();
-        let Role::Candidate(own, promises) = &mut self.role else { return };
+        let Role::Candidate(own, invariants) = &mut self.role else { return };
         if ballot != *own {
             return;
         }
-        promises.insert(from, reports);
-        if promises.len() >= quorum {
-            let promises = std::mem::take(promises);
-            self.take_over(ballot, promises.into_values().flatten(), out);
+        invariants.insert(from, reports);
+        if invariants.len() >= quorum {
+            let invariants = std::mem::take(invariants);
+            self.take_over(ballot, invariants.into_values().flatten(), out);
         }
     }
 
@@ -316,7 +316,7 @@ impl Paxos {
                 None => self.propose(None, out),
             }
         }
-        self.show_life(out);
+        self.show_incarnation(out);
     }
 
     fn skip_slot(&mut self) {
@@ -352,7 +352,7 @@ impl Paxos {
     }
 
     /// Shows the others that their leader is alive, and repeats proposals whose messages may be lost.
-    fn show_life(&mut self, out: &mut Effects<Self>) {
+    fn show_incarnation(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let Role::Leader(Leadership { ballot, open, .. }) = &mut self.role else { return };
         let (ballot, chosen) = (*ballot, self.applied);
@@ -392,13 +392,13 @@ impl Paxos {
             |slot: &Position| self.config.has(Bug::PromiseHidesChosen) && self.chosen.contains_key(slot);
         let accepted = self.accepted.range(first..).filter(|(slot, _)| !hides(slot));
         let reports = accepted.map(|(&slot, &(ballot, value))| Report { slot, ballot, value }).collect();
-        let (records, answer) =
+        let (records, response) =
             (vec![Record::Promised(ballot)], (from, Message::Promise { ballot, reports }));
         if self.config.has(Bug::PromiseBeforeSync) {
             out.push(Effect::Write { records, then: Vec::new() });
-            out.push(Effect::Send { to: answer.0, message: answer.1 });
+            out.push(Effect::Send { to: response.0, message: response.1 });
         } else {
-            out.push(Effect::Write { records, then: vec![answer] });
+            out.push(Effect::Write { records, then: vec![response] });
         }
     }
 

@@ -198,7 +198,7 @@ impl Core for Vr {
                 self.deadline = self.now + self.config.heartbeat;
                 self.config.broadcast(&Message::Recovery { nonce: self.nonce }, out);
             }
-            Input::Tick if self.is_leader() => self.show_life(out),
+            Input::Tick if self.is_leader() => self.show_incarnation(out),
             Input::Tick => self.change_view(self.view + 1, out),
         }
     }
@@ -390,7 +390,7 @@ impl Vr {
     }
 
     /// Shows the backups that their primary is alive, and repeats the first operation that each of them may lack.
-    fn show_life(&mut self, out: &mut Effects<Self>) {
+    fn show_incarnation(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let (view, commit) = (self.view, self.commit);
         self.config.broadcast(&Message::Commit { view, commit }, out);
@@ -457,7 +457,7 @@ impl Vr {
         self.commit_up_to(commit, out);
         let start = Message::StartView { view, log: best.log, commit: self.commit };
         self.config.broadcast(&start, out);
-        self.show_life(out);
+        self.show_incarnation(out);
     }
 
     /// Continues in a view with its log: everything after a position is replaced.

@@ -80,7 +80,7 @@ impl Settings {
             ("segment_kib", disk.segment_kib),
             ("persist_every_ms", disk.persist_every_ms),
             ("max_batch", disk.max_batch),
-            ("snapshot_piece_bytes", self.snapshot_piece_bytes),
+            ("snapshot_chunk_bytes", self.snapshot_chunk_bytes),
             ("watch_window_bytes", self.watch_window_bytes),
             ("sessions_max", self.sessions_max),
         ] {
@@ -113,8 +113,8 @@ impl Settings {
         let slowest_us = network.base_us + network.jitter_us + network.region_us * distance * 3 / 2;
         let slow_us = if network.tail_per_mille == 0 { 0 } else { network.tail_ms * 1_000 };
         let election_us = self.election_min_ms * 1_000;
-        let patience_us = (election_us * 3 / 5).min(self.disk_stall_ms * 1_000 / 4);
-        slowest_us.max(slow_us) <= election_us / 4 && self.disk.sync_max_us <= patience_us
+        let timeout_us = (election_us * 3 / 5).min(self.disk_stall_ms * 1_000 / 4);
+        slowest_us.max(slow_us) <= election_us / 4 && self.disk.sync_max_us <= timeout_us
     }
 }
 

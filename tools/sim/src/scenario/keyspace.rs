@@ -2,7 +2,7 @@
 
 use super::check::{Flaw, Mistake, field, within};
 use quorate_node::declaration::{
-    DEFAULT_KEYSPACE, Durability, Level, MAX_PARTS, REDIS_KEYSPACE, WRITE_COPIES,
+    DEFAULT_KEYSPACE, Durability, Level, MAX_SHARDS, REDIS_KEYSPACE, WRITE_COPIES,
 };
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub struct LeaderlessSettings {
     pub replicas: Option<u8>,
     /// Number of partitions, if `replicas` is set.
     #[serde(default = "one", skip_serializing_if = "is_one")]
-    pub parts: u8,
+    pub shards: u8,
     /// Whether clients use session tokens: what they saw on one node, they also see on every other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub session_tokens: bool,
@@ -87,9 +87,9 @@ impl LeaderlessSettings {
             Some(replicas) => {
                 let most = if is_eventual { MAX_COPIES } else { 0 };
                 within("replicas", replicas.into(), copies.into(), most)?;
-                within("parts", self.parts.into(), 1, MAX_PARTS.into())
+                within("shards", self.shards.into(), 1, MAX_SHARDS.into())
             }
-            None => within("parts", self.parts.into(), 1, 1),
+            None => within("shards", self.shards.into(), 1, 1),
         }
     }
 }

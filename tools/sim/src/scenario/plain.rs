@@ -23,7 +23,7 @@ impl Default for Settings {
             bounds: Bounds::default(),
             clocks: Vec::new(),
             first_index: 0,
-            snapshot_piece_bytes: 65_536,
+            snapshot_chunk_bytes: 65_536,
             watch_window_bytes: 1_048_576,
             sessions_max: SESSIONS_MAX as u64,
             value_bytes: 0,

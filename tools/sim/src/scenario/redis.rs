@@ -26,8 +26,8 @@ pub struct RedisSettings {
     /// The number of Raft groups that the data is divided into, at the level linearizable. If absent, it is not
     /// divided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub parts: Option<u16>,
-    /// The number of nodes that keep each part. If absent, all do.
+    pub shards: Option<u16>,
+    /// The number of nodes that keep each shard. If absent, all do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// How far the wall clock of each node is ahead, in order of node ids. If absent, all are correct.
@@ -62,8 +62,8 @@ impl RedisSettings {
             within("max_staleness_ms", ms.into(), 1, most)?;
         }
         let most = if self.level == Level::Linearizable { MAX_GROUPS } else { 0 };
-        within("parts", self.parts.unwrap_or(most.min(1)).into(), most.min(1).into(), most.into())?;
-        let (fewest, most) = if self.parts.is_some() { (3, MAX_NODES) } else { (0, 0) };
+        within("shards", self.shards.unwrap_or(most.min(1)).into(), most.min(1).into(), most.into())?;
+        let (fewest, most) = if self.shards.is_some() { (3, MAX_NODES) } else { (0, 0) };
         within("replicas", self.replicas.map_or(fewest, u64::from), fewest, most)?;
         within("maxmemory", self.maxmemory.unwrap_or(1).into(), 1, u32::MAX.into())?;
         if !self.skews_ms.is_empty() {

@@ -27,7 +27,7 @@ pub struct Settings {
     /// The log index at which the run starts. If it is close to a multiple of the checkpoint interval, even a short run
     /// reaches a checkpoint.
     pub first_index: u64,
-    pub snapshot_piece_bytes: u64,
+    pub snapshot_chunk_bytes: u64,
     /// Maximum number of unread bytes in a watch stream.
     pub watch_window_bytes: u64,
     /// Maximum number of write sessions in a state machine.

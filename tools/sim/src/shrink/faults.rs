@@ -116,17 +116,17 @@ fn milder_degrade(kind: &mut FaultKind, which: u8) {
 
 /// Divides the severity of a fault. `by` = 0 sets it to 0.
 fn divide(kind: &mut FaultKind, by: u8) {
-    let divided = |number: u64| number.checked_div(by.into()).unwrap_or_default();
-    let divided_signed = |number: i64| number.checked_div(by.into()).unwrap_or_default();
+    let sharded = |number: u64| number.checked_div(by.into()).unwrap_or_default();
+    let sharded_signed = |number: i64| number.checked_div(by.into()).unwrap_or_default();
     match kind {
-        FaultKind::SlowDisk { extra_us, .. } => *extra_us = divided(*extra_us),
+        FaultKind::SlowDisk { extra_us, .. } => *extra_us = sharded(*extra_us),
         FaultKind::MisdirectedWrite { place, .. }
         | FaultKind::FlipBit { place, .. }
-        | FaultKind::LatentSectorError { place, .. } => *place = divided(*place),
+        | FaultKind::LatentSectorError { place, .. } => *place = sharded(*place),
         FaultKind::ClockJump { by_ms, .. } | FaultKind::ClockStrobe { by_ms, .. } => {
-            *by_ms = divided_signed(*by_ms);
+            *by_ms = sharded_signed(*by_ms);
         }
-        FaultKind::ClockDrift { ppm, .. } => *ppm = divided_signed(*ppm),
+        FaultKind::ClockDrift { ppm, .. } => *ppm = sharded_signed(*ppm),
         _ => {}
     }
 }

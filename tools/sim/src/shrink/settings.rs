@@ -21,16 +21,16 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.maxmemory = None));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.replicas = None));
     attempt(search, |scenario| {
-        scenario.redis.iter_mut().for_each(|redis| (redis.parts, redis.replicas) = (None, None));
+        scenario.redis.iter_mut().for_each(|redis| (redis.shards, redis.replicas) = (None, None));
     });
     attempt(search, |scenario| {
         let redis = scenario.redis.iter_mut();
         redis.for_each(|redis| (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None));
     });
     attempt(search, |scenario| {
-        scenario.leaderless.iter_mut().for_each(|keyspace| (keyspace.replicas, keyspace.parts) = (None, 1));
+        scenario.leaderless.iter_mut().for_each(|keyspace| (keyspace.replicas, keyspace.shards) = (None, 1));
     });
-    attempt(search, |scenario| scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.parts = 1));
+    attempt(search, |scenario| scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1));
     let plain = Settings::plain(search.best().hosts());
     if search.best().settings == plain || search.attempt_with(|scenario| scenario.settings = plain.clone()) {
         return;

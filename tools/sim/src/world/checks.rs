@@ -221,7 +221,7 @@ impl Checks {
     }
 
     /// Looks for a violation that an oracle has found.
-    pub fn look(&mut self) {
+    pub fn poll(&mut self) {
         if self.violation.is_none() {
             let of_shards = || self.shards.values().find_map(LeaderlessOracle::violation);
             self.violation = self.groups.values().find_map(Oracle::violation).or_else(of_shards).cloned();

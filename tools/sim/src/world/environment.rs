@@ -1,7 +1,7 @@
-//! What all parts of the world share: the scenario, simulated time, and the checks.
+//! What all shards of the world share: the scenario, simulated time, and the checks.
 //!
-//! It has no access to hosts, the network or clients. So a part that gets only this cannot affect another part, except
-//! by scheduling an event.
+//! It has no access to hosts, the network or clients. So a shard that gets only this cannot affect another shard,
+//! except by scheduling an event.
 
 use super::checks::Checks;
 use super::keyspaces::Keyspaces;
@@ -59,7 +59,7 @@ impl Environment {
         }
     }
 
-    pub fn break_promise(&mut self, invariant: Invariant, words: String) {
+    pub fn report_violation(&mut self, invariant: Invariant, words: String) {
         self.checks.fail(self.timeline.now(), invariant, words);
     }
 }

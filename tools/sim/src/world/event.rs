@@ -2,7 +2,7 @@
 
 use quorate_consensus::raft::{LogWrite, Retention, WriteId};
 use quorate_kv::watch::{StreamId, WatchMessage};
-use quorate_node::{Input, LogRequest, PeerMessage, PieceRequest};
+use quorate_node::{ChunkRequest, Input, LogRequest, PeerMessage};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 
@@ -18,11 +18,11 @@ pub enum Event {
         sent_at: Time,
     },
     /// An event on a node that is void if the node has restarted since.
-    Local { node: NodeId, life: u64, what: Local },
+    Local { node: NodeId, incarnation: u64, what: Local },
     /// Starts a node if it is down.
     Restart { node: NodeId },
     /// A node checks what its groups need, and whether it was removed.
-    CheckMembership { node: NodeId, life: u64 },
+    CheckMembership { node: NodeId, incarnation: u64 },
     /// A fault of the scenario begins.
     BeginFault { fault: usize },
     /// The fault ends.
@@ -42,7 +42,7 @@ pub enum Event {
 pub struct Incarnation {
     pub node: NodeId,
     /// Counts the node's starts.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// Events on a node.
@@ -84,7 +84,7 @@ pub enum Local {
         index: LogIndex,
     },
     /// Reads a piece of a snapshot.
-    ReadSnapshot { group: GroupId, request: PieceRequest },
+    ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// A client receives a message of its watch stream.
     Watched { client: u64, stream: StreamId, message: WatchMessage },
 }

@@ -3,7 +3,7 @@
 use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
-use super::{Event, Local, MS, World, marks, words};
+use super::{Event, Local, MS, World, coverage_points, words};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
@@ -34,7 +34,7 @@ impl World {
             }
             Local::LogDone => {
                 if running.log.on_done(disk, env) {
-                    marks::WRITE_ASTRAY.reach();
+                    coverage_points::WRITE_ASTRAY.reach();
                     self.crash_and_restart(id, true, 100 * MS);
                 }
             }
@@ -68,8 +68,8 @@ impl World {
             }
             Local::ReadSnapshot { group, request } => {
                 let input = running.machine(group).read_snapshot(&request);
-                if let Input::SnapshotRead { piece: Some(piece), .. } = &input {
-                    running.log.on_snapshot(group, request.to, piece.meta.index);
+                if let Input::SnapshotRead { chunk: Some(chunk), .. } = &input {
+                    running.log.on_snapshot(group, request.to, chunk.meta.index);
                 }
                 self.step(id, input);
             }
@@ -83,15 +83,15 @@ impl World {
         writes: BTreeMap<GroupId, WriteId>,
         then: Vec<(NodeId, GroupId, PeerMessage)>,
     ) {
-        let life = self.hosts[&id].life();
+        let incarnation = self.hosts[&id].starts();
         for (to, group, message) in then {
             self.send(id, to, group, &message);
-            if !self.survives_effect(id, life) {
+            if !self.survives_effect(id, incarnation) {
                 return;
             }
         }
         for (group, write) in writes {
-            if self.hosts[&id].lives(life) {
+            if self.hosts[&id].is_running_as(incarnation) {
                 self.step(id, Input::Persisted { group, write });
             }
         }
@@ -104,7 +104,7 @@ impl World {
         }
         self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
-        let (now, life) = (self.env.now(), host.life());
+        let (now, incarnation) = (self.env.now(), host.starts());
         let (local, node) = (host.clock.local(now), &mut host.up().node);
         self.env.checks.on_input(local, node, &input);
         let (stepped, mut effects) = (input.group(), Vec::new());
@@ -114,12 +114,12 @@ impl World {
         let node = &self.hosts.running(id).expect("the node has just handled an input").node;
         self.env.checks.on_stepped(now, id, node, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
-        if !self.hosts[&id].lives(life) {
+        if !self.hosts[&id].is_running_as(incarnation) {
             return;
         }
         for effect in effects {
             self.execute(id, effect);
-            if !self.survives_effect(id, life) {
+            if !self.survives_effect(id, incarnation) {
                 return;
             }
         }
@@ -127,9 +127,9 @@ impl World {
     }
 
     /// Whether `id` is still running after one more effect. A planned crash can happen here.
-    fn survives_effect(&mut self, id: NodeId, life: u64) -> bool {
+    fn survives_effect(&mut self, id: NodeId, incarnation: u64) -> bool {
         let host = &mut self.hosts[&id];
-        if !host.lives(life) {
+        if !host.is_running_as(incarnation) {
             return false;
         }
         let Some(power) = host.count_effect() else { return true };
@@ -162,8 +162,8 @@ impl World {
                 host.queue_machine(group, MachineInput::Apply { entries }, env);
             }
             Effect::ChangeMembers { command } => self.kv(id).propose(command),
-            Effect::StoreSnapshot { group, piece } => {
-                host.queue_machine(group, MachineInput::StoreSnapshot { piece }, env);
+            Effect::StoreSnapshot { group, chunk } => {
+                host.queue_machine(group, MachineInput::StoreSnapshot { chunk }, env);
             }
             Effect::ReadReady { group, sequences, staleness } => {
                 host.up().machine(group).staleness = staleness;
@@ -184,7 +184,7 @@ impl World {
                 self.counts.elections += u64::from(role == Role::Leader);
                 host.up().log.on_role(group);
                 if role == Role::Leader && self.network.is_partitioned() {
-                    marks::ELECTED_IN_PARTITION.reach();
+                    coverage_points::ELECTED_IN_PARTITION.reach();
                 }
                 env.record_in(group, id, EventKind::Became { role, term, leader });
                 let now = env.now();
@@ -196,10 +196,10 @@ impl World {
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
             Effect::Ignored { from, what, .. } => {
                 let detail = format!("node {id} ignores a message of {from}: {what}");
-                env.break_promise(Invariant::Assertion, detail);
+                env.report_violation(Invariant::Assertion, detail);
             }
             Effect::Diverged { index, .. } => {
-                env.break_promise(
+                env.report_violation(
                     Invariant::ReplicaEquality,
                     format!("node {id} finds that its state differs from its leader's at {index}"),
                 );
@@ -209,18 +209,18 @@ impl World {
 
     fn step_machine(&mut self, id: NodeId, group: GroupId, input: MachineInput) {
         let host = &mut self.hosts[&id];
-        let (local, life) = (host.clock.local(self.env.now()), host.life());
+        let (local, incarnation) = (host.clock.local(self.env.now()), host.starts());
         let installs = installs_snapshot(&input);
         let (running, disk) = host.up_with_disk();
         let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
         self.count_step();
         self.counts.snapshots += u64::from(installs);
         if installs && self.network.is_partitioned() {
-            marks::SNAPSHOT_IN_PARTITION.reach();
+            coverage_points::SNAPSHOT_IN_PARTITION.reach();
         }
         for effect in effects {
             self.execute_machine(id, group, effect);
-            if !self.survives_effect(id, life) {
+            if !self.survives_effect(id, incarnation) {
                 return;
             }
         }
@@ -232,7 +232,9 @@ impl World {
         match effect {
             MachineEffect::Publish { view, .. } => running.machine(group).on_published(view, env),
             MachineEffect::Stored(state) => running.machine(group).on_stored(state, env),
-            MachineEffect::Answer { sequence, answer } => self.kv(id).on_answer(sequence, answer),
+            MachineEffect::WriteResult { sequence, response: reply } => {
+                self.kv(id).on_response(sequence, reply);
+            }
             MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
             MachineEffect::Respond { sequence, response } => self.redis().on_response(sequence, response),
@@ -243,7 +245,7 @@ impl World {
             MachineEffect::PublishMessages { .. } => {}
             MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare room"),
             MachineEffect::Skipped { index, source } => {
-                env.break_promise(
+                env.report_violation(
                     Invariant::Assertion,
                     format!("node {id} cannot read entry {index}: {source}"),
                 );
@@ -317,7 +319,7 @@ impl World {
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }
-            Err(error) => self.env.break_promise(
+            Err(error) => self.env.report_violation(
                 Invariant::Assertion,
                 format!("message #{number} of node {from} cannot be read: {error}"),
             ),

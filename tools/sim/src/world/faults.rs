@@ -4,7 +4,7 @@ use super::host::Host;
 use super::network::Degraded;
 use super::noise::Topic;
 use super::running::Running;
-use super::{Event, MS, World, marks};
+use super::{Event, MS, World, coverage_points};
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use quorate_consensus::raft::{Entry, Payload};
@@ -26,7 +26,7 @@ struct Active {
     /// The affected node, if the fault affects a single node.
     target: Option<NodeId>,
     /// How often that node had started when the fault began.
-    life: u64,
+    incarnation: u64,
     /// The affected links.
     links: Vec<Link>,
 }
@@ -69,8 +69,8 @@ impl World {
         self.env.timeline.record(actor, EventKind::FaultBegan { fault, words });
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
         let links = planned.kind.cut_links(node.map(|id| id.0), &all);
-        let life = node.map_or(0, |id| self.hosts[&id].life());
-        self.faults.active.insert(fault, Active { target: node, life, links: links.clone() });
+        let incarnation = node.map_or(0, |id| self.hosts[&id].starts());
+        self.faults.active.insert(fault, Active { target: node, incarnation, links: links.clone() });
         if planned.for_us > 0 {
             self.env.timeline.schedule(1000 * planned.for_us, Event::EndFault { fault });
         }
@@ -161,7 +161,7 @@ impl World {
     }
 
     pub(super) fn end_fault(&mut self, fault: usize) {
-        let Some(Active { target, life, links }) = self.faults.active.remove(&fault) else { return };
+        let Some(Active { target, incarnation, links }) = self.faults.active.remove(&fault) else { return };
         self.env.timeline.record(target.map_or(Actor::World, Actor::Node), EventKind::FaultEnded { fault });
         self.network.reconnect(&links);
         let kind = self.env.scenario.faults[fault].kind.clone();
@@ -171,7 +171,7 @@ impl World {
                 self.release_clogged();
             }
             (FaultKind::Degrade { .. }, _) => self.network.restore(fault),
-            (FaultKind::Pause { .. }, Some(id)) if self.hosts[&id].life() == life => {
+            (FaultKind::Pause { .. }, Some(id)) if self.hosts[&id].starts() == incarnation => {
                 self.hosts[&id].resume(&mut self.env);
             }
             (FaultKind::SlowDisk { .. }, Some(id)) => {
@@ -255,7 +255,7 @@ impl World {
         if !self.hosts[&id].revert_replicas(copy, &self.env.scenario.settings).unwrap_or(false) {
             return;
         }
-        marks::OLD_COPY.reach();
+        coverage_points::OLD_COPY.reach();
         self.env.checks.on_reverted(id);
         let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
         let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
@@ -271,7 +271,7 @@ impl World {
         self.healed_at = Some(self.env.now());
         let core = self.hosts.core(&self.env.scenario);
         if core.len() < self.hosts.len() && self.hosts.is_majority(&core) {
-            marks::BARE_QUORUM.reach();
+            coverage_points::BARE_QUORUM.reach();
         }
         self.env.timeline.retain(|event| match event {
             Event::BeginFault { .. } | Event::EndFault { .. } | Event::Strobe { .. } => false,

@@ -9,7 +9,7 @@ use crate::world::event::{Event, Incarnation, Local, LogJob};
 use crate::world::noise::Topic;
 use crate::world::running::Running;
 use crate::world::wall_clocks::WallClock;
-use crate::world::{MS, marks};
+use crate::world::{MS, coverage_points};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
 use quorate_kv::watch::HubOptions;
 use quorate_node::{MachineInput, ToMachine};
@@ -36,7 +36,7 @@ pub struct Host {
     pub disk: HostDisk,
     pub running: Option<Running>,
     /// Counts the node's starts.
-    life: u64,
+    incarnation: u64,
     /// The events that wait until the node resumes. `Some` while it is paused.
     held: Option<Vec<Event>>,
     /// Number of active faults that pause the node.
@@ -69,7 +69,7 @@ impl Host {
             wall_clock: WallClock::new(id, env),
             disk: HostDisk::new(env.timeline.noise().of(Topic::Survivors, id.0, 0).next_u64()),
             running: None,
-            life: 0,
+            incarnation: 0,
             held: None,
             pauses: 0,
             stays_down: false,
@@ -83,12 +83,12 @@ impl Host {
     /// The node since its last start.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
-        Incarnation { node: self.id, life: self.life }
+        Incarnation { node: self.id, incarnation: self.incarnation }
     }
 
     #[must_use]
-    pub fn life(&self) -> u64 {
-        self.life
+    pub fn starts(&self) -> u64 {
+        self.incarnation
     }
 
     #[must_use]
@@ -98,8 +98,8 @@ impl Host {
 
     /// Whether the node is up, and has not restarted since `life`.
     #[must_use]
-    pub fn lives(&self, life: u64) -> bool {
-        self.running.is_some() && self.life == life
+    pub fn is_running_as(&self, incarnation: u64) -> bool {
+        self.running.is_some() && self.incarnation == incarnation
     }
 
     #[must_use]
@@ -172,8 +172,8 @@ impl Host {
     /// # Errors
     /// [`OpenError`].
     pub fn start(&mut self, may_lose_power: bool, env: &mut Environment) -> Result<Opened, OpenError> {
-        let (now, id, is_restart) = (env.now(), self.id, self.life > 0);
-        self.life += 1;
+        let (now, id, is_restart) = (env.now(), self.id, self.incarnation > 0);
+        self.incarnation += 1;
         if is_restart {
             let base = MS * 1000 + env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
             self.clock.restart(now, Time(base));
@@ -196,7 +196,7 @@ impl Host {
         let mut running = self.running.take().expect("callers check that the node is up");
         let writes = running.log.is_writing();
         if writes && power {
-            marks::TORN_WRITE.reach();
+            coverage_points::TORN_WRITE.reach();
             self.disk.cut_power_at(1 + rng.below(3));
             running.log.interrupt();
         } else if power && rng.chance(1, 2) {
@@ -216,7 +216,7 @@ impl Host {
             self.disk.kill_processes();
         }
         if let Err(words) = self.disk.tables().check_space() {
-            env.break_promise(Invariant::DiskSpace, format!("On node {}, {words}.", self.id));
+            env.report_violation(Invariant::DiskSpace, format!("On node {}, {words}.", self.id));
         }
         streams
     }
@@ -342,9 +342,9 @@ impl Host {
     /// Only a node that has lost its disk comes with a new directory.
     fn new_directory(&self, members: &[NodeId]) -> BootstrapRecord {
         let others = members.iter().copied().filter(|member| *member != self.id);
-        let directory = |id: NodeId, life| DirectoryId(id.0 << 32 | life);
+        let directory = |id: NodeId, incarnation| DirectoryId(id.0 << 32 | incarnation);
         if self.is_empty {
-            return BootstrapRecord::new(directory(self.id, self.life), others);
+            return BootstrapRecord::new(directory(self.id, self.incarnation), others);
         }
         let members = others.map(|other| (other, directory(other, 1))).collect();
         BootstrapRecord { directory: directory(self.id, 1), is_pending: false, members }
@@ -413,7 +413,7 @@ impl Host {
             members,
             bootstrap: self.new_directory(members),
             declarations: &env.keyspaces.declarations,
-            start: u32::try_from(self.life).expect("runs are short"),
+            start: u32::try_from(self.incarnation).expect("runs are short"),
             raft: settings.raft_config(self.id),
             leaderless: settings.leaderless_config(self.id),
             hub: HubOptions {

@@ -1,7 +1,7 @@
 //! The keyspaces of a run. All use the same nodes, logs and disks.
 
 use crate::scenario::{Keyspace, Scenario};
-use quorate_node::Parts;
+use quorate_node::ShardMap;
 use quorate_node::declaration::{self, Declarations, Durability, Level};
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
@@ -35,21 +35,21 @@ impl Keyspaces {
                 redis.leader_region.map(|region| format!("leader_region = \"{}\"\n", region_name(region)));
             let cache =
                 redis.maxmemory.map(|bytes| format!("maxmemory = {bytes}\neviction = \"allkeys-lru\"\n"));
-            let parts = redis.parts.map(|parts| format!("parts = {parts}\n"));
+            let count = redis.shards.map(|count| format!("shards = {count}\n"));
             let replicas = redis.replicas.map(|replicas| format!("replicas = {replicas}\n"));
-            let more: String = [staleness, region, cache, parts, replicas].into_iter().flatten().collect();
+            let more: String = [staleness, region, cache, count, replicas].into_iter().flatten().collect();
             declare(Keyspace::Redis, redis.level, redis.durability, &more);
         }
         for (select, settings) in (1..).zip(&scenario.leaderless) {
             let reads =
                 if settings.reads > 1 { format!("\nreads = {}", settings.reads) } else { String::new() };
-            let divided = settings
+            let sharded = settings
                 .replicas
-                .map(|replicas| format!("\nreplicas = {replicas}\nparts = {}", settings.parts));
+                .map(|replicas| format!("\nreplicas = {replicas}\nshards = {}", settings.shards));
             let copies = format!(
                 "select = {select}\nwrites = {}{reads}{}",
                 settings.writes,
-                divided.unwrap_or_default()
+                sharded.unwrap_or_default()
             );
             declare(settings.keyspace(), settings.level, settings.durability, &copies);
         }
@@ -67,10 +67,10 @@ impl Keyspaces {
         self.shards.get(&keyspace).expect("only clients of an existing keyspace call this")
     }
 
-    /// The parts of a keyspace.
+    /// The shards of a keyspace.
     #[must_use]
-    pub fn parts(&self, keyspace: Keyspace) -> Parts {
-        Parts { count: self.shards(keyspace).len(), have_leaders: keyspace.has_leader() }
+    pub fn shard_map(&self, keyspace: Keyspace) -> ShardMap {
+        ShardMap { count: self.shards(keyspace).len(), have_leaders: keyspace.has_leader() }
     }
 
     /// How many replicas a leaderless keyspace needs to serve reads and writes.

@@ -9,7 +9,7 @@ use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::MemberCommand;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Answer, MachineInput, ReadRequest, WriteRequest};
+use quorate_node::{MachineInput, ReadRequest, WriteRequest, WriteResult};
 use quorate_types::{ProposalId, RequestFailure};
 use std::time::Duration;
 
@@ -72,12 +72,12 @@ impl<'a> KvFrontEnd<'a> {
             && self.env.timeline.decide(Topic::Client, self.host.id).chance(1, REQUIRES_LEADER_CHANCE)
     }
 
-    pub fn look(&mut self, request: RequestId) {
+    pub fn poll(&mut self, request: RequestId) {
         if !self.host.is_up() || self.host.is_paused() {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
         let (now, view) = (self.env.now(), self.host.up().machine(DEFAULT_GROUP).view().clone());
-        self.env.oracle(DEFAULT_GROUP).on_looked(now, self.host.id, &view);
+        self.env.oracle(DEFAULT_GROUP).on_polled(now, self.host.id, &view);
         self.requests.respond(request, Response::Readable(view), self.env);
     }
 
@@ -90,12 +90,12 @@ impl<'a> KvFrontEnd<'a> {
         }
     }
 
-    pub fn on_answer(&mut self, request: RequestId, answer: Answer) {
+    pub fn on_response(&mut self, request: RequestId, response: WriteResult) {
         let now = self.env.now();
-        self.env.oracle(DEFAULT_GROUP).on_answered(now, self.host.id, request, &answer);
+        self.env.oracle(DEFAULT_GROUP).on_answered(now, self.host.id, request, &response);
         // A state machine that applies an entry again after a crash responds again.
         if self.requests.remove(request).is_some() {
-            self.requests.respond(request, Response::Answered(answer), self.env);
+            self.requests.respond(request, Response::Answered(response), self.env);
         }
     }
 

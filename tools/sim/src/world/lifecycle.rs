@@ -1,7 +1,7 @@
 //! Starts and stops nodes.
 
 use super::running::Running;
-use super::{Event, MS, World, marks};
+use super::{Event, MS, World, coverage_points};
 use crate::client::StreamEvent;
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
@@ -26,7 +26,7 @@ impl World {
             Ok(opened) if opened.bootstrap.is_pending() => self.on_pending(id, &opened.bootstrap),
             Ok(opened) => self.on_opened(id, opened),
             Err(_) if self.hosts[&id].disk.files().is_without_power() => {
-                marks::CRASH_WHILE_STARTING.reach();
+                coverage_points::CRASH_WHILE_STARTING.reach();
                 self.host(id).disk.restore_power();
                 self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
@@ -51,12 +51,12 @@ impl World {
         };
         let reached: Vec<NodeId> = bootstrap.unconfirmed().iter().copied().filter(is_reached).collect();
         let is_known = reached.into_iter().any(|other| {
-            let answer = self.host(other).up().bootstrap.on_request(id, bootstrap.directory());
-            matches!(answer, Ok(Registration::StartedBefore))
+            let response = self.host(other).up().bootstrap.on_request(id, bootstrap.directory());
+            matches!(response, Ok(Registration::StartedBefore))
         });
         self.host(id).disk.kill_processes();
         if is_known {
-            marks::LOST_DISK_REFUSED.reach();
+            coverage_points::LOST_DISK_REFUSED.reach();
             return self.on_refused(id, "another member knows another data directory of it".to_owned());
         }
         self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
@@ -86,7 +86,7 @@ impl World {
             oracle.on_started(now, id, replica);
         }
         if self.hosts[&id].disk.is_harmed() {
-            marks::HARM_SURVIVED.reach();
+            coverage_points::HARM_SURVIVED.reach();
         }
         self.host(id).running = Some(running);
         // The planned interruption, if any, did not happen.
@@ -99,7 +99,7 @@ impl World {
         let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
         self.on_members(id, &list);
         self.refresh_needs(id);
-        self.schedule_look(id);
+        self.schedule_poll(id);
         if self.env.checks.has_shards() {
             // As in the executor, replicas must know the time before their first request.
             self.tick_node(id);
@@ -110,9 +110,9 @@ impl World {
         self.counts.refused_starts += 1;
         self.host(id).keep_down();
         if self.hosts[&id].disk.is_harmed() {
-            marks::START_REFUSED.reach();
+            coverage_points::START_REFUSED.reach();
         } else {
-            self.env.break_promise(
+            self.env.report_violation(
                 Invariant::Restart,
                 format!("node {id}, whose disk is undamaged, refuses to start: {words}"),
             );
@@ -126,7 +126,7 @@ impl World {
             return;
         }
         if self.is_last_resort(id) {
-            marks::LAST_RESORT_SPARED.reach();
+            coverage_points::LAST_RESORT_SPARED.reach();
             self.host(id).up().log.finish_all();
         }
         let streams = self.hosts[&id].stop(power, &mut self.env);
@@ -158,10 +158,10 @@ impl World {
         let now = self.env.now();
         self.env.checks.on_crashed(now, id);
         if self.hosts.iter().all(|host| host.running.is_none()) {
-            marks::ALL_DOWN.reach();
+            coverage_points::ALL_DOWN.reach();
         }
         for client in streams {
-            marks::WATCH_CUT.reach();
+            coverage_points::WATCH_CUT.reach();
             self.env.oracle(DEFAULT_GROUP).on_stream_gone(*client);
             self.requests.notify_stream(*client, StreamEvent::Gone, &mut self.env);
         }

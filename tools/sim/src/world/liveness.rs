@@ -23,7 +23,7 @@ const SETTLING_MS: u64 = 400;
 /// How often it may take that long while a state machine has other work.
 const BUSY_ROUNDS_MAX: u32 = 8;
 
-/// How much more often it may take that long while parts elect leaders.
+/// How much more often it may take that long while shards elect leaders.
 const ELECTION_ROUNDS_MAX: u32 = 2;
 
 /// Leaders of different groups can hand over one after the other.
@@ -133,7 +133,7 @@ impl<'a> LivenessCheck<'a> {
                 let words = format!(
                     "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, and {moving} sets of data are still moving"
                 );
-                env.break_promise(Invariant::Liveness, words);
+                env.report_violation(Invariant::Liveness, words);
                 return Vec::new();
             }
             self.wait(self.settling_ns);
@@ -141,19 +141,20 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Checks that `id` responds to the last requests. If jobs are slow, many watchers that catch up keep its state
-    /// machine busy, so it gets more time. So it does after an election: leaders of parts hand over to the preferred
+    /// machine busy, so it gets more time. So it does after an election: leaders of shards hand over to the preferred
     /// members many seconds after the faults have ended, and with slow disks that can take several terms.
     fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
         if !self.world.hosts.is_up(id) {
             let words = format!("node {id} is healed but not running");
-            return self.world.env.break_promise(Invariant::Liveness, words);
+            return self.world.env.report_violation(Invariant::Liveness, words);
         }
         let requests = self.probe(id, core);
         for round in 1..=BUSY_ROUNDS_MAX {
             let terms = self.terms(id);
             self.wait(self.settling_ns);
-            let has_parts = self.world.env.scenario.redis.as_ref().is_some_and(|redis| redis.parts.is_some());
-            let has_elected = has_parts && round <= ELECTION_ROUNDS_MAX && terms != self.terms(id);
+            let has_shards =
+                self.world.env.scenario.redis.as_ref().is_some_and(|redis| redis.shards.is_some());
+            let has_elected = has_shards && round <= ELECTION_ROUNDS_MAX && terms != self.terms(id);
             let is_busy = self
                 .world
                 .hosts
@@ -166,7 +167,7 @@ impl<'a> LivenessCheck<'a> {
         if let Some(open) = self.world.requests.open_among(&requests) {
             let ms = self.settling_ns / MS;
             let words = format!("after healing, node {id} does not answer its {open} within {ms} ms");
-            self.world.env.break_promise(Invariant::Liveness, words);
+            self.world.env.report_violation(Invariant::Liveness, words);
         }
     }
 
@@ -214,7 +215,7 @@ impl<'a> LivenessCheck<'a> {
         let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.node))).collect();
         let view = |id, group| hosts.running(id).expect("the node is up").machines()[&group].view().as_ref();
         env.checks.on_end(env.now(), healed_at.unwrap_or_default(), &nodes, view);
-        env.checks.look();
+        env.checks.poll();
     }
 }
 
@@ -261,7 +262,7 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     if !is_there(&leader) && core.iter().any(is_there) {
         let words =
             format!("after healing, node {leader} leads, but the leader should be in region {region}");
-        env.break_promise(Invariant::Liveness, words);
+        env.report_violation(Invariant::Liveness, words);
     }
 }
 
@@ -283,6 +284,6 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
         let words = format!(
             "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
         );
-        env.break_promise(Invariant::CommonTime, words);
+        env.report_violation(Invariant::CommonTime, words);
     }
 }

@@ -4,7 +4,7 @@ use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, LogJob};
 use super::noise::Topic;
-use super::{MS, marks};
+use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_consensus::raft::{LogWrite, WriteId};
@@ -173,7 +173,7 @@ impl LogWorker {
     /// The power fails during a step of maintenance, if one is scheduled.
     pub fn interrupt_maintenance(&mut self) {
         if self.keeps_house && self.maintain().is_err() {
-            marks::TORN_HOUSEKEEPING.reach();
+            coverage_points::TORN_HOUSEKEEPING.reach();
         }
     }
 
@@ -257,14 +257,14 @@ impl LogWorker {
         let read = wal.locate(group, first, last).map(|location| reader.read(location, max_bytes));
         // As in the driver, a follower gets a snapshot if the log cannot be read.
         let entries = read.and_then(Result::ok).unwrap_or_default();
-        let had_room =
+        let had_capacity =
             wal.written_bytes() + wal.len_bytes() < env.scenario.settings.bounds.log_retention_kib << 9;
         let snapshot = self.snapshots.remove(&(group, to)).filter(|index| *index < first);
-        if let Some(index) = snapshot.filter(|_| entries.is_empty() && had_room && !disk.is_harmed()) {
+        if let Some(index) = snapshot.filter(|_| entries.is_empty() && had_capacity && !disk.is_harmed()) {
             let words = format!(
                 "Node {id} sent node {to} a snapshot at {index}, and then no longer has entry {first}."
             );
-            return env.break_promise(Invariant::CatchUp, words);
+            return env.report_violation(Invariant::CatchUp, words);
         }
         let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
         env.timeline.schedule_local(
@@ -300,12 +300,13 @@ impl LogWorker {
     }
 
     fn on_failure(&mut self, error: &WalError, disk: &HostDisk, env: &mut Environment) {
-        marks::LOG_FAILED.reach();
+        coverage_points::LOG_FAILED.reach();
         let id = self.owner.node;
         env.timeline.note(id, || format!("the log fails: {error}"));
         let at = self.fail();
         if !disk.may_log_fail() {
-            return env.break_promise(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
+            return env
+                .report_violation(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
         }
         env.timeline.schedule_local_at(self.owner, at, Local::Report(Input::DiskFailed));
     }
@@ -320,7 +321,7 @@ mod tests {
     #[test]
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
         let mut worker =
-            LogWorker::new(Incarnation { node: NodeId(1), life: 1 }, Log::Memory, 0, None, Time(5));
+            LogWorker::new(Incarnation { node: NodeId(1), incarnation: 1 }, Log::Memory, 0, None, Time(5));
         worker.jobs.extend((1..=3).map(|upto| LogJob::Compact {
             group: GroupId(1),
             upto: LogIndex(upto),

@@ -5,13 +5,13 @@ use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, Timer};
 use super::noise::Topic;
-use super::{MS, marks};
+use super::{MS, coverage_points};
 use crate::trace::EventKind;
 use crate::violation::Invariant;
 use quorate_kv::{Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_node::{
-    Input, Machine, MachineEffect, MachineInput, PieceRequest, SnapshotReader, Staleness, StoredState,
+    ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness, StoredState,
 };
 use quorate_table::{MemoryTables, Persist};
 use quorate_types::{GroupId, LogIndex, Time};
@@ -65,7 +65,7 @@ impl MachineWorker {
             stored,
             view,
             staleness: Staleness::default(),
-            reader: SnapshotReader::new(env.scenario.settings.snapshot_piece_bytes as usize),
+            reader: SnapshotReader::new(env.scenario.settings.snapshot_chunk_bytes as usize),
             jobs: VecDeque::new(),
             is_working: false,
             persisting: None,
@@ -183,9 +183,9 @@ impl MachineWorker {
         let (id, group) = (self.owner.node, self.group);
         if !disk.may_tables_fail() {
             let words = format!("the state machine of node {id} fails: {words}");
-            return env.break_promise(Invariant::Assertion, words);
+            return env.report_violation(Invariant::Assertion, words);
         }
-        marks::MACHINE_FAILED.reach();
+        coverage_points::MACHINE_FAILED.reach();
         env.timeline.note(id, || format!("the state machine fails: {words}"));
         self.machine = None;
         self.jobs.clear();
@@ -247,15 +247,15 @@ impl MachineWorker {
     }
 
     /// Reads a piece of a snapshot, and returns it as an input for the node.
-    pub fn read_snapshot(&mut self, request: &PieceRequest) -> Input {
+    pub fn read_snapshot(&mut self, request: &ChunkRequest) -> Input {
         // If a piece cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.
-        let piece = self.reader.read(&self.stored, request).unwrap_or_default();
-        Input::SnapshotRead { group: self.group, to: request.to, piece }
+        let chunk = self.reader.read(&self.stored, request).unwrap_or_default();
+        Input::SnapshotRead { group: self.group, to: request.to, chunk }
     }
 }
 
 /// Whether this is the last piece of a snapshot.
 #[must_use]
 pub fn installs_snapshot(input: &MachineInput) -> bool {
-    matches!(input, MachineInput::StoreSnapshot { piece } if piece.last)
+    matches!(input, MachineInput::StoreSnapshot { chunk } if chunk.last)
 }

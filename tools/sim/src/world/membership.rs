@@ -6,7 +6,7 @@
 
 use super::keyspaces::region_name;
 use super::noise::Topic;
-use super::{Event, MS, World, marks};
+use super::{Event, MS, World, coverage_points};
 use crate::client::member;
 use quorate_membership::{AccessRefusal, ClusterVersion, KnownMembers, Member, MemberCommand, Members};
 use quorate_node::Input;
@@ -20,8 +20,8 @@ const UPGRADED_ONE_OF: u64 = 4;
 /// How long a node waits before it publishes its version again.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(500);
 /// How often a node checks what its groups need: as in the driver, with a small delay.
-const LOOK_INTERVAL_NS: u64 = 100 * MS;
-const LOOK_LATE_MAX_NS: u64 = 20 * MS;
+const POLL_INTERVAL_NS: u64 = 100 * MS;
+const POLL_LATE_MAX_NS: u64 = 20 * MS;
 
 impl World {
     /// Whether the first leader writes the initial members to the log. It does so only if necessary, to keep the log
@@ -75,7 +75,8 @@ impl World {
     /// The members that `id` knows when it starts.
     pub(super) fn known_at_start(&self, id: NodeId) -> KnownMembers {
         let is_initial = id.0 <= self.env.scenario.nodes;
-        let is_new = is_initial && self.hosts[&id].life() == 1 && self.env.scenario.settings.first_index == 0;
+        let is_new =
+            is_initial && self.hosts[&id].starts() == 1 && self.env.scenario.settings.first_index == 0;
         KnownMembers::new(id, if is_initial { self.initial_list() } else { Vec::new() }, is_new)
     }
 
@@ -85,7 +86,7 @@ impl World {
             let is_upgraded = self.upgraded_at(id).is_some();
             let running = self.host(id).up();
             if is_upgraded && running.known.list().version < list.version {
-                marks::CLUSTER_UPGRADED.reach();
+                coverage_points::CLUSTER_UPGRADED.reach();
             }
             running.known.set_list(list.clone());
             running.clocks.set_members(list);
@@ -118,31 +119,33 @@ impl World {
     }
 
     /// Schedules the next check of `id`: what its groups need, and whether it was removed.
-    pub(super) fn schedule_look(&mut self, id: NodeId) {
+    pub(super) fn schedule_poll(&mut self, id: NodeId) {
         // Groups are placed on a few nodes once all of them are upgraded.
         let is_placed = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some());
         if self.env.members_change() || self.env.checks.has_shards() || is_placed {
-            let late = self.env.timeline.decide(Topic::Look, id).below(LOOK_LATE_MAX_NS);
-            let life = self.hosts[&id].life();
-            self.env.timeline.schedule(LOOK_INTERVAL_NS + late, Event::CheckMembership { node: id, life });
+            let late = self.env.timeline.decide(Topic::LocalRead, id).below(POLL_LATE_MAX_NS);
+            let incarnation = self.hosts[&id].starts();
+            self.env
+                .timeline
+                .schedule(POLL_INTERVAL_NS + late, Event::CheckMembership { node: id, incarnation });
         }
     }
 
     /// Does what the driver's executor does regularly: it compares clocks, and stops a removed node permanently, unless
     /// it is still needed.
-    pub(super) fn look_at_members(&mut self, id: NodeId, life: u64) {
-        if !self.hosts[&id].lives(life) {
+    pub(super) fn look_at_members(&mut self, id: NodeId, incarnation: u64) {
+        if !self.hosts[&id].is_running_as(incarnation) {
             return;
         }
         if self.hosts.is_paused(id) {
-            return self.schedule_look(id);
+            return self.schedule_poll(id);
         }
         self.publish_version(id);
         if self.env.checks.has_shards() {
             self.compare_clocks(id);
         }
         if !self.env.members_change() {
-            return self.schedule_look(id);
+            return self.schedule_poll(id);
         }
         self.refresh_needs(id);
         let (now, election_max) =
@@ -157,14 +160,14 @@ impl World {
         let was_leaving = is_notified || known.is_leaving();
         if !known.must_stop(local, election_max) {
             if was_leaving && !known.is_leaving() {
-                marks::LEAVING_PUT_OFF.reach();
+                coverage_points::LEAVING_PUT_OFF.reach();
             }
             for removed in known.needed_removed() {
                 self.step(id, Input::InformRemoved { group: DEFAULT_GROUP, id: removed });
             }
-            return self.schedule_look(id);
+            return self.schedule_poll(id);
         }
-        marks::MEMBER_LEFT.reach();
+        coverage_points::MEMBER_LEFT.reach();
         self.env.timeline.note(id, || "it was removed and stops".to_owned());
         self.host(id).leave();
         self.crash(id, false);

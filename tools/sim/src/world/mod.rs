@@ -4,17 +4,17 @@
 //! out the effects of nodes and state machines like the threads of the driver, each with its own delay. It makes no
 //! decision that production code makes.
 //!
-//! [`World`] runs the event loop and does what affects several parts: it carries out effects (`executor`), starts and
-//! stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The parts do not know it. Each one keeps its
-//! own state, and gets the `Environment` as an argument. Only `liveness` drives the world, at the end of a run.
+//! [`World`] runs the event loop and does what affects several shards: it carries out effects (`executor`), starts and
+//! stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The shards do not know it. Each one keeps
+//! its own state, and gets the `Environment` as an argument. Only `liveness` drives the world, at the end of a run.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
 mod checks;
 pub(crate) mod clock;
 mod connections;
+pub mod coverage_points;
 mod disk;
-mod divided;
 mod environment;
 pub(crate) mod event;
 mod executor;
@@ -27,7 +27,6 @@ mod lifecycle;
 mod liveness;
 mod log_worker;
 mod machine_worker;
-pub mod marks;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod noise;
@@ -36,6 +35,7 @@ mod redis;
 mod requests;
 mod running;
 mod sessions;
+mod sharded;
 mod timeline;
 mod wall_clocks;
 pub(crate) mod words;
@@ -148,7 +148,7 @@ impl World {
         {
             self.handle(event);
             self.drain_requests();
-            self.env.checks.look();
+            self.env.checks.poll();
         }
         self.counts.simulated_ns = self.env.now().0;
     }
@@ -156,21 +156,21 @@ impl World {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Message { to, .. } if self.hosts.is_paused(to) => self.host(to).hold(event),
-            Event::Local { node, life, .. } if self.hosts.is_paused(node) => {
-                if self.hosts[&node].life() == life {
+            Event::Local { node, incarnation, .. } if self.hosts.is_paused(node) => {
+                if self.hosts[&node].starts() == incarnation {
                     self.host(node).hold(event);
                 }
             }
             Event::Message { to, from, bootstrap_id, message, bytes, sent_at } => {
                 self.deliver(to, from, bootstrap_id, message, bytes, sent_at);
             }
-            Event::Local { node, life, what } => {
-                if self.hosts[&node].lives(life) {
+            Event::Local { node, incarnation, what } => {
+                if self.hosts[&node].is_running_as(incarnation) {
                     self.handle_local(node, what);
                 }
             }
             Event::Restart { node } => self.restart(node),
-            Event::CheckMembership { node, life } => self.look_at_members(node, life),
+            Event::CheckMembership { node, incarnation } => self.look_at_members(node, incarnation),
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),
@@ -188,7 +188,7 @@ impl World {
                 RequestKind::Read { request, timeout, max_staleness } => {
                     self.kv(node).read(request, timeout, max_staleness);
                 }
-                RequestKind::Look { request } => self.kv(node).look(request),
+                RequestKind::LocalRead { request } => self.kv(node).poll(request),
                 RequestKind::OpenStream { client } => self.kv(node).open_stream(client),
                 RequestKind::Watch { client, request } => self.kv(node).watch(client, request),
                 RequestKind::CloseStream { client } => self.kv(node).close_stream(client),
@@ -199,8 +199,8 @@ impl World {
                     }
                     _ => self.redis().request(node, request, body, seen, max_staleness, timeout),
                 },
-                RequestKind::Part { request, part, body, timeout } => {
-                    self.redis().request_part(node, request, part, body, timeout);
+                RequestKind::Shard { request, shard, body, timeout } => {
+                    self.redis().request_shard(node, request, shard, body, timeout);
                 }
                 RequestKind::Leave { request } => self.redis().cancel(node, request),
             }
@@ -227,7 +227,7 @@ impl World {
     fn count_step(&mut self) {
         self.counts.steps += 1;
         if self.counts.steps > MAX_STEPS {
-            self.env.break_promise(Invariant::Liveness, "the cluster never becomes idle".to_owned());
+            self.env.report_violation(Invariant::Liveness, "the cluster never becomes idle".to_owned());
         }
     }
 }

@@ -45,7 +45,7 @@ pub enum Topic {
     /// The place of damage on a disk.
     Damage,
     /// When a node checks its members.
-    Look,
+    LocalRead,
     /// How far a wall clock is ahead.
     WallClock,
     /// When a node is upgraded.

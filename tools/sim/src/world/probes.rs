@@ -6,18 +6,18 @@ use crate::scenario::Keyspace;
 use quorate_redis_data::{Command, Request};
 use quorate_types::{Bytes, GroupId, NodeId};
 
-/// Each part has some of so many keys.
+/// Each shard has some of so many keys.
 const PROBE_KEYS: u64 = 10_000;
 
 /// The requests for a Raft group. No client waits for elements of queues any more, so new elements must stay there.
 #[must_use]
 pub fn for_group(group: GroupId, keyspaces: &Keyspaces) -> [Request; 2] {
-    let parts = keyspaces.parts(Keyspace::Redis);
-    let is_here = |key: &&str| keyspaces.shards(Keyspace::Redis)[parts.of(key.as_bytes())] == group;
+    let shards = keyspaces.shard_map(Keyspace::Redis);
+    let is_here = |key: &&str| keyspaces.shards(Keyspace::Redis)[shards.of(key.as_bytes())] == group;
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
     let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
     let mut others = others.iter().map(String::as_str);
-    let mut other = || others.next().expect("each part has some of so many keys");
+    let mut other = || others.next().expect("each shard has some of so many keys");
     let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
     let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
     let lists = if queues.is_empty() { vec![other()] } else { queues };

@@ -59,7 +59,7 @@ impl<'a> RedisFrontEnd<'a> {
             Ok((group, body)) if self.env.keyspaces.shards(Keyspace::Redis).len() == 1 => {
                 (group, body, seen, max_staleness)
             }
-            // A position in the log of one part says nothing about another one.
+            // A position in the log of one shard says nothing about another one.
             Ok((group, body)) => (group, body, LogIndex(0), None),
             Err(refusal) => {
                 let body = quorate_redis_data::Response::Replies(vec![refusal]);
@@ -73,19 +73,19 @@ impl<'a> RedisFrontEnd<'a> {
         self.send(node, request, group, body, seen, max_staleness, timeout);
     }
 
-    /// Sends a request without keys to one part.
-    pub fn request_part(
+    /// Sends a request without keys to one shard.
+    pub fn request_shard(
         &mut self,
         node: NodeId,
         request: RequestId,
-        part: usize,
+        shard: usize,
         body: Request,
         timeout: Duration,
     ) {
         if !self.hosts.is_up(node) {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let group = self.env.keyspaces.shards(Keyspace::Redis)[part];
+        let group = self.env.keyspaces.shards(Keyspace::Redis)[shard];
         self.send(node, request, group, body, LogIndex(0), None, Some(timeout));
     }
 
@@ -105,10 +105,10 @@ impl<'a> RedisFrontEnd<'a> {
         let due = timeout.filter(|_| is_served).map(|timeout| due(now, timeout));
         self.env.oracle(group).on_redis_request(now, node, request, &body, seen, max_staleness, due);
         // Blocking commands have their own timeout.
-        let patience =
-            timeout.or_else(|| body.waiting().and_then(Command::patience_ms).map(Duration::from_millis));
+        let max_wait =
+            timeout.or_else(|| body.waiting().and_then(Command::timeout_ms).map(Duration::from_millis));
         let local = self.hosts[&node].clock.local(now);
-        let deadline = patience.map_or(Time(u64::MAX), |patience| local + patience);
+        let deadline = max_wait.map_or(Time(u64::MAX), |max_wait| local + max_wait);
         if let Some(command) = body.waiting() {
             self.requests.add_taker(request, node, command.clone());
         }
@@ -122,8 +122,8 @@ impl<'a> RedisFrontEnd<'a> {
         if shards.len() == 1 {
             return Ok((shards[0], body));
         }
-        let (part, body) = self.env.keyspaces.parts(Keyspace::Redis).place(body)?;
-        Ok((shards[part], body))
+        let (shard, body) = self.env.keyspaces.shard_map(Keyspace::Redis).place(body)?;
+        Ok((shards[shard], body))
     }
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
@@ -152,18 +152,18 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     /// Handles the result of a request.
-    pub fn on_response(&mut self, request: RequestId, mut answer: Result<RedisResponse, RequestFailure>) {
+    pub fn on_response(&mut self, request: RequestId, mut reply: Result<RedisResponse, RequestFailure>) {
         let taker = self.requests.remove_taker(request);
         if let Some((node, group)) = self.requests.remove(request) {
             let now = self.env.now();
-            if let Ok(response) = &mut answer
+            if let Ok(response) = &mut reply
                 && let Some(client) = self.requests.client(request, &self.env.scenario)
             {
                 self.sessions.take_token((client, group), &mut response.body, node, self.hosts, self.env);
             }
-            self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &answer);
-            self.requests.respond(request, answer.map_or_else(Response::Failed, Response::Redis), self.env);
-        } else if let (Some((node, command)), Ok(answered)) = (taker, answer) {
+            self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &reply);
+            self.requests.respond(request, reply.map_or_else(Response::Failed, Response::Redis), self.env);
+        } else if let (Some((node, command)), Ok(answered)) = (taker, reply) {
             self.put_back(request, node, command, answered);
         }
     }
@@ -182,10 +182,10 @@ impl<'a> RedisFrontEnd<'a> {
             (Request::Commands(commands), _) => commands,
             (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
         };
-        for (part, id, body) in
-            self.requests.divided.divide(request, commands, self.env.keyspaces.parts(keyspace))
+        for (shard_index, id, body) in
+            self.requests.sharded.divide(request, commands, self.env.keyspaces.shard_map(keyspace))
         {
-            self.request_replica(node, self.env.keyspaces.shards(keyspace)[part], id, body, timeout);
+            self.request_replica(node, self.env.keyspaces.shards(keyspace)[shard_index], id, body, timeout);
         }
     }
 

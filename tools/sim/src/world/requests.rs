@@ -1,8 +1,8 @@
 //! The clients of a run, and the requests that wait for a response.
 
-use super::divided::{DividedRequests, FIRST_PART};
 use super::environment::Environment;
 use super::event::{Event, Timer};
+use super::sharded::{FIRST_SHARD, ShardedRequests};
 use crate::client::{ClientRequest, Clients, RequestId, Response, StreamEvent, client_of};
 use crate::scenario::Scenario;
 use crate::violation::Invariant;
@@ -48,7 +48,7 @@ pub struct Requests {
     /// When a client last disconnected while it waited for a response.
     canceled_at: Time,
     proposals: u64,
-    pub divided: DividedRequests,
+    pub sharded: ShardedRequests,
     /// Requests of clients. They are handled after the current event, because the effects of a node come first.
     queued: VecDeque<ClientRequest>,
     /// Whether clients have received responses, so that their next action may have changed.
@@ -66,7 +66,7 @@ impl Requests {
             takers: BTreeMap::new(),
             canceled_at: Time(0),
             proposals: 0,
-            divided: DividedRequests::default(),
+            sharded: ShardedRequests::default(),
             queued: VecDeque::new(),
             have_responses: false,
             is_over: false,
@@ -101,7 +101,7 @@ impl Requests {
     /// The client of a request, unless the simulator itself sent it.
     #[must_use]
     pub fn client(&self, request: RequestId, scenario: &Scenario) -> Option<u64> {
-        let request = self.divided.whole(request);
+        let request = self.sharded.whole(request);
         (request < FIRST_PROBE).then(|| client_of(&scenario.operations, request))
     }
 
@@ -187,8 +187,8 @@ impl Requests {
     }
 
     pub fn respond(&mut self, request: RequestId, response: Response, env: &mut Environment) {
-        if request >= FIRST_PART {
-            if let Some((whole, response)) = self.divided.on_response(request, response) {
+        if request >= FIRST_SHARD {
+            if let Some((whole, response)) = self.sharded.on_response(request, response) {
                 self.respond(whole, response, env);
             }
             return;
@@ -197,12 +197,12 @@ impl Requests {
             return;
         }
         if request >= FIRST_PROBE {
-            if let Response::Redis(answer) = &response {
-                self.on_probe_response(answer, env);
+            if let Response::Redis(reply) = &response {
+                self.on_probe_response(reply, env);
             }
             if !matches!(response, Response::Answered(_) | Response::Readable(_) | Response::Redis(_)) {
                 let words = format!("after healing, a final request gets no result: {response:?}");
-                env.break_promise(Invariant::Liveness, words);
+                env.report_violation(Invariant::Liveness, words);
             }
             return;
         }
@@ -214,15 +214,15 @@ impl Requests {
 
     /// Checks the response to a last request. If a client has just disconnected, the leader may not know it yet. Then
     /// it takes an element for this client, which is put back later.
-    fn on_probe_response(&self, answer: &RedisResponse, env: &mut Environment) {
+    fn on_probe_response(&self, response: &RedisResponse, env: &mut Environment) {
         let healed = Time::from_millis(env.scenario.faulty_ms + env.scenario.healing_ms);
         if healed.since(self.canceled_at) < CANCELLATION_MAX {
             return;
         }
-        let quorate_redis_data::Response::Replies(replies) = &answer.body else { return };
+        let quorate_redis_data::Response::Replies(replies) = &response.body else { return };
         if replies.chunks(2).any(|pair| matches!(pair, [pushed, len] if pushed != len)) {
             let words = "an element was removed from a queue for a waiting client, although all clients have disconnected";
-            env.break_promise(Invariant::ExactlyOnce, words.to_owned());
+            env.report_violation(Invariant::ExactlyOnce, words.to_owned());
         }
     }
 

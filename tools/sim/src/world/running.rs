@@ -9,7 +9,7 @@ use super::log_worker::LogWorker;
 use super::machine_worker::MachineWorker;
 use super::noise::Topic;
 use super::timeline::Timeline;
-use super::{MS, marks};
+use super::{MS, coverage_points};
 use crate::violation::Invariant;
 use quorate_membership::KnownMembers;
 use quorate_node::{Group, Input, Node, Replica, Shard, WallClocks};
@@ -204,10 +204,10 @@ impl Running {
         let id = self.owner.node;
         if !disk.may_tables_fail() && !disk.is_harmed() {
             let words = format!("the tables of a replica of node {id} fail: {words}");
-            return env.break_promise(Invariant::Assertion, words);
+            return env.report_violation(Invariant::Assertion, words);
         }
         self.has_failed_replica = true;
-        marks::REPLICA_FAILED.reach();
+        coverage_points::REPLICA_FAILED.reach();
         env.timeline.note(id, || format!("a replica fails: {words}"));
     }
 }

@@ -77,7 +77,7 @@ impl Sessions {
             let words = format!(
                 "client {client} has seen {seen}, but node {node} responds although it has {version}"
             );
-            env.break_promise(Invariant::Sessions, words);
+            env.report_violation(Invariant::Sessions, words);
         }
     }
 
@@ -99,7 +99,7 @@ impl Sessions {
             },
         );
         if let Some(words) = lacking {
-            env.break_promise(Invariant::Sessions, words);
+            env.report_violation(Invariant::Sessions, words);
         }
     }
 }

@@ -48,8 +48,13 @@ impl Timeline {
     }
 
     /// Like [`Self::schedule_local`]. A time in the past means now.
-    pub fn schedule_local_at(&mut self, Incarnation { node, life }: Incarnation, at: Time, what: Local) {
-        self.queue.put(at.max(self.now), Event::Local { node, life, what });
+    pub fn schedule_local_at(
+        &mut self,
+        Incarnation { node, incarnation }: Incarnation,
+        at: Time,
+        what: Local,
+    ) {
+        self.queue.put(at.max(self.now), Event::Local { node, incarnation, what });
     }
 
     /// Drops the scheduled events for which `keep` is false.
@@ -117,7 +122,7 @@ mod tests {
     fn decisions_are_counted_by_host_and_topic() {
         let mut timeline = Timeline::new(Noise(1), 2, Trace::new(false));
         for (topic, id, number) in
-            [(Topic::Tick, 1, 1), (Topic::Tick, 2, 1), (Topic::Look, 1, 1), (Topic::Tick, 1, 2)]
+            [(Topic::Tick, 1, 1), (Topic::Tick, 2, 1), (Topic::LocalRead, 1, 1), (Topic::Tick, 1, 2)]
         {
             assert_eq!(
                 timeline.decide(topic, NodeId(id)).next_u64(),

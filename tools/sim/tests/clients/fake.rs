@@ -2,7 +2,7 @@
 
 use quorate_kv::watch::{HubInput, HubOptions, StreamId, WatchHub};
 use quorate_kv::{Command, CompareTarget, Envelope, Kv, Operation as Op, View};
-use quorate_node::Answer;
+use quorate_node::WriteResult;
 use quorate_sim::client::{Clients, RequestId, RequestKind, Response, StreamEvent};
 use quorate_sim::scenario::{
     ApiCall, Bounds, ClockSettings, DiskSettings, FORMAT, NetworkSettings, Operation, Scenario, Settings,
@@ -109,7 +109,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         bounds,
         clocks: vec![ClockSettings { offset_ms: 0, drift_ppm: 0 }; 3],
         first_index: 1,
-        snapshot_piece_bytes: 1,
+        snapshot_chunk_bytes: 1,
         watch_window_bytes: 1,
 
         sessions_max: 10,
@@ -182,13 +182,13 @@ fn elsewhere(command: &Command) -> Command {
     command
 }
 
-fn apply(kv: &mut Kv, now: Time, envelope: Envelope) -> (Answer, quorate_kv::Committed) {
+fn apply(kv: &mut Kv, now: Time, envelope: Envelope) -> (WriteResult, quorate_kv::Committed) {
     let index = LogIndex(kv.applied().0.0 + 1);
     let envelope = Envelope { cluster_time_ns: now.0, ..envelope };
     let applied = kv.apply(index, Term(1), Some(&envelope)).expect("tables in memory never fail");
     let committed = kv.commit().expect("tables in memory never fail");
     let (outcome, revision) = (applied.outcome, applied.revision);
-    (Answer { outcome, revision, term: Term(1), index }, committed)
+    (WriteResult { outcome, revision, term: Term(1), index }, committed)
 }
 
 impl World {
@@ -269,7 +269,7 @@ impl World {
                 if let StreamEvent::Message(message) = &response {
                     self.heard.push((client, format!("{message:?}")));
                     let len_bytes = message.len_bytes();
-                    self.tell_hub(HubInput::Consumed { stream, len_bytes });
+                    self.notify_hub(HubInput::Consumed { stream, len_bytes });
                 } else {
                     self.streams.remove(&client);
                 }
@@ -278,7 +278,7 @@ impl World {
             Due::Break => {
                 for stream in self.streams.values().copied().collect::<Vec<_>>() {
                     self.after(0, Due::Stream(stream, StreamEvent::Gone));
-                    self.tell_hub(HubInput::Close { stream });
+                    self.notify_hub(HubInput::Close { stream });
                 }
                 if !clients.are_done() {
                     self.after(self.manners.breaks_ms * 1000, Due::Break);
@@ -287,7 +287,7 @@ impl World {
         }
     }
 
-    fn tell_hub(&mut self, input: HubInput<'_>) {
+    fn notify_hub(&mut self, input: HubInput<'_>) {
         let mut out = Vec::new();
         let view = self.kv.view();
         self.hub.step(self.now, &*view, input, &mut out).expect("tables in memory never fail");
@@ -299,7 +299,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, envelope: &Envelope) -> Answer {
+    fn write(&mut self, envelope: &Envelope) -> WriteResult {
         self.old.push(self.kv.view());
         let due = self.kv.view().due_leases(self.now.0, 100);
         if !due.is_empty() {
@@ -308,7 +308,7 @@ impl World {
         self.write_one(envelope)
     }
 
-    fn write_one(&mut self, envelope: &Envelope) -> Answer {
+    fn write_one(&mut self, envelope: &Envelope) -> WriteResult {
         let (flaw, command) = (self.manners.flaw, &envelope.command);
         self.writes += u64::from(writes_register(command));
         let is_third = writes_register(command) && self.writes.is_multiple_of(3);
@@ -323,18 +323,18 @@ impl World {
             let other = if is_third { with(elsewhere(command)) } else { envelope.clone() };
             apply(&mut self.other, self.now, other);
         }
-        let (mut answer, committed) = apply(&mut self.kv, self.now, done);
-        self.tell_hub(HubInput::Applied { events: &committed.events });
+        let (mut reply, committed) = apply(&mut self.kv, self.now, done);
+        self.notify_hub(HubInput::Applied { events: &committed.events });
         if flaw == Flaw::RefusedIsDone
             && let Command::Txn(txn) = command
-            && let Ok(quorate_kv::Outcome::Txn(response)) = &mut answer.outcome
+            && let Ok(quorate_kv::Outcome::Txn(response)) = &mut reply.outcome
             && !response.succeeded
         {
             let again = Command::Txn(quorate_kv::TxnRequest { compare: Vec::new(), ..txn.clone() });
             let (_, committed) = apply(&mut self.kv, self.now, again.into());
-            self.tell_hub(HubInput::Applied { events: &committed.events });
+            self.notify_hub(HubInput::Applied { events: &committed.events });
         }
-        answer
+        reply
     }
 
     fn on_request(&mut self, requests: RequestKind, node: NodeId) {
@@ -349,8 +349,8 @@ impl World {
                 );
                 assert!((300..=2800).contains(&timeout.as_millis()));
                 if !in_doubt {
-                    let answer = self.write(&envelope);
-                    return self.after(back_us, Due::Response(request, Response::Answered(answer)));
+                    let reply = self.write(&envelope);
+                    return self.after(back_us, Due::Response(request, Response::Answered(reply)));
                 }
                 match self.rng.below(5) {
                     0 => drop(self.write(&envelope)),
@@ -379,7 +379,7 @@ impl World {
                 };
                 self.after(back_us, Due::Response(request, Response::Readable(view)));
             }
-            RequestKind::Look { request } => {
+            RequestKind::LocalRead { request } => {
                 // The applied state can be old and differs between nodes.
                 let lag = self.rng.below(4) as usize;
                 let view = match self.old.len() {
@@ -389,23 +389,23 @@ impl World {
                 };
                 self.after(back_us, Due::Response(request, Response::Readable(view)));
             }
-            RequestKind::Redis { .. } | RequestKind::Part { .. } | RequestKind::Leave { .. } => {
+            RequestKind::Redis { .. } | RequestKind::Shard { .. } | RequestKind::Leave { .. } => {
                 unreachable!("this cluster has no Redis data")
             }
             RequestKind::OpenStream { client } => {
                 self.count += 1;
                 let stream = StreamId(self.count);
                 assert_eq!(self.streams.insert(client, stream), None, "a client has one stream");
-                self.tell_hub(HubInput::Open { stream });
+                self.notify_hub(HubInput::Open { stream });
             }
             RequestKind::Watch { client, request } => {
                 if let Some(stream) = self.streams.get(&client).copied() {
-                    self.tell_hub(HubInput::Request { stream, request });
+                    self.notify_hub(HubInput::Request { stream, request });
                 }
             }
             RequestKind::CloseStream { client } => {
                 if let Some(stream) = self.streams.remove(&client) {
-                    self.tell_hub(HubInput::Close { stream });
+                    self.notify_hub(HubInput::Close { stream });
                 }
             }
         }

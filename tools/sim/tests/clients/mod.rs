@@ -6,7 +6,7 @@ use fake::{Flaw, GOOD, Manners, NODES, World, by_one, scenario};
 use quorate_kv::watch::WatchRequest;
 use quorate_kv::{Command, Envelope};
 use quorate_sim::Scenario;
-use quorate_sim::client::{Clients, Histories, Promise, RequestKind};
+use quorate_sim::client::{Clients, Guarantee, Histories, RequestKind};
 use quorate_sim::judge::{Judged, judge};
 use quorate_sim::scenario::{ApiCall, Operation};
 use quorate_sim::trace::CallOutcome::{self, Done, Failed};
@@ -110,9 +110,9 @@ fn every_call_returns_its_result() {
     for ((operation, outcome, words), (call, wanted, wanted_words)) in ends.iter().zip(&table) {
         assert_eq!((outcome, words.as_str()), (wanted, *wanted_words), "call {operation}, {call:?}");
     }
-    let promises: Vec<Promise> = histories.iter().map(|(promise, _)| *promise).collect();
-    let all = [Promise::Registers, Promise::Lists, Promise::Counters, Promise::Locks];
-    assert_eq!(promises, all, "there are no local reads of registers that are never deleted");
+    let invariants: Vec<Guarantee> = histories.iter().map(|(promise, _)| *promise).collect();
+    let all = [Guarantee::Registers, Guarantee::Lists, Guarantee::Counters, Guarantee::Locks];
+    assert_eq!(invariants, all, "there are no local reads of registers that are never deleted");
     assert_eq!(judge(&histories), Judged::default());
 }
 

@@ -3,7 +3,7 @@
 use super::scenarios;
 use quorate_node::declaration::Durability;
 use quorate_sim::Scenario;
-use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Keyspace, Shape, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,12 +37,12 @@ fn every_workload_occurs_alone_and_with_others() {
     };
     for keyspace in [Keyspace::Default, Keyspace::Redis] {
         let (redis, etcd_clients) = (Some(keyspace == Keyspace::Redis), Some(false));
-        let wishes = Wishes { redis, etcd_clients, leaderless: Some(false), ..Wishes::default() };
-        let all: Vec<_> = (0..150).map(|seed| names(&draw(seed, &wishes))).collect();
+        let options = DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::default() };
+        let all: Vec<_> = (0..150).map(|seed| names(&draw(seed, &options))).collect();
         for workload in Workload::ALL.into_iter().filter(|workload| workload.is_understood(keyspace)) {
             let own: BTreeSet<String> =
                 calls_of(workload, keyspace).into_iter().map(ToString::to_string).collect();
-            let alone = Wishes { workloads: [workload].into(), new_members: Some(0), ..wishes.clone() };
+            let alone = DrawOptions { workloads: [workload].into(), new_members: Some(0), ..options.clone() };
             let met: BTreeSet<String> = (0..10).flat_map(|seed| names(&draw(seed, &alone))).collect();
             assert_eq!(met, own, "{workload:?}");
             assert!(all.contains(&own), "{workload:?} is never alone");
@@ -56,12 +56,14 @@ fn every_workload_occurs_alone_and_with_others() {
 fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
     let (mut levels, mut right, mut from_memory) = (BTreeSet::new(), 0, 0);
     for seed in 0..200 {
-        let scenario = draw(seed, &Wishes { redis: Some(true), new_members: Some(0), ..Wishes::default() });
+        let scenario =
+            draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let redis = scenario.redis.expect("the wishes include it");
         levels.insert(redis.level);
         right += u32::from(redis.skews_ms.is_empty());
-        let plain = draw(seed, &Wishes { redis: Some(false), new_members: Some(0), ..Wishes::default() });
+        let plain =
+            draw(seed, &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.settings.bounds, plain.settings.bounds);
         let mut faults = plain.faults;
         if redis.durability == Durability::Memory {
@@ -75,14 +77,16 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         }
         assert_eq!(scenario.faults, faults);
     }
-    let comes = |seed| draw(seed, &Wishes { redis: Some(true), ..Wishes::default() }).new_members > 0;
+    let comes =
+        |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::default() }).new_members > 0;
     assert!((0..200).any(comes), "clusters with Redis data also have membership changes");
     assert_eq!(levels.len(), 2);
     assert!((30..120).contains(&from_memory), "{from_memory}");
     assert!((20..150).contains(&right), "{right}");
     // A workload that only one type of keyspace supports determines that type.
-    let of =
-        |workload| draw(1, &Wishes { workloads: [workload].into(), ..Wishes::default() }).redis.is_some();
+    let of = |workload| {
+        draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::default() }).redis.is_some()
+    };
     assert_eq!([Workload::Queues, Workload::Locks].map(of), [true, false]);
 }
 
@@ -123,8 +127,8 @@ fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
 fn removed_members_never_return_and_at_least_one_stays() {
     let (mut changing, mut removals) = (0, 0);
     for (scenario, plain) in (0..2_000).map(|seed| {
-        let without = Wishes { new_members: Some(0), ..Wishes::default() };
-        (draw(seed, &Wishes::default()), draw(seed, &without))
+        let without = DrawOptions { new_members: Some(0), ..DrawOptions::default() };
+        (draw(seed, &DrawOptions::default()), draw(seed, &without))
     }) {
         if scenario.new_members == 0 {
             assert_eq!(scenario, plain);
@@ -154,8 +158,8 @@ fn removed_members_never_return_and_at_least_one_stays() {
 fn most_members_are_replaced_at_once_during_faults() {
     let (mut gathered, mut all, mut in_step, mut parted) = (0, 0, 0, 0);
     for seed in 0..300 {
-        let wishes = Wishes { new_members: Some(2), exchange: Some(true), ..Wishes::default() };
-        let scenario = draw(seed, &Wishes { learners: Some(false), ..wishes.clone() });
+        let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::default() };
+        let scenario = draw(seed, &DrawOptions { learners: Some(false), ..options.clone() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let mut first: BTreeMap<u64, u64> = BTreeMap::new();
         for operation in &scenario.operations {
@@ -179,7 +183,7 @@ fn most_members_are_replaced_at_once_during_faults() {
                 scenario.operations.iter().filter(|operation| operation.call.changed_member().is_none());
             others.map(|operation| (operation.at_us, operation.call.clone())).collect::<Vec<_>>()
         };
-        let one_by_one = draw(seed, &Wishes { exchange: Some(false), ..wishes });
+        let one_by_one = draw(seed, &DrawOptions { exchange: Some(false), ..options });
         assert_eq!(others(&scenario), others(&one_by_one), "{}", scenario.note);
         assert_eq!(scenario.settings, one_by_one.settings, "{}", scenario.note);
     }
@@ -190,10 +194,10 @@ fn most_members_are_replaced_at_once_during_faults() {
 fn some_new_members_start_as_learners() {
     let (mut promoted, mut removed, mut left) = (0, 0, 0);
     for seed in 0..1_000 {
-        let wishes = Wishes { new_members: Some(2), ..Wishes::default() };
-        let scenario = draw(seed, &wishes);
+        let options = DrawOptions { new_members: Some(2), ..DrawOptions::default() };
+        let scenario = draw(seed, &options);
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
-        let plain = draw(seed, &Wishes { learners: Some(false), ..wishes });
+        let plain = draw(seed, &DrawOptions { learners: Some(false), ..options });
         let is_added =
             |call: &ApiCall| matches!(call, ApiCall::AddMember { .. } | ApiCall::AddLearner { .. });
         let count = |scenario: &Scenario, is_it: &dyn Fn(&ApiCall) -> bool| {
@@ -221,8 +225,8 @@ fn some_new_members_start_as_learners() {
 fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
     let (mut numbering, mut with_few, mut all_of_them) = (0, 0, 0);
     for seed in 0..1_000 {
-        let scenario = draw(seed, &Wishes::default());
-        let mut plain = draw(seed, &Wishes { numbered: Some(false), ..Wishes::default() });
+        let scenario = draw(seed, &DrawOptions::default());
+        let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::default() });
         assert_eq!((plain.numbered.len(), plain.settings.sessions_max), (0, 10_000), "{}", plain.note);
         numbering += u32::from(!scenario.numbered.is_empty());
         with_few += u32::from(scenario.settings.sessions_max < 10);

@@ -1,7 +1,7 @@
 //! Tests the faults: each class and kind occurs, and the fault budget holds.
 
 use super::{SEEDS, classes, only, scenarios};
-use quorate_sim::draw::{FaultClass, Wishes, draw, partition_links};
+use quorate_sim::draw::{DrawOptions, FaultClass, draw, partition_links};
 use quorate_sim::scenario::{Fault, FaultKind, Link, Shape, Target};
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ fn every_kind_of_fault_shape_and_target_occurs() {
 fn only_disks_outside_the_core_are_damaged() {
     let (mut harmed_runs, mut bare, mut whole) = (0, 0, 0);
     for seed in 0..2_000 {
-        let scenario = draw(seed, &Wishes::default());
+        let scenario = draw(seed, &DrawOptions::default());
         let quorum = scenario.nodes / 2 + 1;
         let core: BTreeSet<u64> = scenario.core.iter().copied().collect();
         assert_eq!(
@@ -82,8 +82,8 @@ fn only_disks_outside_the_core_are_damaged() {
 
 #[test]
 fn clocks_comply_with_lease_reads_and_never_go_below_zero() {
-    let wishes = only([FaultClass::Clock]);
-    for scenario in (0..SEEDS).map(|seed| draw(seed, &wishes)) {
+    let options = only([FaultClass::Clock]);
+    for scenario in (0..SEEDS).map(|seed| draw(seed, &options)) {
         let settings = &scenario.settings;
         assert_eq!(settings.clocks.len() as u64, scenario.hosts());
         assert!(settings.clocks.iter().all(|clock| (1_000..=100_000).contains(&clock.offset_ms)));

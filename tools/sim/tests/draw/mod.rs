@@ -6,7 +6,7 @@ mod faults;
 use quorate_consensus::raft::Config;
 use quorate_node::CHECKPOINT_INTERVAL;
 use quorate_sim::Scenario;
-use quorate_sim::draw::{FaultClass, Wishes, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::{Fault, FaultKind, Keyspace, Link, Target};
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +16,11 @@ use std::time::Duration;
 const SEEDS: u64 = 500;
 
 fn scenarios() -> impl Iterator<Item = Scenario> {
-    (0..SEEDS).map(|seed| draw(seed, &Wishes::default()))
+    (0..SEEDS).map(|seed| draw(seed, &DrawOptions::default()))
 }
 
-fn only<const N: usize>(faults: [FaultClass; N]) -> Wishes {
-    Wishes { faults: faults.into(), ..Wishes::default() }
+fn only<const N: usize>(faults: [FaultClass; N]) -> DrawOptions {
+    DrawOptions { faults: faults.into(), ..DrawOptions::default() }
 }
 
 fn classes(scenario: &Scenario) -> BTreeSet<FaultClass> {
@@ -60,9 +60,9 @@ fn config(scenario: &Scenario) -> Config {
 #[test]
 fn seeds_determine_scenarios() {
     for seed in [0, 1, 17, u64::MAX] {
-        let first = draw(seed, &Wishes::default());
-        assert_eq!(first, draw(seed, &Wishes::default()));
-        assert_ne!(first, draw(seed ^ 1, &Wishes::default()));
+        let first = draw(seed, &DrawOptions::default());
+        assert_eq!(first, draw(seed, &DrawOptions::default()));
+        assert_ne!(first, draw(seed ^ 1, &DrawOptions::default()));
     }
 }
 
@@ -81,7 +81,7 @@ fn every_configuration_is_valid_and_fits_its_network_and_disk() {
         assert!(
             (8..=128).contains(&settings.disk.segment_kib) && (1..=16).contains(&settings.disk.max_batch)
         );
-        assert!(settings.snapshot_piece_bytes >= 100 && settings.watch_window_bytes >= 512);
+        assert!(settings.snapshot_chunk_bytes >= 100 && settings.watch_window_bytes >= 512);
         let first = settings.first_index;
         assert!(first == 0 || (CHECKPOINT_INTERVAL - 60..CHECKPOINT_INTERVAL).contains(&first), "{first}");
         assert!(scenario.noise < 1 << 63 && scenario.healing_ms >= 6_000 && scenario.faulty_ms >= 1_500);
@@ -133,8 +133,8 @@ fn faults_and_operations_are_sorted_and_refer_to_existing_nodes() {
 fn wishes_restrict_what_is_drawn() {
     for class in FaultClass::ALL {
         for nodes in [1, 2, 3, 4, 6] {
-            let wishes = Wishes { nodes: Some(nodes), faulty_ms: Some(700), ..only([class]) };
-            let drawn: Vec<Scenario> = (0..12).map(|seed| draw(seed, &wishes)).collect();
+            let options = DrawOptions { nodes: Some(nodes), faulty_ms: Some(700), ..only([class]) };
+            let drawn: Vec<Scenario> = (0..12).map(|seed| draw(seed, &options)).collect();
             let expected = BTreeSet::from_iter((nodes >= class.least_nodes()).then_some(class));
             assert_eq!(
                 drawn.iter().flat_map(classes).collect::<BTreeSet<_>>(),
@@ -144,7 +144,8 @@ fn wishes_restrict_what_is_drawn() {
             assert!(drawn.iter().all(|scenario| (scenario.nodes, scenario.faulty_ms) == (nodes, 700)));
         }
     }
-    let nothing = Wishes { faults: BTreeSet::new(), workloads: BTreeSet::new(), ..Wishes::default() };
+    let nothing =
+        DrawOptions { faults: BTreeSet::new(), workloads: BTreeSet::new(), ..DrawOptions::default() };
     for scenario in (0..50).map(|seed| draw(seed, &nothing)) {
         assert!(scenario.faults.is_empty() && scenario.operations.is_empty());
         let network = &scenario.settings.network;
@@ -156,7 +157,7 @@ fn wishes_restrict_what_is_drawn() {
 #[test]
 fn restricting_faults_does_not_change_operations() {
     for seed in 0..50 {
-        let (all, none) = (draw(seed, &Wishes::default()), draw(seed, &only([])));
+        let (all, none) = (draw(seed, &DrawOptions::default()), draw(seed, &only([])));
         assert_eq!(all.operations, none.operations, "seed {seed}");
         assert_eq!(all.settings.bounds, none.settings.bounds, "seed {seed}");
     }
@@ -176,7 +177,7 @@ fn names_can_be_parsed() {
 #[test]
 fn every_drawn_scenario_survives_a_round_trip() {
     for seed in 0..300 {
-        let scenario = draw(seed, &Wishes::default());
+        let scenario = draw(seed, &DrawOptions::default());
         let read = Scenario::from_toml(&scenario.to_toml());
         assert_eq!(read.as_ref().map_err(ToString::to_string), Ok(&scenario), "seed {seed}");
         if seed >= 40 {

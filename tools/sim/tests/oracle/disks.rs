@@ -49,7 +49,7 @@ fn a_pending_truncation_may_survive_a_crash() {
 
 #[test]
 fn a_response_must_be_correct_and_durable_on_a_quorum() {
-    let run = |disks: u64, by: NodeId, change: fn(&mut Answer)| {
+    let run = |disks: u64, by: NodeId, change: fn(&mut WriteResult)| {
         move |oracle: &mut Oracle| {
             for id in (1..=3).map(NodeId) {
                 start(oracle, id, &node(id, &[]));
@@ -57,16 +57,16 @@ fn a_response_must_be_correct_and_durable_on_a_quorum() {
                     persist(oracle, id, None, vec![request(1, 7, put("k", "v"))]);
                 }
             }
-            let mut answer = write_and_apply(oracle);
-            change(&mut answer);
-            oracle.on_answered(Time(1), by, 7, &answer);
+            let mut response = write_and_apply(oracle);
+            change(&mut response);
+            oracle.on_answered(Time(1), by, 7, &response);
         }
     };
-    let broken = Some(Invariant::TrueAnswers);
+    let broken = Some(Invariant::TrueResponses);
     check(None, run(2, ONE, |_| ()));
     check(Some(Invariant::Durability), run(1, ONE, |_| ()));
     check(broken, run(2, TWO, |_| ()));
-    check(broken, run(2, ONE, |answer| answer.revision = Revision(9)));
-    check(broken, run(2, ONE, |answer| answer.index = LogIndex(2)));
-    check(broken, run(2, ONE, |answer| answer.outcome = Ok(Outcome::Done)));
+    check(broken, run(2, ONE, |response| response.revision = Revision(9)));
+    check(broken, run(2, ONE, |response| response.index = LogIndex(2)));
+    check(broken, run(2, ONE, |response| response.outcome = Ok(Outcome::Done)));
 }

@@ -15,7 +15,7 @@ fn replicas_are_equal_after_the_same_entry() {
             apply(&mut kv, &request(1, 7, put("k", value)));
             let states = [before, kv.view()];
             views.iter().for_each(|at| oracle.on_published(Time(1), TWO, &states[*at]));
-            oracle.on_looked(Time(2), TWO, &states[0]);
+            oracle.on_polled(Time(2), TWO, &states[0]);
         }
     };
     check(None, run("v", &[1, 1]));
@@ -24,7 +24,7 @@ fn replicas_are_equal_after_the_same_entry() {
     check(Some(Invariant::ReplicaEquality), |oracle| {
         let mut kv = empty();
         apply(&mut kv, &request(1, 7, put("k", "v")));
-        oracle.on_looked(Time(0), TWO, &kv.view());
+        oracle.on_polled(Time(0), TWO, &kv.view());
     });
 }
 

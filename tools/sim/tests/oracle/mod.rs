@@ -14,7 +14,7 @@ use quorate_consensus::raft::{
 use quorate_kv::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{Applied, Command, Envelope, KeyRange, Kv, Outcome, PutRequest, SessionWrite};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Answer, Effect, Group, Input, Node, PeerMessage, Shard};
+use quorate_node::{Effect, Group, Input, Node, PeerMessage, Shard, WriteResult};
 use quorate_sim::Invariant;
 use quorate_sim::oracle::Oracle;
 use quorate_table::MemoryTables;
@@ -106,12 +106,12 @@ fn apply(kv: &mut Kv, entry: &Entry) -> Applied {
 }
 
 /// Sends a write to node 1, which becomes entry 1.
-fn write_and_apply(oracle: &mut Oracle) -> Answer {
+fn write_and_apply(oracle: &mut Oracle) -> WriteResult {
     oracle.on_request(Time(0), &numbered(7, put("k", "v")), Time(S));
     let entry = request(1, 7, put("k", "v"));
     oracle.on_apply(Time(0), ONE, &entry);
     let Applied { outcome, revision } = apply(&mut empty(), &entry);
-    Answer { outcome, revision, term: Term(1), index: LogIndex(1) }
+    WriteResult { outcome, revision, term: Term(1), index: LogIndex(1) }
 }
 
 /// The entries are now durable on the node's disk.

@@ -15,7 +15,7 @@ fn requests_must_not_be_applied_twice_or_after_a_failure() {
     });
     check(broken, |oracle| {
         write_and_apply(oracle);
-        oracle.on_failed(Time(S), 7, RequestFailure::TimedOutUnsent);
+        oracle.on_failed(Time(S), 7, RequestFailure::NotApplied);
     });
     check(broken, |oracle| {
         oracle.on_request(Time(0), &numbered(7, put("k", "v")), Time(S));
@@ -73,7 +73,7 @@ fn requests_must_end_while_their_node_is_running() {
             start(oracle, ONE, &node);
             oracle.on_read_request(Time(0), ONE, 7, Duration::ZERO, Time(2 * S));
             if ends {
-                oracle.on_failed(Time(S), 7, RequestFailure::TimedOutUnsent);
+                oracle.on_failed(Time(S), 7, RequestFailure::NotApplied);
             }
             steps_at.iter().for_each(|at| oracle.on_stepped(Time(at * S / 2), ONE, &node));
         }
@@ -145,5 +145,5 @@ fn a_number_applied_twice_or_with_different_responses_is_detected() {
     };
     check(Some(Invariant::ExactlyOnce), run(Bug::NumberedWriteRepeated, &[(1, 0), (1, 0)]));
     check(Some(Invariant::ExactlyOnce), run(Bug::LateWriteRepeated, &[(1, 0), (2, 1), (1, 0)]));
-    check(Some(Invariant::TrueAnswers), run(Bug::RepeatedWriteNewRevision, &[(1, 0), (2, 0), (1, 0)]));
+    check(Some(Invariant::TrueResponses), run(Bug::RepeatedWriteNewRevision, &[(1, 0), (2, 0), (1, 0)]));
 }

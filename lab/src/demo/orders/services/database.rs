@@ -16,7 +16,7 @@ use tokio_postgres::types::{ToSql, Type};
 const CONNECTIONS_MAX: usize = 12;
 /// How long a request waits for a connection. If it waited longer, its caller would give up while the database works
 /// for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 const EFFECTS: &str = "CREATE TABLE effect (customer_order text NOT NULL, operation text NOT NULL);
     CREATE INDEX ON effect (customer_order)";
 /// Only what was done can be undone.
@@ -59,7 +59,7 @@ impl Database {
         order: &str,
         operation: Operation,
     ) -> Result<((u16, Value), bool), DatabaseError> {
-        let mut client = in_time(PATIENCE, self.pool.client()).await?;
+        let mut client = in_time(TIMEOUT, self.pool.client()).await?;
         let attempt = match begin_operation(&mut client, order, "step", operation).await? {
             Begun::Run(attempt) => attempt,
             Begun::Repeated(response) => {

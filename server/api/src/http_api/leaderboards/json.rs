@@ -83,7 +83,7 @@ mod tests {
     use super::{Reply, Shape};
 
     #[test]
-    fn answers_have_names() {
+    fn responses_have_names() {
         let check =
             |shape: Shape, reply: Reply, expect: &str| assert_eq!(shape.write(reply).to_string(), expect);
         let row = || Reply::Array(vec![Reply::Integer(1), Reply::text("ann"), Reply::Double(1.5)]);

@@ -27,19 +27,19 @@ const FAMILIES: [Family; 13] = [
     (
         "quorate_redis_requests_waiting_for_locks",
         "gauge",
-        "Requests whose keys are locked by a transaction across parts.",
+        "Requests whose keys are locked by a transaction across shards.",
         |status| status.locked_out as u64,
     ),
     (
-        "quorate_redis_transactions_across_parts_total",
+        "quorate_redis_cross_shard_transactions_total",
         "counter",
-        "Transactions across parts that this member has committed as their coordinator.",
+        "Transactions across shards that this member has committed as their coordinator.",
         |status| status.transactions,
     ),
     (
         "quorate_redis_transaction_conflicts_total",
         "counter",
-        "Transactions across parts that began again because a key was locked.",
+        "Transactions across shards that began again because a key was locked.",
         |status| status.conflicts,
     ),
     ("quorate_redis_changes_total", "counter", "Changes to the data.", |status| status.effects),
@@ -78,20 +78,20 @@ const FAMILIES: [Family; 13] = [
     ),
 ];
 
-/// The parts of keyspaces with a leader. One that is not divided has one part.
-fn parts(text: &mut MetricsText, keyspaces: &[Keyspace]) {
+/// The shards of keyspaces with a leader. One that is not divided has one shard.
+fn shards(text: &mut MetricsText, keyspaces: &[Keyspace]) {
     let mut family = |name: &str, help: &str, counts: fn(&ShardStatus) -> bool| {
         text.family(name, "gauge", help);
         for keyspace in keyspaces.iter().filter(|keyspace| keyspace.level().has_leader()) {
-            let count = keyspace.shards().filter(|part| counts(&part.status().borrow())).count();
+            let count = keyspace.shards().filter(|shard| counts(&shard.status().borrow())).count();
             text.sample(name, &[("keyspace", keyspace.name())], count);
         }
     };
-    family("quorate_redis_led_parts", "Parts that this member leads.", ShardStatus::is_leader);
+    family("quorate_redis_led_shards", "Shards that this member leads.", ShardStatus::is_leader);
     family(
-        "quorate_redis_parts_without_leader",
-        "Parts without a known leader, which accept no writes.",
-        |part| part.leader.is_none(),
+        "quorate_redis_shards_without_leader",
+        "Shards without a known leader, which accept no writes.",
+        |shard| shard.leader.is_none(),
     );
 }
 
@@ -111,7 +111,7 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle) {
         let keys: usize = keyspace.database_sizes().iter().map(|size| size.keys).sum();
         text.sample(name, &[("keyspace", keyspace.name())], keys);
     }
-    parts(text, &keyspaces);
+    shards(text, &keyspaces);
     let name = "quorate_redis_reachable_replicas";
     text.family(
         name,

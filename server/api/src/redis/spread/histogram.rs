@@ -1,4 +1,4 @@
-//! Histograms of scores, to estimate ranks without asking the parts.
+//! Histograms of scores, to estimate ranks without asking the shards.
 
 use super::count;
 use quorate_resp::{Double, Reply};
@@ -12,44 +12,44 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// How many histograms are cached.
 const HISTOGRAMS_MAX: usize = 256;
 
-/// The scores of one part at evenly spaced ranks, the best first.
-struct Part {
+/// The scores of one shard at evenly spaced ranks, the best first.
+struct Shard {
     players: usize,
     scores: Vec<Double>,
 }
 
-/// The scores of all parts.
+/// The scores of all shards.
 pub(super) struct RankHistogram {
-    parts: Vec<Part>,
+    shards: Vec<Shard>,
     is_lowest_best: bool,
     taken: Instant,
 }
 
 impl RankHistogram {
-    /// From the replies of all parts to `LB.STEPS`.
+    /// From the replies of all shards to `LB.STEPS`.
     pub(super) fn new(steps: impl Iterator<Item = Vec<Reply>>, is_lowest_best: bool) -> RankHistogram {
-        let part = |items: Vec<Reply>| {
+        let shard = |items: Vec<Reply>| {
             let scores = if let Some(Reply::Array(scores)) = items.get(1) { &scores[..] } else { &[] };
             let score = |reply: &Reply| if let Reply::Double(score) = reply { Some(*score) } else { None };
-            Part {
+            Shard {
                 players: items.first().map_or(0, count),
                 scores: scores.iter().filter_map(score).collect(),
             }
         };
-        RankHistogram { parts: steps.map(part).collect(), is_lowest_best, taken: Instant::now() }
+        RankHistogram { shards: steps.map(shard).collect(), is_lowest_best, taken: Instant::now() }
     }
 
     /// The rank of a score, the maximum error, the number of players, and the age of the histogram in milliseconds.
     pub(super) fn estimate(&self, score: Double) -> Reply {
         let is_better = |other: &Double| if self.is_lowest_best { *other < score } else { *other > score };
         let (mut least, mut most, mut players) = (0, 0, 0);
-        for part in &self.parts {
-            let rank = |step: usize| step * part.players / part.scores.len().max(1);
-            let better = part.scores.partition_point(is_better);
+        for shard in &self.shards {
+            let rank = |step: usize| step * shard.players / shard.scores.len().max(1);
+            let better = shard.scores.partition_point(is_better);
             // All players up to the last known better score are ahead; those after the next known score are not.
             least += if better == 0 { 0 } else { rank(better - 1) + 1 };
             most += rank(better);
-            players += part.players;
+            players += shard.players;
         }
         let (middle, error) = ((least + most) / 2, (most - least).div_ceil(2));
         let age_ms = usize::try_from(self.taken.elapsed().as_millis()).unwrap_or(usize::MAX);
@@ -85,7 +85,7 @@ impl RankHistograms {
 
     /// The leaderboard `name` was deleted.
     pub(super) fn forget(&self, database: u16, name: &Bytes) {
-        self.0.hold().retain(|(of, words), _| *of != database || words.first() != Some(name));
+        self.0.hold().retain(|(of, args), _| *of != database || args.first() != Some(name));
     }
 }
 
@@ -93,20 +93,20 @@ impl RankHistograms {
 mod tests {
     use super::{RankHistogram, Reply, count};
 
-    /// A part with these scores, of which `steps` are known.
-    fn part(scores: &[i64], steps: usize) -> Vec<Reply> {
+    /// A shard with these scores, of which `steps` are known.
+    fn shard(scores: &[i64], steps: usize) -> Vec<Reply> {
         let known = (0..steps).map(|step| Reply::Double(scores[step * scores.len() / steps] as f64));
         vec![Reply::count(scores.len()), Reply::Array(known.collect())]
     }
 
     #[test]
     fn an_estimate_is_as_far_off_as_it_says() {
-        let parts: Vec<Vec<i64>> =
-            (1..5).map(|part| (0..97 * part).map(|at| 1000 - at * at / (7 * part)).collect()).collect();
-        let histogram = RankHistogram::new(parts.iter().map(|scores| part(scores, 16)), false);
+        let shards: Vec<Vec<i64>> =
+            (1..5).map(|shard| (0..97 * shard).map(|at| 1000 - at * at / (7 * shard)).collect()).collect();
+        let histogram = RankHistogram::new(shards.iter().map(|scores| shard(scores, 16)), false);
         let mut worst = 0;
         for score in -1500..1010 {
-            let rank = 1 + parts.iter().flatten().filter(|other| **other > score).count();
+            let rank = 1 + shards.iter().flatten().filter(|other| **other > score).count();
             let Reply::Array(told) = histogram.estimate(score as f64) else { panic!("no answer") };
             let (estimated, error) = (count(&told[0]), count(&told[1]));
             assert!(estimated.abs_diff(rank) <= error, "{score}: {estimated} ± {error}, not {rank}");

@@ -1,4 +1,4 @@
-//! Merges the players of several parts.
+//! Merges the players of several shards.
 
 use quorate_resp::{Double, Reply};
 use quorate_types::Bytes;
@@ -12,9 +12,9 @@ pub(super) struct Row {
     score: Double,
 }
 
-/// The listed players of all parts, the best first.
-pub(super) fn merged(parts: impl Iterator<Item = Vec<Reply>>, is_lowest_best: bool) -> Vec<Row> {
-    let mut rows: Vec<Row> = parts.flatten().filter_map(read).collect();
+/// The listed players of all shards, the best first.
+pub(super) fn merged(shards: impl Iterator<Item = Vec<Reply>>, is_lowest_best: bool) -> Vec<Row> {
+    let mut rows: Vec<Row> = shards.flatten().filter_map(read).collect();
     rows.sort_by(|one, other| {
         let scores = one.score.partial_cmp(&other.score).unwrap_or(Ordering::Equal);
         let order = scores.then_with(|| one.player.cmp(&other.player));

@@ -27,8 +27,8 @@ async fn no_method_serves_nobody_but_logging_in_and_health() {
     macro_rules! denied {
         ($($client:ident.$method:ident($message:expr)),* $(,)?) => {{ $(
             nobody!($client.$method($message));
-            let answer = $client.$method(by(&guarded.ann, $message)).await.map(drop);
-            check(answer, Code::PermissionDenied, DENIED);
+            let response = $client.$method(by(&guarded.ann, $message)).await.map(drop);
+            check(response, Code::PermissionDenied, DENIED);
         )* }};
     }
     nobody!(
@@ -163,14 +163,14 @@ async fn a_watcher_is_made_of_what_its_user_may_read_whole() {
     requests.into_iter().for_each(|request| held.send(request).unwrap());
     let stream = tokio_stream::wrappers::UnboundedReceiverStream::new(stream);
     let mut client = pb::watch_client::WatchClient::new(guarded.front.channel().await);
-    let mut answers = client.watch(by(&guarded.ann, stream)).await.unwrap().into_inner();
+    let mut responses = client.watch(by(&guarded.ann, stream)).await.unwrap().into_inner();
     for (key, end, may) in wishes {
-        let answer = answers.message().await.unwrap().unwrap();
-        assert!(answer.created, "answers come in order");
-        assert_eq!(!answer.canceled, may, "{key:?} {end:?}");
+        let response = responses.message().await.unwrap().unwrap();
+        assert!(response.created, "answers come in order");
+        assert_eq!(!response.canceled, may, "{key:?} {end:?}");
         if !may {
             let expect = format!("rpc error: code = PermissionDenied desc = {DENIED}");
-            assert_eq!((answer.watch_id, answer.cancel_reason), (-1, expect));
+            assert_eq!((response.watch_id, response.cancel_reason), (-1, expect));
         }
     }
     guarded.close().await;
@@ -184,13 +184,13 @@ async fn an_invalid_token_cancels_the_watch_and_not_its_stream() {
     let (held, stream) = tokio::sync::mpsc::unbounded_channel();
     let stream = tokio_stream::wrappers::UnboundedReceiverStream::new(stream);
     let mut client = pb::watch_client::WatchClient::new(guarded.front.channel().await);
-    let mut answers = client.watch(by("no-token.1", stream)).await.unwrap().into_inner();
+    let mut responses = client.watch(by("no-token.1", stream)).await.unwrap().into_inner();
     for _ in 0..2 {
         held.send(create.clone()).unwrap();
-        let answer = answers.message().await.unwrap().unwrap();
-        assert!(answer.created && answer.canceled);
+        let response = responses.message().await.unwrap().unwrap();
+        assert!(response.created && response.canceled);
         let expect = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-        assert_eq!((answer.watch_id, answer.cancel_reason.as_str()), (-1, expect));
+        assert_eq!((response.watch_id, response.cancel_reason.as_str()), (-1, expect));
     }
     guarded.close().await;
 }
@@ -200,8 +200,9 @@ async fn the_rules_are_changed_with_etcds_words() {
     let node = Quorate::open_with(None, Declarations::default()).unwrap();
     let front = serve_with(node.handle().clone(), options(TTL)).await;
     let mut client = auth(&front).await;
-    let refused =
-        |answer: Result<(), Status>, code, text: &str| check(answer, code, &format!("etcdserver: {text}"));
+    let refused = |response: Result<(), Status>, code, text: &str| {
+        check(response, code, &format!("etcdserver: {text}"));
+    };
     let log_in = || pb::AuthenticateRequest { name: "root".into(), password: "rootpw".into() };
     let before = Code::FailedPrecondition;
     refused(client.authenticate(log_in()).await.map(drop), before, "authentication is not enabled");
@@ -239,8 +240,8 @@ async fn the_rules_are_changed_with_etcds_words() {
     refused(client.authenticate(wrong).await.map(drop), Code::InvalidArgument, text);
     let token = client.authenticate(log_in()).await.unwrap().into_inner().token;
     let revoke = pb::AuthUserRevokeRoleRequest { name: "root".into(), role: "root".into() };
-    let answer = client.user_revoke_role(by(&token, revoke)).await.map(drop);
-    refused(answer, Code::InvalidArgument, "invalid auth management");
+    let response = client.user_revoke_role(by(&token, revoke)).await.map(drop);
+    refused(response, Code::InvalidArgument, "invalid auth management");
     client.auth_disable(by(&token, pb::AuthDisableRequest {})).await.unwrap();
     pb::kv_client::KvClient::new(front.channel().await).put(put("a", "1")).await.unwrap();
     front.close().await;
@@ -269,8 +270,8 @@ async fn a_client_of_any_keyspace_logs_in_and_saves_a_backup() {
     let redis = "[[keyspace]]\nname = \"games\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
     let guarded = Guarded::with(redis, TTL).await;
     let login = pb::AuthenticateRequest { name: "root".into(), password: "rootpw".into() };
-    let answer = guarded.auth().await.authenticate(with(login, "quorate-keyspace", "games")).await;
-    let token = answer.unwrap().into_inner().token;
+    let response = guarded.auth().await.authenticate(with(login, "quorate-keyspace", "games")).await;
+    let token = response.unwrap().into_inner().token;
     let mut care = pb::maintenance_client::MaintenanceClient::new(guarded.front.channel().await);
     let mut request = with(pb::SnapshotRequest {}, "quorate-keyspace", "games");
     request.metadata_mut().insert("token", token.parse().unwrap());
@@ -285,12 +286,12 @@ async fn an_elections_news_are_for_those_who_may_read_its_keys() {
     let guarded = Guarded::start().await;
     let mut elections = ElectionClient::new(guarded.front.channel().await);
     let of = |name: &str| LeaderRequest { name: name.to_owned().into() };
-    let answer = elections.leader(by(&guarded.ann, of("secret"))).await.map(drop);
-    check(answer, Code::PermissionDenied, DENIED);
+    let response = elections.leader(by(&guarded.ann, of("secret"))).await.map(drop);
+    check(response, Code::PermissionDenied, DENIED);
     let mut news = elections.observe(by(&guarded.ann, of("secret"))).await.unwrap().into_inner();
     check(news.message().await.map(drop), Code::PermissionDenied, DENIED);
-    let answer = elections.leader(by(&guarded.ann, of("a"))).await.map(drop);
-    check(answer, Code::Unknown, "election: no leader");
+    let response = elections.leader(by(&guarded.ann, of("a"))).await.map(drop);
+    check(response, Code::Unknown, "election: no leader");
     guarded.close().await;
 }
 

@@ -62,14 +62,14 @@ async fn whoever_has_one_key_declares_no_leaderboard_there() {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let certificate_name = Some("someone".to_owned());
     let mut session = redis.session(&Client { id: 1, address, certificate_name });
-    let ask = |line: &str| {
-        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
-        Request::Commands(vec![Command::parse(words, 0).unwrap()])
+    let send_request = |line: &str| {
+        let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
+        Request::Commands(vec![Command::parse(args, 0).unwrap()])
     };
-    let create = || ask("LB.CREATE a");
+    let create = || send_request("LB.CREATE a");
     // The rules lie in a hash, which a backup's loader writes.
     for line in ["LB.CREATE a", "HSET a field 1 leaderboard weekly", "HSETNX a leaderboard weekly"] {
-        let refused = session.execute(ask(line)).await.unwrap();
+        let refused = session.execute(send_request(line)).await.unwrap();
         assert_eq!(refused, Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]), "{line}");
     }
     session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
@@ -86,9 +86,9 @@ async fn sorting_by_other_keys_needs_permission_to_read_all() {
     let mut session = redis.session(&Client { id: 1, address, certificate_name: None });
     let mut check = async |user: &'static str, password: &'static str, line: &str, expect| {
         session.authenticate(&user.into(), &password.into()).await.unwrap();
-        let words = line.split(' ').map(|word| word.to_owned().into()).collect();
+        let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
         let replies =
-            session.execute(Request::Commands(vec![Command::parse(words, 0).unwrap()])).await.unwrap();
+            session.execute(Request::Commands(vec![Command::parse(args, 0).unwrap()])).await.unwrap();
         assert_eq!(replies, Response::Replies(vec![expect]), "{user}: {line}");
     };
     let refused = || CommandFailure::KeyNotPermitted.reply();
@@ -111,7 +111,7 @@ struct Line(TcpStream);
 impl Line {
     async fn open(address: SocketAddr, login: &str) -> Line {
         let mut line = Line(TcpStream::connect(address).await.unwrap());
-        assert_eq!(line.ask(login).await, "+OK\r\n");
+        assert_eq!(line.send_request(login).await, "+OK\r\n");
         line
     }
 
@@ -126,14 +126,14 @@ impl Line {
         String::from_utf8_lossy(&reply[..read]).into_owned()
     }
 
-    async fn ask(&mut self, command: &str) -> String {
+    async fn send_request(&mut self, command: &str) -> String {
         self.send(command).await;
         self.reply().await
     }
 
     /// Returns when this many clients wait.
     async fn until_waiting(&mut self, count: usize) {
-        while !self.ask("INFO clients").await.contains(&format!("blocked_clients:{count}\r\n")) {}
+        while !self.send_request("INFO clients").await.contains(&format!("blocked_clients:{count}\r\n")) {}
     }
 }
 
@@ -153,10 +153,10 @@ async fn who_waits_gets_nothing_once_the_permission_or_the_user_is_gone() {
     let user = || "ann".to_owned();
     let role = pb::AuthUserRevokeRoleRequest { name: user(), role: "ab".into() };
     auth.user_revoke_role(by(&guarded.root, role)).await.unwrap();
-    assert_eq!(root.ask("RPUSH a x").await, ":1\r\n");
+    assert_eq!(root.send_request("RPUSH a x").await, ":1\r\n");
     let refusal = ann.reply().await;
     assert!(refusal.starts_with("-NOPERM"), "{refusal}");
-    assert_eq!(root.ask("LRANGE a 0 -1").await, "*1\r\n$1\r\nx\r\n");
+    assert_eq!(root.send_request("LRANGE a 0 -1").await, "*1\r\n$1\r\nx\r\n");
 
     let role = pb::AuthUserGrantRoleRequest { user: user(), role: "ab".into() };
     auth.user_grant_role(by(&guarded.root, role)).await.unwrap();
@@ -164,10 +164,10 @@ async fn who_waits_gets_nothing_once_the_permission_or_the_user_is_gone() {
     ann.send("BLPOP b 0").await;
     root.until_waiting(1).await;
     auth.user_delete(by(&guarded.root, pb::AuthUserDeleteRequest { name: user() })).await.unwrap();
-    assert_eq!(root.ask("RPUSH b x").await, ":1\r\n");
+    assert_eq!(root.send_request("RPUSH b x").await, ":1\r\n");
     assert!(!ann.reply().await.contains('x') && ann.reply().await.is_empty(), "it is closed");
     assert_eq!(idle.reply().await, "");
-    assert_eq!(root.ask("LRANGE b 0 -1").await, "*1\r\n$1\r\nx\r\n");
+    assert_eq!(root.send_request("LRANGE b 0 -1").await, "*1\r\n$1\r\nx\r\n");
     serving.abort();
     guarded.close().await;
 }
@@ -185,33 +185,33 @@ async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     let mut ann = Line::open(address, "AUTH ann annpw").await;
     let mut subscriber = Line::open(address, "AUTH root rootpw").await;
     for channel in ["a", "z"] {
-        subscriber.ask(&format!("SUBSCRIBE {channel}")).await;
+        subscriber.send_request(&format!("SUBSCRIBE {channel}")).await;
     }
-    assert_eq!(ann.ask("PUBSUB CHANNELS").await, "*1\r\n$1\r\na\r\n");
-    assert_eq!(ann.ask("PUBSUB NUMSUB z").await, "*2\r\n$1\r\nz\r\n:0\r\n");
+    assert_eq!(ann.send_request("PUBSUB CHANNELS").await, "*1\r\n$1\r\na\r\n");
+    assert_eq!(ann.send_request("PUBSUB NUMSUB z").await, "*2\r\n$1\r\nz\r\n:0\r\n");
 
-    ann.ask("HELLO 3").await;
-    assert_eq!(ann.ask("CLIENT TRACKING on").await, "+OK\r\n");
+    ann.send_request("HELLO 3").await;
+    assert_eq!(ann.send_request("CLIENT TRACKING on").await, "+OK\r\n");
     for line in ["GET z", "MGET a z", "EVAL_RO x 1 z", "WATCH z", "MONITOR"] {
-        assert!(ann.ask(line).await.starts_with("-NOPERM"), "{line}");
+        assert!(ann.send_request(line).await.starts_with("-NOPERM"), "{line}");
     }
     for line in ["MULTI", "GET a", "GET z"] {
-        ann.ask(line).await;
+        ann.send_request(line).await;
     }
-    assert!(ann.ask("EXEC").await.starts_with("-NOPERM"));
-    assert_eq!(ann.ask("GET b").await, "_\r\n");
+    assert!(ann.send_request("EXEC").await.starts_with("-NOPERM"));
+    assert_eq!(ann.send_request("GET b").await, "_\r\n");
     for key in ["z", "a", "b"] {
-        assert_eq!(root.ask(&format!("SET {key} 1")).await, "+OK\r\n");
+        assert_eq!(root.send_request(&format!("SET {key} 1")).await, "+OK\r\n");
     }
     assert_eq!(ann.reply().await, ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nb\r\n");
 
-    assert_eq!(ann.ask("GET b").await, "$1\r\n1\r\n");
+    assert_eq!(ann.send_request("GET b").await, "$1\r\n1\r\n");
     let role = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
     guarded.auth().await.user_revoke_role(by(&guarded.root, role)).await.unwrap();
     assert_eq!(ann.reply().await, FLUSH);
-    assert_eq!(root.ask("SET b 2").await, "+OK\r\n");
-    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
-    assert_eq!(ann.ask("PING").await, "+PONG\r\n");
+    assert_eq!(root.send_request("SET b 2").await, "+OK\r\n");
+    assert_eq!(ann.send_request("PING").await, "+PONG\r\n");
+    assert_eq!(ann.send_request("PING").await, "+PONG\r\n");
     serving.abort();
     guarded.close().await;
 }

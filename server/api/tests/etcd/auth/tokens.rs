@@ -1,6 +1,6 @@
 //! How users are known: by tokens and by certificates.
 
-use super::super::pki::{Authority, Wish, side};
+use super::super::pki::{Authority, CertificateOptions, side};
 use super::*;
 use quorate_tls::{Acceptor, HTTP, TlsOptions};
 
@@ -10,8 +10,8 @@ async fn a_token_that_is_not_one_lets_nobody_in() {
     let mut kv = guarded.kv().await;
     let cut = &guarded.ann[..guarded.ann.len() - 1];
     for token in ["", "x", "aaaaaaaaaaaaaaaa.12", cut] {
-        let answer = kv.range(by(token, get("a"))).await;
-        check(answer, Code::Unauthenticated, INVALID);
+        let response = kv.range(by(token, get("a"))).await;
+        check(response, Code::Unauthenticated, INVALID);
     }
     guarded.close().await;
 }
@@ -81,7 +81,7 @@ async fn the_client_logs_in_again_when_its_token_has_run_out() {
 async fn a_certificate_names_a_user_where_one_is_demanded() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "authority");
-    let identity = Some(authority.issue("server", &Wish::default()));
+    let identity = Some(authority.issue("server", &CertificateOptions::default()));
     let mut tls = TlsOptions { identity, ..TlsOptions::default() };
     tls.client_cert_auth = true;
     tls.trusted_ca = Some(authority.file.clone());
@@ -91,7 +91,7 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
     let tls = Some(Acceptor::new(&tls, HTTP).unwrap());
     let front = serve_with(node.handle().clone(), ServerOptions { tls, ..options(TTL) }).await;
     let client = |common_name: &'static str, user: Option<User>| {
-        let wish = Wish { common_name, ..Wish::default() };
+        let wish = CertificateOptions { common_name, ..CertificateOptions::default() };
         let mut config = Config::new([format!("https://localhost:{}", front.address.port())]);
         config.tls = Some(side(Some(authority.issue(common_name, &wish)), &authority));
         config.timeout = Duration::from_secs(60);

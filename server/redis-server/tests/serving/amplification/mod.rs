@@ -14,7 +14,7 @@ use quorate_redis_data::{
 };
 use quorate_resp::{Protocol, Reply};
 use quorate_types::{Dot, NodeId, ReplicaId};
-use requests::{LIBRARY, SCRIPT, Words, requests};
+use requests::{Args, LIBRARY, SCRIPT, requests};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
@@ -43,12 +43,12 @@ struct Cost {
     removed_bytes: u64,
 }
 
-fn words(text: &str) -> Vec<Bytes> {
-    text.split(' ').map(|word| Bytes::from(word.to_owned())).collect()
+fn args(text: &str) -> Vec<Bytes> {
+    text.split(' ').map(|arg| Bytes::from(arg.to_owned())).collect()
 }
 
-fn command(words: Vec<Bytes>) -> Command {
-    Command::parse(words, 0).unwrap()
+fn command(args: Vec<Bytes>) -> Command {
+    Command::parse(args, 0).unwrap()
 }
 
 /// For each type, a key with many elements and one with long elements.
@@ -81,7 +81,7 @@ fn content() -> Vec<Command> {
         }
     }
     all.extend((0..MANY).map(|number| format!("set key:{number} 1")));
-    let mut all: Vec<Command> = all.iter().map(|text| command(words(text))).collect();
+    let mut all: Vec<Command> = all.iter().map(|text| command(args(text))).collect();
     all.push(command(vec!["function".into(), "load".into(), LIBRARY.into()]));
     all
 }
@@ -100,7 +100,7 @@ fn reply(evaluated: Evaluated) -> Reply {
 /// Data, and the words for requests about it.
 struct Search {
     dataset: Dataset,
-    words: Words,
+    args: Args,
     /// What exceeds the budget.
     found: Vec<String>,
 }
@@ -123,13 +123,13 @@ impl Search {
         dataset.record();
         Search {
             dataset,
-            words: Words { keys: (Vec::new(), all_keys), long, digest, dumps },
+            args: Args { keys: (Vec::new(), all_keys), long, digest, dumps },
             found: Vec::new(),
         }
     }
 
     fn choose_keys(&mut self, spec: &Spec) {
-        self.words.keys.0 = match spec.group {
+        self.args.keys.0 = match spec.group {
             Group::String | Group::Bitmap => [keys_of(&["text"]), vec!["key:1".into()]].concat(),
             Group::HyperLogLog => keys_of(&["hll"]),
             Group::List => keys_of(&["list"]),
@@ -138,23 +138,24 @@ impl Search {
             Group::SortedSet | Group::Geo => keys_of(&["zset"]),
             Group::Stream => keys_of(&["stream"]),
             Group::Leaderboard => keys_of(&["board"]),
-            _ => self.words.keys.1.clone(),
+            _ => self.args.keys.1.clone(),
         };
     }
 
     /// The commands that the search tries, if they have the right number of arguments.
     fn commands(&mut self, spec: &Spec) -> Vec<Command> {
         self.choose_keys(spec);
-        let mut all: Vec<_> = requests(spec.name, &self.words, TRIES).collect();
+        let mut all: Vec<_> = requests(spec.name, &self.args, TRIES).collect();
         all.sort();
         all.dedup();
-        all.into_iter().filter_map(|words| Command::parse(words, 0).ok()).collect()
+        all.into_iter().filter_map(|args| Command::parse(args, 0).ok()).collect()
     }
 
     /// Measures a request, and undoes it.
     fn measure(&mut self, request: impl FnOnce(&mut Dataset) -> Evaluated) -> (Reply, Cost) {
         let dataset = &mut self.dataset;
-        let (mark, hash, len_bytes) = (dataset.mark(), dataset.state_hash(), dataset.memory_bytes());
+        let (savepoint, hash, len_bytes) =
+            (dataset.savepoint(), dataset.state_hash(), dataset.memory_bytes());
         let (reads, steps, mut evaluated) = (elements_read(), dataset.steps(), None);
         let allocated_bytes = allocation_counter::measure(|| evaluated = Some(request(dataset))).bytes_max;
         let removed_bytes = len_bytes.saturating_sub(dataset.memory_bytes());
@@ -168,7 +169,7 @@ impl Search {
         if is_refusal(&reply) {
             assert_eq!(dataset.state_hash(), hash, "{reply:?}, but the data has changed");
         }
-        dataset.retract(mark);
+        dataset.retract(savepoint);
         (reply, cost)
     }
 
@@ -193,7 +194,7 @@ impl Search {
             // A string that grows doubles its capacity now and then, and an interpreter has its own limit.
             let is_other = matches!(spec.group, Group::String | Group::Bitmap | Group::Script);
             self.check("alone", &command, cost, charged_bytes + u64::from(is_other) * LONG_LEN_BYTES as u64);
-            let own_steps = command.arguments().iter().map(|word| 500 + word.len() as u64).sum::<u64>();
+            let own_steps = command.arguments().iter().map(|arg| 500 + arg.len() as u64).sum::<u64>();
             let own_steps = own_steps + cost.removed_bytes / 10;
             if cost.steps > LIMIT.steps + own_steps || !spec.may_be_costly() && cost.steps > 20 * own_steps {
                 self.found.push(format!("too many steps: {}: {cost:?}", shown(&command)));
@@ -231,8 +232,8 @@ fn is_refusal(reply: &Reply) -> bool {
 }
 
 fn shown(command: &Command) -> String {
-    let word = |word: &Bytes| String::from_utf8_lossy(&word[..word.len().min(20)]).into_owned();
-    let first: Vec<String> = command.arguments().iter().take(12).map(word).collect();
+    let arg = |arg: &Bytes| String::from_utf8_lossy(&arg[..arg.len().min(20)]).into_owned();
+    let first: Vec<String> = command.arguments().iter().take(12).map(arg).collect();
     format!("{} ({} arguments)", first.join(" "), command.arguments().len())
 }
 
@@ -302,7 +303,7 @@ fn work_on_long_strings_is_charged() {
         "lmove list:long list:long left right",
         "keys *1*2*3*4*x",
     ] {
-        let transaction = Transaction { watched: Vec::new(), commands: vec![command(words(text)); REPEATS] };
+        let transaction = Transaction { watched: Vec::new(), commands: vec![command(args(text)); REPEATS] };
         let (reply, _) = search.measure(|dataset| dataset.evaluate_transaction(NOW, 1, &transaction));
         assert!(is_refusal(&reply), "{text}");
     }
@@ -310,12 +311,12 @@ fn work_on_long_strings_is_charged() {
 
 #[test]
 fn no_command_of_the_server_has_a_much_longer_reply_than_request() {
-    let (server, mut words) = (Server::open(), Search::new().words);
-    words.keys.0 = keys_of(&["text"]);
+    let (server, mut args) = (Server::open(), Search::new().args);
+    args.keys.0 = keys_of(&["text"]);
     let is_own = |name: &&str| quorate_redis_data::find(name.split('|').next().unwrap().as_bytes()).is_none();
     // These wait, or let other clients wait.
     for name in requests::names().filter(is_own).filter(|name| !["wait", "client|pause"].contains(name)) {
-        let longest = requests(name, &words, 16).max_by_key(Vec::len).unwrap();
+        let longest = requests(name, &args, 16).max_by_key(Vec::len).unwrap();
         let last = longest.last().cloned().filter(|_| longest.len() > 100);
         let arguments = longest.into_iter().chain(last.into_iter().cycle().take(2_000));
         let mut request = Vec::new();

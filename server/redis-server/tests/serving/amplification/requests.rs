@@ -36,7 +36,7 @@ const INTEGERS: &str = "0 0 1 1 2 -1 -1 1000 100000 -1048576 33554431 4294967295
 struct Argument<'a> {
     name: &'a str,
     kind: &'a str,
-    word: Option<&'a str>,
+    arg: Option<&'a str>,
     marks: &'a str,
     parts: Vec<Argument<'a>>,
 }
@@ -57,9 +57,9 @@ fn parse<'a>(text: &mut &'a str) -> Vec<Argument<'a>> {
         let (head, marks) =
             head.split_at(head.trim_end_matches(['?', '*', '+']).len() + usize::from(head.ends_with("=*")));
         let head = head.split('@').next().unwrap();
-        let (head, word) = head.split_once('=').map_or((head, None), |(head, word)| (head, Some(word)));
+        let (head, arg) = head.split_once('=').map_or((head, None), |(head, arg)| (head, Some(arg)));
         let (name, kind) = head.split_once(':').unwrap_or((head, "word"));
-        all.push(Argument { name, kind: kind.split(['#', '~']).next().unwrap(), word, marks, parts });
+        all.push(Argument { name, kind: kind.split(['#', '~']).next().unwrap(), arg, marks, parts });
     }
     all
 }
@@ -78,7 +78,7 @@ fn syntax(name: &str) -> Vec<Argument<'static>> {
 }
 
 /// What arguments are made of.
-pub struct Words {
+pub struct Args {
     /// The keys that the command is made for, and all keys.
     pub keys: (Vec<Bytes>, Vec<Bytes>),
     pub long: Bytes,
@@ -88,19 +88,19 @@ pub struct Words {
 }
 
 struct Builder<'a> {
-    words: &'a Words,
+    args: &'a Args,
     rng: Rng,
     repeats: usize,
     out: Vec<Bytes>,
 }
 
 /// Different requests for a command. The same seed gives the same ones.
-pub fn requests<'a>(name: &'a str, words: &'a Words, count: u64) -> impl Iterator<Item = Vec<Bytes>> + 'a {
+pub fn requests<'a>(name: &'a str, args: &'a Args, count: u64) -> impl Iterator<Item = Vec<Bytes>> + 'a {
     let syntax = syntax(name);
     (0..count).map(move |seed| {
-        let out = name.split('|').map(|word| Bytes::from(word.to_owned())).collect();
+        let out = name.split('|').map(|arg| Bytes::from(arg.to_owned())).collect();
         let mut builder =
-            Builder { words, rng: Rng::new(seed), repeats: [1, 1, 2, 400][seed as usize % 4], out };
+            Builder { args, rng: Rng::new(seed), repeats: [1, 1, 2, 400][seed as usize % 4], out };
         syntax.iter().for_each(|argument| builder.add(argument));
         builder.out
     })
@@ -114,9 +114,9 @@ impl Builder<'_> {
         {
             return;
         }
-        let with_word = self.out.len();
-        self.out.extend(argument.word.map(|word| Bytes::from(word.to_owned())));
-        let start = if argument.marks.contains('+') { with_word } else { self.out.len() };
+        let with_arg = self.out.len();
+        self.out.extend(argument.arg.map(|arg| Bytes::from(arg.to_owned())));
+        let start = if argument.marks.contains('+') { with_arg } else { self.out.len() };
         match argument.kind {
             "pure-token" => {}
             "word" => self.out.push(argument.name.to_owned().into()),
@@ -141,7 +141,7 @@ impl Builder<'_> {
     }
 
     fn value(&mut self, argument: &Argument<'_>) -> Bytes {
-        let Words { keys: (own_keys, all_keys), long, digest, dumps } = self.words;
+        let Args { keys: (own_keys, all_keys), long, digest, dumps } = self.args;
         let choices = match (argument.kind, argument.name) {
             ("key", _) if self.rng.chance(1, 5) => return self.one_of(all_keys),
             ("key", _) => return self.one_of(own_keys),

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 const TOKEN: &str = "traces";
 const CLIENT_SPAN: &str = "00f067aa0ba902b7";
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three members that record only what clients want to be recorded.
 fn start_members(sender: &SpanSender) -> Vec<Running> {
@@ -49,7 +49,7 @@ async fn roles(nodes: &[Running]) -> (String, usize) {
     for node in nodes {
         let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).expect("always there").status();
         let known = status.wait_for(|status| status.leader.is_some());
-        leader = tokio::time::timeout(PATIENCE, known).await.expect("in time").expect("runs").leader;
+        leader = tokio::time::timeout(TIMEOUT, known).await.expect("in time").expect("runs").leader;
     }
     let is_leader = |node: &Running| Some(node.handle().node_id()) == leader;
     let leader = nodes.iter().position(is_leader).expect("one of them");
@@ -63,7 +63,7 @@ fn recorded<T>(message: T) -> Request<T> {
 }
 
 /// Writes and reads through `node`'s front end: once traced, once not.
-async fn ask(node: &Running) {
+async fn send_request(node: &Running) {
     let (listener, address) = listen().await;
     let (stop, stopped) = oneshot::channel::<()>();
     let options = ServerOptions { shutdown_grace: Duration::from_millis(500), ..ServerOptions::default() };
@@ -91,7 +91,7 @@ async fn one_trace_tells_of_all_members() {
 
     let nodes = start_members(&sender);
     let (leader, follower) = roles(&nodes).await;
-    ask(&nodes[follower]).await;
+    send_request(&nodes[follower]).await;
     let contacted = nodes[follower].handle().name().to_owned();
     let keyspace = |node: &Running| node.handle().keyspace(DEFAULT_KEYSPACE).expect("always there");
     let index = keyspace(&nodes[follower]).local_view().applied().0;
@@ -103,7 +103,7 @@ async fn one_trace_tells_of_all_members() {
         node.shut_down().await;
     }
     drop(sender);
-    tokio::time::timeout(PATIENCE, exporting).await.expect("it ends").expect("no panic");
+    tokio::time::timeout(TIMEOUT, exporting).await.expect("it ends").expect("no panic");
     collecting.abort();
     let all = collector.take();
     judge(&all, &contacted, &leader);

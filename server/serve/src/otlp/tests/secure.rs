@@ -6,19 +6,19 @@ mod pki;
 
 use super::collector::{Collector, listen};
 use crate::otlp::{ExportOptions, export};
-use pki::{Authority, Wish};
+use pki::{Authority, CertificateOptions};
 use quorate_driver::{SpanSender, Tracer};
 use quorate_tls::{Acceptor, HTTP_2, TlsOptions};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 
 const TRACEPARENT: &[u8] = b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decrypts TLS connections and forwards them as plain text.
 async fn unwrap_all(listener: TcpListener, acceptor: Acceptor, plain: String) {
     while let Ok((socket, _)) = listener.accept().await {
-        let Ok(mut inner) = acceptor.accept(socket, PATIENCE).await else { continue };
+        let Ok(mut inner) = acceptor.accept(socket, TIMEOUT).await else { continue };
         let mut onward = TcpStream::connect(&plain).await.unwrap();
         let _ = tokio::io::copy_bidirectional(&mut inner.stream, &mut onward).await;
     }
@@ -28,7 +28,7 @@ async fn unwrap_all(listener: TcpListener, acceptor: Acceptor, plain: String) {
 async fn spans_leave_by_tls_with_a_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "ca");
-    let own = authority.issue("collector", &Wish::default());
+    let own = authority.issue("collector", &CertificateOptions::default());
     let accept =
         TlsOptions { identity: Some(own), trusted_ca: Some(authority.file.clone()), ..TlsOptions::default() };
     let collector = Collector::default();
@@ -39,7 +39,7 @@ async fn spans_leave_by_tls_with_a_certificate() {
 
     let (sender, spans) = SpanSender::channel();
     let tls = TlsOptions {
-        identity: Some(authority.issue("node", &Wish::default())),
+        identity: Some(authority.issue("node", &CertificateOptions::default())),
         trusted_ca: Some(authority.file.clone()),
         ..TlsOptions::default()
     };
@@ -50,7 +50,7 @@ async fn spans_leave_by_tls_with_a_certificate() {
     let (context, _) = tracer.begin(Some(TRACEPARENT)).unwrap();
     tracer.step(context, "apply", Instant::now());
     drop((tracer, sender));
-    tokio::time::timeout(PATIENCE, exporting).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, exporting).await.unwrap().unwrap();
     let all = collector.take();
     assert_eq!(all.len(), 1, "{all:?}");
     assert_eq!((all[0].0.as_str(), all[0].1.name.as_str()), ("n1", "apply"));

@@ -105,15 +105,15 @@ fn meetings(one: &Sent, other: &Sent) -> Vec<(u16, Option<Bytes>, bool)> {
 
 /// In a single order, `INCR` can follow the fraction of another replica. Redis would refuse that.
 fn fractional(command: &Command) -> Command {
-    let mut words = command.arguments().to_vec();
+    let mut args = command.arguments().to_vec();
     match command.spec().name {
-        "incr" => words.push("1".into()),
-        "decrby" => words[2] = [b"-", &words[2][..]].concat().into(),
+        "incr" => args.push("1".into()),
+        "decrby" => args[2] = [b"-", &args[2][..]].concat().into(),
         "hincrby" => {}
         _ => return command.clone(),
     }
-    words[0] = if words[0][0] == b'h' { "hincrbyfloat".into() } else { "incrbyfloat".into() };
-    Command::parse(words, command.database()).unwrap()
+    args[0] = if args[0][0] == b'h' { "hincrbyfloat".into() } else { "incrbyfloat".into() };
+    Command::parse(args, command.database()).unwrap()
 }
 
 /// Writes replace values of other types instead of failing.

@@ -68,7 +68,7 @@ pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Optio
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let content = |value: &Value| {
         let mut content: Vec<String> = match value {
-            Value::Text(value) => vec![text(value.bytes())],
+            Value::String(value) => vec![text(value.bytes())],
             Value::Hash(hash) => hash.iter().map(|(name, value)| text(name) + "=" + &text(value)).collect(),
             Value::Set(set) => set.iter().map(|member| text(&member)).collect(),
             Value::SortedSet(set) => {
@@ -323,8 +323,8 @@ impl World {
 
 pub fn described(commands: &[Command]) -> String {
     let described = |command: &Command| {
-        let words = command.arguments().iter().map(|word| String::from_utf8_lossy(word).into_owned());
-        format!("{}> {}", command.database(), words.collect::<Vec<_>>().join(" "))
+        let args = command.arguments().iter().map(|arg| String::from_utf8_lossy(arg).into_owned());
+        format!("{}> {}", command.database(), args.collect::<Vec<_>>().join(" "))
     };
     commands.iter().map(described).collect::<Vec<_>>().join("; ")
 }
@@ -336,7 +336,7 @@ fn command(rng: &mut Rng, keys_expire: bool) -> Command {
     let number = rng.below(100);
     let end_ms = if keys_expire { START_MS + rng.below(40) as i64 } else { START_MS + LONG_MS };
     let board = [("l", "max"), ("s", "sum")][rng.below(2) as usize];
-    let words = match rng.below(48) {
+    let args = match rng.below(48) {
         40 | 41 => format!("lb.create {} merge {}", board.0, board.1),
         42 | 43 => format!("lb.add {} {number}.5 {name} {} y", board.0, number / 2),
         44 | 45 => format!("zadd {} {number} {name}", board.0),
@@ -367,6 +367,6 @@ fn command(rng: &mut Rng, keys_expire: bool) -> Command {
         38 => format!("getex {key} pxat {end_ms}"),
         _ => format!("persist {key}"),
     };
-    let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    Command::parse(words, database).unwrap()
+    let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    Command::parse(args, database).unwrap()
 }

@@ -19,14 +19,14 @@
 //! Source: Raft dissertation §6.3. The id of a session is the index of the entry that opened it, so ids are never
 //! reused.
 
-mod answer;
+mod response;
 
 use crate::envelope::SessionWrite;
 use crate::request::{Command, Outcome, Refusal};
 use crate::session_rows::{self, Session, SessionIndex};
 use crate::state::ReadError;
 use crate::store::Store;
-use crate::{marks, row};
+use crate::{coverage_points, row};
 use quorate_table::{Direction, Read, TableError};
 use quorate_types::bug;
 use quorate_types::{Bytes, Revision, SessionId};
@@ -63,12 +63,12 @@ pub(crate) fn admit(
     }
     let session = find(store, write.session)?.filter(|session| session.owner == user);
     let session = session.ok_or(Refusal::SessionNotFound)?;
-    let key = session_rows::answer_key(write.session, write.sequence);
+    let key = session_rows::response_key(write.session, write.sequence);
     let mut known = store.rows.read().get(row::SESSIONS, &key)?;
     bug!(NumberedWriteRepeated, known = None);
     if let Some(row) = &known {
-        marks::SESSION_ANSWERED_AGAIN.reach();
-        let (outcome, mut revision) = answer::decode(row)?;
+        coverage_points::SESSION_ANSWERED_AGAIN.reach();
+        let (outcome, mut revision) = response::decode(row)?;
         bug!(RepeatedWriteNewRevision, revision = store.meta.revision);
         return Ok(Admission::Repeated(outcome, revision));
     }
@@ -87,7 +87,7 @@ impl SessionIndex {
         if self.len() >= max
             && let Some(idle) = self.most_idle()
         {
-            marks::SESSION_EVICTED.reach();
+            coverage_points::SESSION_EVICTED.reach();
             self.end(store, idle)?;
         }
         let id = SessionId(store.meta.applied.0);
@@ -113,16 +113,16 @@ impl SessionIndex {
     ) -> Result<(), TableError> {
         let acknowledged = before.acknowledged.max(write.acknowledged);
         let mut session = Session { acknowledged, ..before.clone() };
-        session.kept_len_bytes -= drop_answers(store, write.session, acknowledged)?;
+        session.kept_len_bytes -= drop_responses(store, write.session, acknowledged)?;
         if store.meta.cluster_time_ns - session.used_ns >= USE_GRAIN_NS {
             session.used_ns = store.meta.cluster_time_ns;
         }
-        let mut kept = answer::encode(outcome, store.meta.revision);
+        let mut kept = response::encode(outcome, store.meta.revision);
         if session.kept_len_bytes + kept.len() as u64 > KEPT_LEN_MAX_BYTES {
-            kept = answer::encode(&Outcome::DoneBefore, store.meta.revision);
+            kept = response::encode(&Outcome::DoneBefore, store.meta.revision);
         }
         session.kept_len_bytes += kept.len() as u64;
-        let key = session_rows::answer_key(write.session, write.sequence);
+        let key = session_rows::response_key(write.session, write.sequence);
         store.rows.replace(row::SESSIONS, Bytes::copy_from_slice(&key), None, Some(kept));
         self.set(&mut store.rows, write.session, Some(before), Some(&session));
         Ok(())
@@ -130,7 +130,7 @@ impl SessionIndex {
 
     /// Removes a session and all its responses, of which there are at most [`WINDOW`].
     fn end(&mut self, store: &mut Store, id: SessionId) -> Result<(), TableError> {
-        drop_answers(store, id, u64::MAX)?;
+        drop_responses(store, id, u64::MAX)?;
         if let Some(session) = find(store, id)? {
             self.set(&mut store.rows, id, Some(&session), None);
         }
@@ -144,8 +144,8 @@ fn find(store: &Store, id: SessionId) -> Result<Option<Session>, TableError> {
 }
 
 /// Deletes the responses of a session up to a number, and returns their size.
-fn drop_answers(store: &mut Store, id: SessionId, upto: u64) -> Result<u64, TableError> {
-    let (from, to) = (session_rows::answer_key(id, 0), session_rows::answer_key(id, upto));
+fn drop_responses(store: &mut Store, id: SessionId, upto: u64) -> Result<u64, TableError> {
+    let (from, to) = (session_rows::response_key(id, 0), session_rows::response_key(id, upto));
     let keys = (Bound::Included(&from[..]), Bound::Included(&to[..]));
     let rows: Vec<_> =
         store.rows.read().range(row::SESSIONS, keys, Direction::Forward).collect::<Result<_, _>>()?;

@@ -16,8 +16,8 @@ use super::slab::{Slab, Slot, StreamSlot, WatcherSlot};
 use super::stream::{STREAM_WINDOW_LEN_BYTES, Stream};
 use super::unread::Unread;
 use super::watcher::{Phase, Watcher};
+use crate::coverage_points;
 use crate::event::{Event, History, HistoryError};
-use crate::marks;
 use quorate_types::{Revision, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -170,7 +170,7 @@ impl WatchHub {
                 self.notify_progress(out);
             }
         }
-        self.answer_progress(out);
+        self.report_progress(out);
         result
     }
 
@@ -217,7 +217,7 @@ impl WatchHub {
         let synced: Vec<WatcherSlot> = self.matcher.iter().map(|(slot, ..)| slot).collect();
         let started = self.parked.range(..=(revision, WatcherSlot::MAX)).map(|(_, slot)| *slot);
         for slot in synced.into_iter().chain(started.collect::<Vec<_>>()) {
-            marks::WATCH_FELL_BEHIND.reach();
+            coverage_points::WATCH_FELL_BEHIND.reach();
             self.leave(slot);
             self.lag(slot, self.watchers[slot].next.max(unseen));
         }
@@ -231,9 +231,9 @@ impl WatchHub {
         out: &mut Vec<(StreamId, WatchMessage)>,
     ) {
         assert_eq!(self.watchers[slot].phase, Phase::Lagging, "a synced watcher does not need the history");
-        marks::WATCH_COMPACTED.reach();
+        coverage_points::WATCH_COMPACTED.reach();
         let ended = self.end(slot);
-        self.answer(ended.stream, WatchMessage::Compacted { id: ended.id, compact_revision }, out);
+        self.respond(ended.stream, WatchMessage::Compacted { id: ended.id, compact_revision }, out);
     }
 
     fn on_open(&mut self, id: StreamId, out: &mut Vec<(StreamId, WatchMessage)>) {

@@ -112,8 +112,8 @@ pub enum WatchRefusal {
 pub enum StreamEnd {
     /// There are already [`STREAMS_MAX`](super::STREAMS_MAX) streams.
     TooManyStreams,
-    /// The client sent more requests although more than [`STREAM_ANSWERS_LEN_BYTES`](super::STREAM_ANSWERS_LEN_BYTES)
-    /// beyond its window were unread.
+    /// The client sent more requests although more than
+    /// [`STREAM_RESPONSES_LEN_BYTES`](super::STREAM_RESPONSES_LEN_BYTES) beyond its window were unread.
     Overrun,
 }
 

@@ -49,4 +49,4 @@ pub use hub::{HubInput, HubOptions, STREAM_WATCHERS_MAX, STREAMS_MAX, WatchHub};
 pub use message::{
     MESSAGE_LEN_BYTES, StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec,
 };
-pub use stream::{STREAM_ANSWERS_LEN_BYTES, STREAM_WINDOW_LEN_BYTES};
+pub use stream::{STREAM_RESPONSES_LEN_BYTES, STREAM_WINDOW_LEN_BYTES};

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const STREAM_WINDOW_LEN_BYTES: usize = 4 << 20;
 /// Maximum size of unread responses beyond the window. A client that sends more requests without reading is
 /// disconnected.
-pub const STREAM_ANSWERS_LEN_BYTES: usize = 16 << 20;
+pub const STREAM_RESPONSES_LEN_BYTES: usize = 16 << 20;
 
 /// Counts the bytes that were sent but not consumed.
 #[derive(Debug)]
@@ -22,13 +22,13 @@ pub(super) struct Window {
     limit_len_bytes: usize,
     unread_len_bytes: usize,
     /// Upper limit for the size of the responses that were sent while the window was full.
-    answers_len_bytes: usize,
+    responses_len_bytes: usize,
     full: bool,
 }
 
 impl Window {
     pub(super) fn new(limit_len_bytes: usize) -> Self {
-        Window { limit_len_bytes, unread_len_bytes: 0, answers_len_bytes: 0, full: false }
+        Window { limit_len_bytes, unread_len_bytes: 0, responses_len_bytes: 0, full: false }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -36,7 +36,7 @@ impl Window {
     }
 
     pub(super) fn is_overrun(&self) -> bool {
-        self.answers_len_bytes >= STREAM_ANSWERS_LEN_BYTES
+        self.responses_len_bytes >= STREAM_RESPONSES_LEN_BYTES
     }
 
     /// Takes up space for a message that is sent only while the window is open.
@@ -46,9 +46,9 @@ impl Window {
     }
 
     /// Takes up space for a response, which does not wait.
-    pub(super) fn take_answer(&mut self, len_bytes: usize) {
+    pub(super) fn take_response(&mut self, len_bytes: usize) {
         if self.full {
-            self.answers_len_bytes += len_bytes;
+            self.responses_len_bytes += len_bytes;
         }
         self.take(len_bytes);
     }
@@ -56,7 +56,7 @@ impl Window {
     pub(super) fn give_back(&mut self, len_bytes: usize) {
         assert!(len_bytes <= self.unread_len_bytes, "a stream consumes only messages that were sent");
         self.unread_len_bytes -= len_bytes;
-        self.answers_len_bytes = self.answers_len_bytes.min(self.unread_len_bytes);
+        self.responses_len_bytes = self.responses_len_bytes.min(self.unread_len_bytes);
         self.full &= self.unread_len_bytes > self.limit_len_bytes / 2;
     }
 

@@ -258,8 +258,8 @@ fn snapshots_contain_users_and_roles() {
     let mut writer = SnapshotWriter::new(Box::new(MemoryTables::new()));
     let mut cursor = Some(SnapshotCursor::default());
     while let Some(at) = cursor {
-        let (piece, next) = view.rows().chunk(&at, 64).unwrap();
-        writer.store(&piece).unwrap();
+        let (chunk, next) = view.rows().chunk(&at, 64).unwrap();
+        writer.store(&chunk).unwrap();
         cursor = next;
     }
     let mut copy = Kv::open(writer.finish().unwrap()).unwrap();

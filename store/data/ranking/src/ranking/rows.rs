@@ -157,14 +157,14 @@ impl Ranking {
 
     /// Lets [`Ranking::save`] also write members whose row is in the previous generation: about `room` of them. Reduces
     /// `room` by their number.
-    pub fn carry(&mut self, generation: u64, room: &mut usize) {
+    pub fn carry(&mut self, generation: u64, capacity: &mut usize) {
         if !self.rows.exist {
             return;
         }
         self.turn(generation);
-        while self.rows.left > 0 && *room > 0 {
+        while self.rows.left > 0 && *capacity > 0 {
             let slots = self.slab.slots_in(self.rows.next_chunk);
-            *room = room.saturating_sub(slots.len().max(1));
+            *capacity = capacity.saturating_sub(slots.len().max(1));
             slots.into_iter().for_each(|slot| {
                 let marks = self.slab.marks(slot).expect("there is a member");
                 if marks & CHANGED == 0 && marks != kept(generation) {

@@ -90,8 +90,8 @@ mod tests {
     fn a_class_is_the_smallest_that_fits_and_wastes_an_eighth_at_most() {
         for len in 9..=SHARED_BYTES_MAX {
             let class = class_of(len);
-            let room = cell_bytes(class);
-            assert!(room >= len && room - len <= (len / 8).max(7), "{len} gets {room}");
+            let capacity = cell_bytes(class);
+            assert!(capacity >= len && capacity - len <= (len / 8).max(7), "{len} gets {capacity}");
             assert!(class == 0 || cell_bytes(class - 1) < len, "{len} fits the class before {class}");
             assert!(cells_of(class) >= 8);
         }

@@ -16,7 +16,7 @@ enum Edge {
 
 impl Tree {
     /// Makes room at position `at` of the path's full leaf, or takes one step toward that. The path is invalid then.
-    pub(super) fn make_room(&mut self, slab: &Slab, path: &Path, at: usize, fill: usize) {
+    pub(super) fn make_space(&mut self, slab: &Slab, path: &Path, at: usize, fill: usize) {
         let is_last =
             |(inner, child): &(u32, u8)| usize::from(*child) + 1 == self.inners.get(*inner).keys.len();
         let edge = if at == self.leaves.get(path.leaf).len() && path.steps().iter().all(is_last) {
@@ -33,9 +33,9 @@ impl Tree {
         if level == self.height {
             self.add_root(slab);
         } else if level == 0 {
-            make_room_below(&mut self.leaves, &mut self.inners, slab, path.steps[0], edge);
+            make_space_below(&mut self.leaves, &mut self.inners, slab, path.steps[0], edge);
         } else {
-            self.make_room_inner(slab, path.steps[level], edge);
+            self.make_space_inner(slab, path.steps[level], edge);
         }
     }
 
@@ -48,7 +48,7 @@ impl Tree {
         self.height += 1;
     }
 
-    fn make_room_inner(&mut self, slab: &Slab, step: (u32, u8), edge: Edge) {
+    fn make_space_inner(&mut self, slab: &Slab, step: (u32, u8), edge: Edge) {
         let mut parent = *self.inners.get(step.0);
         share_or_split(&mut self.inners, &mut parent, slab, usize::from(step.1), edge);
         *self.inners.get_mut(step.0) = parent;
@@ -151,7 +151,7 @@ impl Tree {
     }
 }
 
-fn make_room_below(
+fn make_space_below(
     leaves: &mut Arena<super::Keys>,
     inners: &mut Arena<Inner>,
     slab: &Slab,
@@ -164,12 +164,12 @@ fn make_room_below(
 /// Moves some members of a full child to a neighbor with room, or splits it. The parent has room for one more child.
 fn share_or_split<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, child: usize, edge: Edge) {
     if edge == Edge::None {
-        let has_room = |at: usize| arena.get(parent.children[at]).keys().len() <= SHARE_MAX;
-        if child > 0 && has_room(child - 1) {
+        let has_capacity = |at: usize| arena.get(parent.children[at]).keys().len() <= SHARE_MAX;
+        if child > 0 && has_capacity(child - 1) {
             share(arena, parent, slab, child - 1);
             return;
         }
-        if child + 1 < parent.keys.len() && has_room(child + 1) {
+        if child + 1 < parent.keys.len() && has_capacity(child + 1) {
             share(arena, parent, slab, child);
             return;
         }

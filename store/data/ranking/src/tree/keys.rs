@@ -75,8 +75,8 @@ impl Scale {
             coarser += 1;
         }
         let (low, high) = (low >> coarser, high >> coarser);
-        let room = u64::from(u32::MAX) - (high - low);
-        Scale { shift: shift + coarser, base: low.saturating_sub(room / 2) }
+        let capacity = u64::from(u32::MAX) - (high - low);
+        Scale { shift: shift + coarser, base: low.saturating_sub(capacity / 2) }
     }
 }
 

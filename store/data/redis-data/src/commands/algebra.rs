@@ -4,7 +4,7 @@ use crate::argument::{at_least, is};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Set;
 use bytes::Bytes;
 use indexmap::IndexSet;
@@ -51,12 +51,12 @@ pub(crate) fn difference(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, 
     budget.collect(budget.metered(first.iter(), |_| 2).filter(is_in_none))
 }
 
-pub(crate) fn read(view: &View<'_>, combine: Combine) -> Answer {
+pub(crate) fn read(view: &View<'_>, combine: Combine) -> CommandResult {
     let members = combine(view, &view.arguments[1..])?;
     Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect()))
 }
 
-pub(crate) fn store(edit: &mut Edit<'_>, combine: Combine) -> Answer {
+pub(crate) fn store(edit: &mut Edit<'_>, combine: Combine) -> CommandResult {
     let key = edit.argument(1).clone();
     let members = combine(&edit.view(), &edit.arguments[2..])?;
     let count = members.len();
@@ -65,16 +65,16 @@ pub(crate) fn store(edit: &mut Edit<'_>, combine: Combine) -> Answer {
     Ok(Reply::count(count))
 }
 
-pub(crate) fn sintercard(view: &View<'_>) -> Answer {
+pub(crate) fn sintercard(view: &View<'_>) -> CommandResult {
     let count = at_least(view.argument(1), 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
     if count > view.count() - 2 {
         return Err(Failure::fixed("ERR Number of keys can't be greater than number of args"));
     }
     let (keys, options) = view.arguments[2..].split_at(count);
     let mut limit = 0;
-    let mut words = options.iter();
-    while let Some(word) = words.next() {
-        let value = words.next().filter(|_| is(word, "limit")).ok_or(Failure::SYNTAX)?;
+    let mut args = options.iter();
+    while let Some(arg) = args.next() {
+        let value = args.next().filter(|_| is(arg, "limit")).ok_or(Failure::SYNTAX)?;
         limit = at_least(value, 0, Failure::fixed("ERR LIMIT can't be negative"))?;
     }
     let limit = if limit == 0 { usize::MAX } else { limit };

@@ -7,7 +7,7 @@ use crate::dataset::EFFECT_LEN_BYTES;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::request_budget::EDIT_STEPS;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Form;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
@@ -26,10 +26,10 @@ fn bit(bytes: &[u8], offset: usize) -> bool {
 
 /// Makes the string long enough for the bit at `last`. As in Redis, it is not stored as a number or in a short form
 /// afterwards.
-pub(crate) fn make_room(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result<(), Failure> {
+pub(crate) fn make_space(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result<(), Failure> {
     let place = last >> 3;
     let len = edit.view().text(key)?.map_or(0, |text| text.bytes().len());
-    edit.reserve_text(key, len, place, 1)?;
+    edit.reserve_string(key, len, place, 1)?;
     let current = edit.view().text(key)?.map(|text| (text.bytes().get(place).copied(), text.encoding()));
     let byte = match current {
         Some((Some(_), "raw")) => return Ok(()),
@@ -40,14 +40,14 @@ pub(crate) fn make_room(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result
     Ok(())
 }
 
-pub(crate) fn setbit(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn setbit(edit: &mut Edit<'_>) -> CommandResult {
     let (key, at) = (edit.argument(1).clone(), offset(edit.argument(2), 0)?);
     let is_on = match parse_integer(edit.argument(3)) {
         Some(0) => false,
         Some(1) => true,
         _ => return Err(Failure::fixed("ERR bit is not an integer or out of range")),
     };
-    make_room(edit, &key, at)?;
+    make_space(edit, &key, at)?;
     let bytes = content(&edit.view(), &key)?;
     let was_on = bit(&bytes, at);
     if was_on != is_on {
@@ -58,7 +58,7 @@ pub(crate) fn setbit(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::flag(was_on))
 }
 
-pub(crate) fn getbit(view: &View<'_>) -> Answer {
+pub(crate) fn getbit(view: &View<'_>) -> CommandResult {
     let at = offset(view.argument(2), 0)?;
     Ok(Reply::flag(bit(&content(view, view.argument(1))?, at)))
 }
@@ -87,7 +87,7 @@ fn unit(word: Option<&Bytes>) -> Result<bool, Failure> {
     }
 }
 
-pub(crate) fn bitcount(view: &View<'_>) -> Answer {
+pub(crate) fn bitcount(view: &View<'_>) -> CommandResult {
     let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Integer(0)) };
     let bytes = text.bytes();
     let range = match &view.arguments[2..] {
@@ -125,7 +125,7 @@ fn first_bit(bytes: &[u8], mut at: usize, last: usize, wanted: bool) -> Option<u
     None
 }
 
-pub(crate) fn bitpos(view: &View<'_>) -> Answer {
+pub(crate) fn bitpos(view: &View<'_>) -> CommandResult {
     let wanted = match integer(view.argument(2))? {
         0 => false,
         1 => true,
@@ -159,7 +159,7 @@ pub(crate) fn bitpos(view: &View<'_>) -> Answer {
     })
 }
 
-pub(crate) fn bitop(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     type Operation = fn(u8, u8) -> u8;
     let (word, key) = (edit.argument(1), edit.argument(2).clone());
     let operations: [(&str, Operation); 4] = [
@@ -178,7 +178,7 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> Answer {
     let len = sources.iter().map(Bytes::len).max().unwrap_or(0);
     edit.budget().read((BYTEWISE_FACTOR * len).saturating_mul(sources.len()))?;
     edit.budget().allocate(len)?;
-    edit.reserve_text(&key, 0, 0, len)?;
+    edit.reserve_string(&key, 0, 0, len)?;
     let mut value = sources[0].to_vec();
     value.resize(len, 0);
     if name == "not" {
@@ -191,12 +191,12 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> Answer {
     edit.make(if len == 0 {
         Change::Delete { key }
     } else {
-        Change::PutText { key, value: value.into(), form: Form::Edited, expiry: Expiry::Never }
+        Change::PutString { key, value: value.into(), form: Form::Edited, expiry: Expiry::Never }
     });
     Ok(Reply::count(len))
 }
 
-pub(crate) fn bitfield(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn bitfield(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     let fields = Field::parse_all(&edit.arguments[2..])?;
     let Some(last) = fields.iter().filter(|field| field.writes()).map(Field::last).max() else {
@@ -205,7 +205,7 @@ pub(crate) fn bitfield(edit: &mut Edit<'_>) -> Answer {
     // Each field is a change of its own.
     edit.budget().allocate(fields.len().saturating_mul(EFFECT_LEN_BYTES + key.len()))?;
     edit.budget().spend(fields.len() * EDIT_STEPS)?;
-    make_room(edit, &key, last)?;
+    make_space(edit, &key, last)?;
     let mut replies = Vec::with_capacity(fields.len());
     for field in &fields {
         // A change would copy the string if this still referred to it.
@@ -218,12 +218,12 @@ pub(crate) fn bitfield(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::Array(replies))
 }
 
-fn read_fields(view: &View<'_>, fields: &[Field]) -> Answer {
+fn read_fields(view: &View<'_>, fields: &[Field]) -> CommandResult {
     let bytes = content(view, view.argument(1))?;
     Ok(Reply::Array(fields.iter().map(|field| field.apply(&bytes).0).collect()))
 }
 
-pub(crate) fn bitfield_ro(view: &View<'_>) -> Answer {
+pub(crate) fn bitfield_ro(view: &View<'_>) -> CommandResult {
     let fields = Field::parse_all(&view.arguments[2..])?;
     if fields.iter().any(Field::writes) {
         return Err(Failure::fixed("ERR BITFIELD_RO only supports the GET subcommand"));

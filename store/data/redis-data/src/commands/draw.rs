@@ -5,7 +5,7 @@ use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::LOOKUP_STEPS;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Set;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -52,7 +52,7 @@ fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
     drawn.into_iter().collect()
 }
 
-pub(crate) fn hrandfield(view: &View<'_>) -> Answer {
+pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     if view.count() == 2 {
         let Some(hash) = view.hash(key)? else { return Ok(Reply::Null) };
@@ -80,7 +80,7 @@ pub(crate) fn hrandfield(view: &View<'_>) -> Answer {
     })
 }
 
-pub(crate) fn srandmember(view: &View<'_>) -> Answer {
+pub(crate) fn srandmember(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     if view.count() == 2 {
         let Some(set) = view.set(key)? else { return Ok(Reply::Null) };
@@ -95,7 +95,7 @@ pub(crate) fn srandmember(view: &View<'_>) -> Answer {
     Ok(Reply::Array(places.into_iter().filter_map(|place| set.at(place)).map(Reply::Bulk).collect()))
 }
 
-pub(crate) fn spop(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn spop(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     if edit.count() > 3 {
         return Err(Failure::SYNTAX);

@@ -9,25 +9,25 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::inspect::Held;
-use crate::rdb::{Kind, Part, Piece, ReadError, Reader, Writer};
-use crate::room::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
-use crate::spec::Answer;
+use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
+use crate::spec::CommandResult;
 use crate::value::{End, Form, SortedSet};
+use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
 
 /// About how much memory an element needs beside its content until the value is complete.
-const PIECE_LEN_BYTES: usize = 200;
+const CHUNK_LEN_BYTES: usize = 200;
 /// The work to read, sort and add an element.
-const PIECE_STEPS: usize = 50;
+const CHUNK_STEPS: usize = 50;
 const TOO_LARGE: Failure = Failure::fixed(
     "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate snapshot load`",
 );
 const BAD_DATA: Failure = Failure::fixed("ERR Bad data format");
 
-pub(crate) fn dump(view: &View<'_>) -> Answer {
+pub(crate) fn dump(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     let Some(entry) = view.entry(key) else { return Ok(Reply::Null) };
     let len_bytes = entry.value.memory_bytes() + entry.value.other_bytes();
@@ -51,29 +51,29 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes]) -> Result<Options, Failure> {
+    fn parse(args: &[Bytes]) -> Result<Options, Failure> {
         let mut options = Options::default();
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
             // How the key was used there does not matter here.
             let (limits, refusal) = match () {
-                () if is(word, "replace") => {
+                () if is(arg, "replace") => {
                     options.replaces = true;
                     continue;
                 }
-                () if is(word, "keepttl") => {
+                () if is(arg, "keepttl") => {
                     options.keeps_expiry = true;
                     continue;
                 }
-                () if is(word, "absttl") => {
+                () if is(arg, "absttl") => {
                     options.is_absolute = true;
                     continue;
                 }
-                () if is(word, "idletime") => (0..=i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
-                () if is(word, "freq") => (0..=255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
+                () if is(arg, "idletime") => (0..=i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
+                () if is(arg, "freq") => (0..=255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
                 () => return Err(Failure::SYNTAX),
             };
-            if !limits.contains(&integer(words.next().ok_or(Failure::SYNTAX)?)?) {
+            if !limits.contains(&integer(args.next().ok_or(Failure::SYNTAX)?)?) {
                 return Err(Failure::fixed(refusal));
             }
         }
@@ -81,7 +81,7 @@ impl Options {
     }
 }
 
-pub(crate) fn restore(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(&edit.arguments[4..])?;
     let key = edit.argument(1);
     let exists = edit.view().exists(key);
@@ -97,10 +97,10 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> Answer {
     if options.keeps_expiry {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
     }
-    let pieces = read(edit, key)?;
-    let changes = match whole(key, &pieces)? {
+    let items = read(edit, key)?;
+    let changes = match whole(key, &items)? {
         Some(change) => vec![change],
-        None => stream_changes(edit, &pieces)?,
+        None => stream_changes(edit, &items)?,
     };
     if exists {
         edit.make(Change::Delete { key: key.clone() });
@@ -118,53 +118,53 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> Answer {
 }
 
 /// Reads the value, which can be much longer than the request: a short one can expand to a thousand times its size.
-fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Piece>, Failure> {
+fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
     let mut reader = Reader::of_value(edit.argument(3), key, ENTRY_LEN_MAX_BYTES)
         .map_err(|_| Failure::fixed("ERR DUMP payload version or checksum are wrong"))?;
-    let mut pieces = Vec::new();
+    let mut items = Vec::new();
     loop {
-        let piece = match reader.next() {
-            Ok(Some(piece)) => piece,
-            Ok(None) => return Ok(pieces),
+        let item = match reader.next() {
+            Ok(Some(item)) => item,
+            Ok(None) => return Ok(items),
             Err(ReadError::TooLong) => return Err(TOO_LARGE),
             Err(_) => return Err(BAD_DATA),
         };
-        let len_bytes = match &piece {
-            Piece::Part(Part::Text(one) | Part::Element(one) | Part::Scored(one, _)) => one.len(),
-            Piece::Part(Part::Field(field, value)) => field.len().max(value.len()),
-            Piece::Command(words) => words.iter().map(Bytes::len).max().unwrap_or(0),
-            Piece::Key(_) => 0,
+        let len_bytes = match &item {
+            Item::Part(Part::String(one) | Part::Element(one) | Part::Scored(one, _)) => one.len(),
+            Item::Part(Part::Field(field, value)) => field.len().max(value.len()),
+            Item::Command(args) => args.iter().map(Bytes::len).max().unwrap_or(0),
+            Item::Key(_) => 0,
         };
         if len_bytes > VALUE_LEN_MAX_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        edit.reserve(match &piece {
-            Piece::Command(words) => words.iter().map(|word| PIECE_LEN_BYTES / 2 + word.len()).sum(),
-            _ => PIECE_LEN_BYTES + len_bytes,
+        edit.reserve(match &item {
+            Item::Command(args) => args.iter().map(|arg| CHUNK_LEN_BYTES / 2 + arg.len()).sum(),
+            _ => CHUNK_LEN_BYTES + len_bytes,
         })?;
-        edit.budget().spend(PIECE_STEPS)?;
-        pieces.push(piece);
+        edit.budget().spend(CHUNK_STEPS)?;
+        items.push(item);
     }
 }
 
 /// The change that creates the whole value. `None` if it is a stream, which is restored with commands.
-fn whole(key: &Bytes, pieces: &[Piece]) -> Result<Option<Change>, Failure> {
+fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     let key = key.clone();
     let (mut elements, mut pairs, mut scores) = (Vec::new(), Vec::new(), BTreeMap::new());
-    let Some((Piece::Key(head), parts)) = pieces.split_first() else { return Err(BAD_DATA) };
+    let Some((Item::Key(head), parts)) = items.split_first() else { return Err(BAD_DATA) };
     for part in parts {
         match part {
-            Piece::Part(Part::Text(value)) => {
+            Item::Part(Part::String(value)) => {
                 let (value, form, expiry) = (value.clone(), Form::Whole, Expiry::Never);
-                return Ok(Some(Change::PutText { key, value, form, expiry }));
+                return Ok(Some(Change::PutString { key, value, form, expiry }));
             }
-            Piece::Part(Part::Element(element)) => elements.push(element.clone()),
-            Piece::Part(Part::Field(field, value)) => pairs.push((field.clone(), value.clone())),
-            Piece::Part(Part::Scored(member, score)) => {
+            Item::Part(Part::Element(element)) => elements.push(element.clone()),
+            Item::Part(Part::Field(field, value)) => pairs.push((field.clone(), value.clone())),
+            Item::Part(Part::Scored(member, score)) => {
                 scores.insert(member.clone(), Score::new(*score).ok_or(BAD_DATA)?);
             }
-            Piece::Command(_) => return Ok(None),
-            Piece::Key(_) => return Err(BAD_DATA),
+            Item::Command(_) => return Ok(None),
+            Item::Key(_) => return Err(BAD_DATA),
         }
     }
     if elements.is_empty() && pairs.is_empty() && scores.is_empty() {
@@ -184,7 +184,7 @@ fn whole(key: &Bytes, pieces: &[Piece]) -> Result<Option<Change>, Failure> {
         }
         Kind::Hash => Change::PutFields { key, pairs },
         _ => {
-            if !SortedSet::new().has_room_for(scores.keys().map(Bytes::len)) {
+            if !SortedSet::new().has_capacity_for(scores.keys().map(Bytes::len)) {
                 return Err(sorted_set::FULL);
             }
             let mut scores: Vec<(Bytes, Score)> = scores.into_iter().collect();
@@ -195,14 +195,14 @@ fn whole(key: &Bytes, pieces: &[Piece]) -> Result<Option<Change>, Failure> {
 }
 
 /// The changes that create a stream, from the commands that would do so.
-fn stream_changes(edit: &Edit<'_>, pieces: &[Piece]) -> Result<Vec<Change>, Failure> {
+fn stream_changes(edit: &Edit<'_>, items: &[Item]) -> Result<Vec<Change>, Failure> {
     // If a command fails, nothing may remain.
     let mut dataset = Dataset::new(1);
     dataset.set_wall_clock_ahead(edit.dataset.ahead_ms());
     let mut effects = Vec::new();
-    for piece in pieces {
-        let Piece::Command(words) = piece else { continue };
-        let write: fn(&mut Edit<'_>) -> Answer = match &words[0][..] {
+    for item in items {
+        let Item::Command(args) = item else { continue };
+        let write: fn(&mut Edit<'_>) -> CommandResult = match &args[0][..] {
             b"XADD" => stream::xadd,
             b"XSETID" => stream::xsetid,
             b"XGROUP" => stream::xgroup,
@@ -210,7 +210,7 @@ fn stream_changes(edit: &Edit<'_>, pieces: &[Piece]) -> Result<Vec<Change>, Fail
             _ => return Err(BAD_DATA),
         };
         let (dataset, effects) = (&mut dataset, &mut effects);
-        write(&mut Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments: words, effects })
+        write(&mut Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments: args, effects })
             .map_err(|_| BAD_DATA)?;
     }
     Ok(effects.into_iter().map(|effect| effect.change).collect())

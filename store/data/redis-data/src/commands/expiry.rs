@@ -1,11 +1,11 @@
 //! Expiry of keys.
 
-use super::text;
+use super::string;
 use crate::argument::{integer, is, printed};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -20,15 +20,15 @@ struct Conditions {
 impl Conditions {
     fn parse(arguments: &[Bytes]) -> Result<Conditions, Failure> {
         let mut conditions = Conditions::default();
-        for word in arguments {
+        for arg in arguments {
             match () {
-                () if is(word, "nx") => conditions.if_none = true,
-                () if is(word, "xx") => conditions.if_any = true,
-                () if is(word, "gt") => conditions.if_later = true,
-                () if is(word, "lt") => conditions.if_earlier = true,
+                () if is(arg, "nx") => conditions.if_none = true,
+                () if is(arg, "xx") => conditions.if_any = true,
+                () if is(arg, "gt") => conditions.if_later = true,
+                () if is(arg, "lt") => conditions.if_earlier = true,
                 () => {
-                    let word = printed(word, usize::MAX);
-                    return Err(Failure::made([b"ERR Unsupported option ", word].concat()));
+                    let arg = printed(arg, usize::MAX);
+                    return Err(Failure::made([b"ERR Unsupported option ", arg].concat()));
                 }
             }
         }
@@ -55,7 +55,7 @@ impl Conditions {
 }
 
 /// Sets the key's expiry to a number of units after `start_ms`.
-pub(crate) fn expire_after(edit: &mut Edit<'_>, start_ms: i64, unit_ms: i64, name: &str) -> Answer {
+pub(crate) fn expire_after(edit: &mut Edit<'_>, start_ms: i64, unit_ms: i64, name: &str) -> CommandResult {
     let key = edit.argument(1);
     let conditions = Conditions::parse(&edit.arguments[3..])?;
     let amount = integer(edit.argument(2))?;
@@ -74,17 +74,17 @@ pub(crate) fn expire_after(edit: &mut Edit<'_>, start_ms: i64, unit_ms: i64, nam
 }
 
 /// `EXPIREAT` and `PEXPIREAT`, whose times are those of the wall clock.
-pub(crate) fn expire_at(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> Answer {
+pub(crate) fn expire_at(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> CommandResult {
     expire_after(edit, -edit.dataset.ahead_ms(), unit_ms, name)
 }
 
-pub(crate) fn persist(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn persist(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     Ok(Reply::flag(edit.make(Change::Persist { key }).changed))
 }
 
 /// Converts the key's expiry with `convert`; -2 if the key does not exist, -1 if it does not expire.
-fn expiry_reply(view: &View<'_>, convert: impl FnOnce(i64) -> i64) -> Answer {
+fn expiry_reply(view: &View<'_>, convert: impl FnOnce(i64) -> i64) -> CommandResult {
     Ok(Reply::Integer(match view.peek(view.argument(1)) {
         None => -2,
         Some(entry) => entry.expires_at_ms.map_or(-1, convert),
@@ -96,13 +96,13 @@ fn rounded(ms: i64, unit_ms: i64) -> i64 {
     ms.saturating_add(unit_ms / 2) / unit_ms
 }
 
-pub(crate) fn ttl(view: &View<'_>, unit_ms: i64) -> Answer {
+pub(crate) fn ttl(view: &View<'_>, unit_ms: i64) -> CommandResult {
     expiry_reply(view, |at_ms| rounded((at_ms - view.now.0).max(0), unit_ms))
 }
 
 /// `CACHE.GET`: as `GET`, but shortly before the value expires, some clients get nothing. So one of them computes it
 /// again in time. `quorate_resilience::should_refresh` describes how.
-pub(crate) fn cache_get(view: &View<'_>) -> Answer {
+pub(crate) fn cache_get(view: &View<'_>) -> CommandResult {
     let cost_ms = u64::try_from(integer(view.argument(2))?).unwrap_or(0);
     let early_ms = view.rng().exponential(cost_ms);
     let entry = view.dataset.live(view.database, view.argument(1), view.now);
@@ -110,9 +110,9 @@ pub(crate) fn cache_get(view: &View<'_>) -> Answer {
     if expires_at_ms.is_some_and(|at_ms| u64::try_from(at_ms - view.now.0).unwrap_or(0) <= early_ms) {
         return Ok(Reply::Null);
     }
-    text::get(view)
+    string::get(view)
 }
 
-pub(crate) fn expiretime(view: &View<'_>, unit_ms: i64) -> Answer {
+pub(crate) fn expiretime(view: &View<'_>, unit_ms: i64) -> CommandResult {
     expiry_reply(view, |at_ms| rounded(at_ms.saturating_add(view.dataset.ahead_ms()), unit_ms))
 }

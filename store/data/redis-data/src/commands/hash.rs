@@ -5,7 +5,7 @@ use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::Wide;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer, put_integer};
 
@@ -26,7 +26,7 @@ fn put_one(edit: &mut Edit<'_>, value: Bytes) {
     edit.make(Change::PutFields { key, pairs: vec![(field, value)] });
 }
 
-pub(crate) fn hsetnx(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn hsetnx(edit: &mut Edit<'_>) -> CommandResult {
     let hash = edit.view().hash(edit.argument(1))?;
     let is_absent = hash.is_none_or(|hash| hash.get(edit.argument(2)).is_none());
     if is_absent {
@@ -35,34 +35,34 @@ pub(crate) fn hsetnx(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::flag(is_absent))
 }
 
-pub(crate) fn hget(view: &View<'_>) -> Answer {
+pub(crate) fn hget(view: &View<'_>) -> CommandResult {
     let hash = view.hash(view.argument(1))?;
     Ok(hash.and_then(|hash| hash.get(view.argument(2))).cloned().into())
 }
 
-pub(crate) fn hmget(view: &View<'_>) -> Answer {
+pub(crate) fn hmget(view: &View<'_>) -> CommandResult {
     let hash = view.hash(view.argument(1))?;
     let get = |field: &Bytes| Reply::from(hash.and_then(|hash| hash.get(field)).cloned());
     Ok(Reply::Array(view.arguments[2..].iter().map(get).collect()))
 }
 
-pub(crate) fn hdel(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn hdel(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     edit.view().hash(&key)?;
     let fields = edit.arguments[2..].to_vec();
     Ok(Reply::count(edit.make(Change::RemoveFields { key, fields }).count))
 }
 
-pub(crate) fn hlen(view: &View<'_>) -> Answer {
+pub(crate) fn hlen(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.hash(view.argument(1))?.map_or(0, crate::value::Hash::len)))
 }
 
-pub(crate) fn hstrlen(view: &View<'_>) -> Answer {
+pub(crate) fn hstrlen(view: &View<'_>) -> CommandResult {
     let value = view.hash(view.argument(1))?.and_then(|hash| hash.get(view.argument(2)));
     Ok(Reply::count(value.map_or(0, Bytes::len)))
 }
 
-pub(crate) fn hexists(view: &View<'_>) -> Answer {
+pub(crate) fn hexists(view: &View<'_>) -> CommandResult {
     let hash = view.hash(view.argument(1))?;
     Ok(Reply::flag(hash.is_some_and(|hash| hash.get(view.argument(2)).is_some())))
 }
@@ -76,15 +76,15 @@ fn all<T>(view: &View<'_>, convert: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<
     Ok(fields.map(|(field, value)| convert(field, value)).collect())
 }
 
-pub(crate) fn hkeys(view: &View<'_>) -> Answer {
+pub(crate) fn hkeys(view: &View<'_>) -> CommandResult {
     Ok(Reply::Array(all(view, |field, _| Reply::Bulk(field.clone()))?))
 }
 
-pub(crate) fn hvals(view: &View<'_>) -> Answer {
+pub(crate) fn hvals(view: &View<'_>) -> CommandResult {
     Ok(Reply::Array(all(view, |_, value| Reply::Bulk(value.clone()))?))
 }
 
-pub(crate) fn hgetall(view: &View<'_>) -> Answer {
+pub(crate) fn hgetall(view: &View<'_>) -> CommandResult {
     let pair = |field: &Bytes, value: &Bytes| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
     Ok(Reply::Map(all(view, pair)?))
 }
@@ -95,7 +95,7 @@ fn current(edit: &Edit<'_>) -> Result<Option<Bytes>, Failure> {
     Ok(hash.and_then(|hash| hash.get(edit.argument(2))).cloned())
 }
 
-pub(crate) fn hincrby(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn hincrby(edit: &mut Edit<'_>) -> CommandResult {
     let amount = integer(edit.argument(3))?;
     let value = match current(edit)? {
         None => 0,
@@ -108,7 +108,7 @@ pub(crate) fn hincrby(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::Integer(sum))
 }
 
-pub(crate) fn hincrbyfloat(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn hincrbyfloat(edit: &mut Edit<'_>) -> CommandResult {
     edit.budget().spend(Wide::steps(edit.argument(3)))?;
     let amount = Wide::parse(edit.argument(3)).ok_or(Failure::NOT_FLOAT)?;
     if amount.is_infinite() {

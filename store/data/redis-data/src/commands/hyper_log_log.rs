@@ -10,7 +10,7 @@
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Form;
 use bytes::Bytes;
 use quorate_resp::{Double, Reply};
@@ -214,10 +214,10 @@ fn sigma(mut x: Double) -> Double {
 
 fn put(edit: &mut Edit<'_>, registers: &Registers) {
     let (key, value) = (edit.argument(1).clone(), registers.encode());
-    edit.make(Change::PutText { key, value, form: Form::Edited, expiry: Expiry::Kept });
+    edit.make(Change::PutString { key, value, form: Form::Edited, expiry: Expiry::Kept });
 }
 
-pub(crate) fn pfadd(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn pfadd(edit: &mut Edit<'_>) -> CommandResult {
     let known = Registers::read(&edit.view(), edit.argument(1))?;
     let mut has_changed = known.is_none();
     let mut registers = known.unwrap_or_else(Registers::new);
@@ -240,11 +240,11 @@ fn merged(view: &View<'_>, keys: &[Bytes]) -> Result<Registers, Failure> {
     Ok(all)
 }
 
-pub(crate) fn pfcount(view: &View<'_>) -> Answer {
+pub(crate) fn pfcount(view: &View<'_>) -> CommandResult {
     Ok(Reply::Integer(merged(view, &view.arguments[1..])?.count()))
 }
 
-pub(crate) fn pfmerge(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn pfmerge(edit: &mut Edit<'_>) -> CommandResult {
     let registers = merged(&edit.view(), &edit.arguments[1..])?;
     put(edit, &registers);
     Ok(Reply::OK)

@@ -6,11 +6,11 @@ use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::keys::memory_bytes;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
-pub(crate) fn del(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn del(edit: &mut Edit<'_>) -> CommandResult {
     let keys = &edit.arguments[1..];
     let delete = |key: &Bytes| {
         for scores in leaderboard::scores_of(&edit.view(), key) {
@@ -21,22 +21,22 @@ pub(crate) fn del(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::count(keys.iter().map(delete).sum()))
 }
 
-pub(crate) fn exists(view: &View<'_>) -> Answer {
+pub(crate) fn exists(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.arguments[1..].iter().filter(|key| view.exists(key)).count()))
 }
 
 /// `TOUCH`: uses keys without reading them, so it does not count as a lookup.
-pub(crate) fn touch(view: &View<'_>) -> Answer {
+pub(crate) fn touch(view: &View<'_>) -> CommandResult {
     let used = view.arguments[1..].iter().filter_map(|key| view.dataset.live(view.database, key, view.now));
     Ok(Reply::count(used.inspect(|entry| view.dataset.state().uses().note(&entry.usage)).count()))
 }
 
-pub(crate) fn kind(view: &View<'_>) -> Answer {
+pub(crate) fn kind(view: &View<'_>) -> CommandResult {
     let kind = view.peek(view.argument(1)).map_or("none", |entry| entry.value.kind());
     Ok(Reply::Status(Bytes::from_static(kind.as_bytes())))
 }
 
-pub(crate) fn rename(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn rename(edit: &mut Edit<'_>) -> CommandResult {
     let (key, to) = (edit.argument(1), edit.argument(2));
     if !edit.view().exists(key) {
         return Err(Failure::NO_SUCH_KEY);
@@ -48,7 +48,7 @@ pub(crate) fn rename(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::OK)
 }
 
-pub(crate) fn renamenx(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn renamenx(edit: &mut Edit<'_>) -> CommandResult {
     let (key, to) = (edit.argument(1), edit.argument(2));
     if !edit.view().exists(key) {
         return Err(Failure::NO_SUCH_KEY);
@@ -70,15 +70,15 @@ fn database(text: &Bytes, count: u16) -> Result<u16, Failure> {
     u16::try_from(number).ok().filter(|number| *number < count).ok_or(Failure::NO_DATABASE)
 }
 
-pub(crate) fn copy(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn copy(edit: &mut Edit<'_>) -> CommandResult {
     let (key, to) = (edit.argument(1), edit.argument(2));
     let (mut to_database, mut replaces) = (edit.database, false);
-    let mut words = edit.arguments[3..].iter();
-    while let Some(word) = words.next() {
-        if is(word, "replace") {
+    let mut args = edit.arguments[3..].iter();
+    while let Some(arg) = args.next() {
+        if is(arg, "replace") {
             replaces = true;
-        } else if is(word, "db") {
-            to_database = database(words.next().ok_or(Failure::SYNTAX)?, edit.dataset.databases())?;
+        } else if is(arg, "db") {
+            to_database = database(args.next().ok_or(Failure::SYNTAX)?, edit.dataset.databases())?;
         } else {
             return Err(Failure::SYNTAX);
         }
@@ -99,7 +99,7 @@ pub(crate) fn copy(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-pub(crate) fn shift(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn shift(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1);
     let to_database = database(edit.argument(2), edit.dataset.databases())?;
     if to_database == edit.database {
@@ -115,14 +115,14 @@ pub(crate) fn shift(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-pub(crate) fn keys(view: &View<'_>) -> Answer {
+pub(crate) fn keys(view: &View<'_>) -> CommandResult {
     let pattern = view.argument(1);
     let all = view.budget().metered(view.keys().iter(), |_| 2);
     let found = all.filter(|(key, entry)| !entry.is_expired(view.now) && view.budget().matches(pattern, key));
     view.budget().collect(found.map(|(key, _)| Reply::Bulk(key.clone()))).map(Reply::Array)
 }
 
-pub(crate) fn randomkey(view: &View<'_>) -> Answer {
+pub(crate) fn randomkey(view: &View<'_>) -> CommandResult {
     let database = view.keys();
     if database.len() == 0 {
         return Ok(Reply::Null);
@@ -134,7 +134,7 @@ pub(crate) fn randomkey(view: &View<'_>) -> Answer {
     view.budget().check().map(|()| found.map(|(key, _)| key.clone()).into())
 }
 
-pub(crate) fn dbsize(view: &View<'_>) -> Answer {
+pub(crate) fn dbsize(view: &View<'_>) -> CommandResult {
     let database = view.keys();
     let expired = view.budget().metered(database.due(view.now), |_| 1).count();
     view.budget().check().map(|()| Reply::count(database.len() - expired))
@@ -144,18 +144,18 @@ pub(crate) fn dbsize(view: &View<'_>) -> Answer {
 fn check_flush_option(arguments: &[Bytes]) -> Result<(), Failure> {
     match &arguments[1..] {
         [] => Ok(()),
-        [word] if is(word, "sync") || is(word, "async") => Ok(()),
+        [arg] if is(arg, "sync") || is(arg, "async") => Ok(()),
         _ => Err(Failure::SYNTAX),
     }
 }
 
-pub(crate) fn flushdb(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn flushdb(edit: &mut Edit<'_>) -> CommandResult {
     check_flush_option(edit.arguments)?;
     edit.make(Change::Flush);
     Ok(Reply::OK)
 }
 
-pub(crate) fn flushall(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn flushall(edit: &mut Edit<'_>) -> CommandResult {
     check_flush_option(edit.arguments)?;
     for database in 0..edit.dataset.databases() {
         edit.make_in(database, Change::Flush);

@@ -3,7 +3,7 @@
 use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -26,14 +26,14 @@ struct Options {
 
 fn options(arguments: &[Bytes]) -> Result<Options, Failure> {
     let mut options = Options::default();
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
+    let mut args = arguments.iter();
+    while let Some(arg) = args.next() {
         match () {
-            () if is(word, "len") => options.wants_len = true,
-            () if is(word, "idx") => options.wants_places = true,
-            () if is(word, "withmatchlen") => options.with_len = true,
-            () if is(word, "minmatchlen") => {
-                options.len_min = integer(words.next().ok_or(Failure::SYNTAX)?)?.max(0);
+            () if is(arg, "len") => options.wants_len = true,
+            () if is(arg, "idx") => options.wants_places = true,
+            () if is(arg, "withmatchlen") => options.with_len = true,
+            () if is(arg, "minmatchlen") => {
+                options.len_min = integer(args.next().ok_or(Failure::SYNTAX)?)?.max(0);
             }
             () => return Err(Failure::SYNTAX),
         }
@@ -44,7 +44,7 @@ fn options(arguments: &[Bytes]) -> Result<Options, Failure> {
     Ok(options)
 }
 
-pub(crate) fn lcs(view: &View<'_>) -> Answer {
+pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     let text = |key| {
         let refused = Failure::fixed("ERR The specified keys must contain string values");
         view.text(key)

@@ -5,7 +5,7 @@ use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::STEP_LEN_BYTES;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{End, List};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -35,7 +35,7 @@ fn find<'a>(
 }
 
 /// Pushes the values after the key. Returns the new length.
-pub(crate) fn push(edit: &mut Edit<'_>, end: End, only_if_present: bool) -> Answer {
+pub(crate) fn push(edit: &mut Edit<'_>, end: End, only_if_present: bool) -> CommandResult {
     let key = edit.argument(1).clone();
     let len = edit.view().list(&key)?.map(List::len);
     if len.is_none() && only_if_present {
@@ -46,18 +46,18 @@ pub(crate) fn push(edit: &mut Edit<'_>, end: End, only_if_present: bool) -> Answ
     Ok(Reply::count(len.unwrap_or(0) + count))
 }
 
-pub(crate) fn llen(view: &View<'_>) -> Answer {
+pub(crate) fn llen(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.list(view.argument(1))?.map_or(0, List::len)))
 }
 
-pub(crate) fn lindex(view: &View<'_>) -> Answer {
+pub(crate) fn lindex(view: &View<'_>) -> CommandResult {
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Null) };
     let index = place(integer(view.argument(2))?, list.len());
     view.budget().spend(steps_to(index, list.len()))?;
     Ok(usize::try_from(index).ok().and_then(|index| list.at(index)).cloned().into())
 }
 
-pub(crate) fn lset(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn lset(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     let len = edit.view().list(&key)?.map(List::len).ok_or(Failure::NO_SUCH_KEY)?;
     let index = place(integer(edit.argument(2))?, len);
@@ -68,7 +68,7 @@ pub(crate) fn lset(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::OK)
 }
 
-pub(crate) fn lrange(view: &View<'_>) -> Answer {
+pub(crate) fn lrange(view: &View<'_>) -> CommandResult {
     let (start, end) = (integer(view.argument(2))?, integer(view.argument(3))?);
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let (start, len) = range(start, end, list.len());
@@ -77,7 +77,7 @@ pub(crate) fn lrange(view: &View<'_>) -> Answer {
     Ok(Reply::Array(list.range(start, len).cloned().map(Reply::Bulk).collect()))
 }
 
-pub(crate) fn ltrim(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn ltrim(edit: &mut Edit<'_>) -> CommandResult {
     let (start, end) = (integer(edit.argument(2))?, integer(edit.argument(3))?);
     let key = edit.argument(1).clone();
     if let Some(len) = edit.view().list(&key)?.map(List::len) {
@@ -87,7 +87,7 @@ pub(crate) fn ltrim(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::OK)
 }
 
-pub(crate) fn lrem(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn lrem(edit: &mut Edit<'_>) -> CommandResult {
     let count = integer(edit.argument(2))?;
     let (key, value) = (edit.argument(1).clone(), edit.argument(3));
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
@@ -106,10 +106,10 @@ pub(crate) fn lrem(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::count(removed))
 }
 
-pub(crate) fn linsert(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn linsert(edit: &mut Edit<'_>) -> CommandResult {
     let behind = match edit.argument(2) {
-        word if is(word, "before") => 0,
-        word if is(word, "after") => 1,
+        arg if is(arg, "before") => 0,
+        arg if is(arg, "after") => 1,
         _ => return Err(Failure::SYNTAX),
     };
     let key = edit.argument(1).clone();
@@ -131,15 +131,15 @@ struct Search {
 impl Search {
     fn parse(options: &[Bytes]) -> Result<Search, Failure> {
         let mut search = Search { rank: 1, count: None, len_max: 0 };
-        let mut words = options.iter();
-        while let Some(word) = words.next() {
-            let value = words.next().ok_or(Failure::SYNTAX)?;
+        let mut args = options.iter();
+        while let Some(arg) = args.next() {
+            let value = args.next().ok_or(Failure::SYNTAX)?;
             match () {
-                () if is(word, "rank") => search.rank = integer(value)?,
-                () if is(word, "count") => {
+                () if is(arg, "rank") => search.rank = integer(value)?,
+                () if is(arg, "count") => {
                     search.count = Some(at_least(value, 0, Failure::fixed("ERR COUNT can't be negative"))?);
                 }
-                () if is(word, "maxlen") => {
+                () if is(arg, "maxlen") => {
                     search.len_max = at_least(value, 0, Failure::fixed("ERR MAXLEN can't be negative"))?;
                 }
                 () => return Err(Failure::SYNTAX),
@@ -155,7 +155,7 @@ impl Search {
     }
 }
 
-pub(crate) fn lpos(view: &View<'_>) -> Answer {
+pub(crate) fn lpos(view: &View<'_>) -> CommandResult {
     let value = view.argument(2);
     let search = Search::parse(&view.arguments[3..])?;
     let Some(list) = view.list(view.argument(1))? else {

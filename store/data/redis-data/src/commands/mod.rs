@@ -21,6 +21,6 @@ pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
-pub(crate) mod text;
-pub(crate) mod text_edit;
+pub(crate) mod string;
+pub(crate) mod string_edit;
 pub(crate) mod throttle;

@@ -4,7 +4,7 @@ use crate::argument::{integer, is, printed};
 use crate::context::View;
 use crate::failure::Failure;
 use crate::keys::memory_bytes;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::usage::Measure;
 use crate::value::Value;
 use bytes::Bytes;
@@ -16,11 +16,11 @@ const SHARED_INTEGERS: i64 = 10_000;
 /// How much of an unknown subcommand its error repeats.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
 
-pub(crate) fn object(view: &View<'_>) -> Answer {
-    let word = view.argument(1);
+pub(crate) fn object(view: &View<'_>) -> CommandResult {
+    let arg = view.argument(1);
     let known = ["encoding", "refcount", "freq", "idletime"];
-    let Some(name) = known.into_iter().find(|name| is(word, name)) else {
-        let shown = printed(word, REPEATED_LEN_MAX_BYTES);
+    let Some(name) = known.into_iter().find(|name| is(arg, name)) else {
+        let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         let parts = [b"ERR unknown subcommand '", shown, b"'. Try OBJECT HELP."];
         return Err(Failure::made(parts.concat()));
     };
@@ -46,10 +46,10 @@ pub(crate) fn object(view: &View<'_>) -> Answer {
     }
 }
 
-pub(crate) fn memory(view: &View<'_>) -> Answer {
-    let word = view.argument(1);
-    if !is(word, "usage") {
-        let shown = printed(word, REPEATED_LEN_MAX_BYTES);
+pub(crate) fn memory(view: &View<'_>) -> CommandResult {
+    let arg = view.argument(1);
+    if !is(arg, "usage") {
+        let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         let parts = [b"ERR unknown subcommand '", shown, b"'. Only MEMORY USAGE is available."];
         return Err(Failure::made(parts.concat()));
     }
@@ -69,7 +69,7 @@ pub(crate) fn memory(view: &View<'_>) -> Answer {
 }
 
 fn is_shared(value: &Value) -> bool {
-    let Value::Text(text) = value else { return false };
+    let Value::String(text) = value else { return false };
     let integer = parse_integer(text.bytes()).filter(|_| value.encoding() == "int");
     integer.is_some_and(|integer| (0..SHARED_INTEGERS).contains(&integer))
 }

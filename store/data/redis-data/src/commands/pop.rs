@@ -5,7 +5,7 @@ use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::Wide;
-use crate::spec::{Answer, Tried};
+use crate::spec::{CommandResult, Tried};
 use crate::value::End;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -22,7 +22,7 @@ fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<
     Ok(taken)
 }
 
-pub(crate) fn pop(edit: &mut Edit<'_>, end: End, name: &str) -> Answer {
+pub(crate) fn pop(edit: &mut Edit<'_>, end: End, name: &str) -> CommandResult {
     if edit.count() > 3 {
         return Err(Failure::wrong_count(name));
     }
@@ -43,10 +43,10 @@ fn bulks(elements: Vec<Bytes>) -> Reply {
 /// The names of a list's ends, left and right.
 const ENDS: [&str; 2] = ["left", "right"];
 
-fn end(word: &Bytes, names: [&str; 2]) -> Result<End, Failure> {
+fn end(arg: &Bytes, names: [&str; 2]) -> Result<End, Failure> {
     match () {
-        () if is(word, names[0]) => Ok(End::Left),
-        () if is(word, names[1]) => Ok(End::Right),
+        () if is(arg, names[0]) => Ok(End::Left),
+        () if is(arg, names[1]) => Ok(End::Right),
         () => Err(Failure::SYNTAX),
     }
 }
@@ -80,12 +80,12 @@ pub(crate) fn ends(edit: &Edit<'_>) -> Result<(End, End), Failure> {
     Ok((end(edit.argument(3), ENDS)?, end(edit.argument(4), ENDS)?))
 }
 
-pub(crate) fn lmove(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn lmove(edit: &mut Edit<'_>) -> CommandResult {
     let (from, onto) = ends(edit)?;
     Ok(shift(edit, from, onto)?.into())
 }
 
-pub(crate) fn rpoplpush(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn rpoplpush(edit: &mut Edit<'_>) -> CommandResult {
     Ok(shift(edit, End::Right, End::Left)?.into())
 }
 
@@ -106,10 +106,10 @@ pub(super) fn several<'a>(arguments: &'a [Bytes], names: [&str; 2]) -> Result<Se
     let end = end(&rest[0], names)?;
     let count = match &rest[1..] {
         [] => 1,
-        [word, count] if is(word, "count") => {
+        [arg, count] if is(arg, "count") => {
             at_least(count, 1, Failure::fixed("ERR count should be greater than 0"))?
         }
-        [word, count, ..] if is(word, "count") => {
+        [arg, count, ..] if is(arg, "count") => {
             at_least(count, 1, Failure::fixed("ERR count should be greater than 0"))?;
             return Err(Failure::SYNTAX);
         }
@@ -139,7 +139,7 @@ fn pop_several(edit: &mut Edit<'_>, wanted: &Several<'_>) -> Result<Option<Reply
     Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), bulks(taken)])))
 }
 
-pub(crate) fn lmpop(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn lmpop(edit: &mut Edit<'_>) -> CommandResult {
     let wanted = several_lists(&edit.arguments[1..])?;
     Ok(pop_several(edit, &wanted)?.unwrap_or(Reply::NullArray))
 }

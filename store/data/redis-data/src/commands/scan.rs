@@ -7,7 +7,7 @@ use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
 use crate::request_budget::{ELEMENT_LEN_BYTES, LOOKUP_STEPS};
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::{Double, Reply, double_text, put_integer};
 
@@ -28,15 +28,15 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     fn parse(arguments: &'a [Bytes], takes_kind: bool) -> Result<Options<'a>, Failure> {
         let mut options = Options { count: COUNT_DEFAULT, pattern: None, kind: None };
-        let mut words = arguments.iter();
-        while let Some(word) = words.next() {
-            let value = words.next().ok_or(Failure::SYNTAX)?;
-            if is(word, "count") {
+        let mut args = arguments.iter();
+        while let Some(arg) = args.next() {
+            let value = args.next().ok_or(Failure::SYNTAX)?;
+            if is(arg, "count") {
                 let count = usize::try_from(integer(value)?).unwrap_or(0);
                 options.count = Some(count).filter(|count| *count > 0).ok_or(Failure::SYNTAX)?.min(COUNT_MAX);
-            } else if is(word, "match") {
+            } else if is(arg, "match") {
                 options.pattern = Some(value);
-            } else if is(word, "type") && takes_kind {
+            } else if is(arg, "type") && takes_kind {
                 options.kind = Some(value);
             } else {
                 return Err(Failure::SYNTAX);
@@ -69,12 +69,12 @@ fn cursor(text: &[u8]) -> Result<u64, Failure> {
     Ok(if is_negative { value.wrapping_neg() } else { value })
 }
 
-fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> Answer {
+fn scan_reply(view: &View<'_>, next: u64, items: Vec<Reply>) -> CommandResult {
     view.budget().check()?;
     Ok(Reply::Array(vec![Reply::Bulk(next.to_string().into()), Reply::Array(items)]))
 }
 
-pub(crate) fn scan(view: &View<'_>) -> Answer {
+pub(crate) fn scan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(1))?;
     let options = Options::parse(&view.arguments[2..], true)?;
     let mut items = Vec::new();
@@ -87,7 +87,7 @@ pub(crate) fn scan(view: &View<'_>) -> Answer {
     scan_reply(view, next, items)
 }
 
-pub(crate) fn hscan(view: &View<'_>) -> Answer {
+pub(crate) fn hscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(hash) = view.hash(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;
@@ -100,7 +100,7 @@ pub(crate) fn hscan(view: &View<'_>) -> Answer {
     scan_reply(view, next, items)
 }
 
-pub(crate) fn sscan(view: &View<'_>) -> Answer {
+pub(crate) fn sscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;
@@ -125,7 +125,7 @@ fn score_text(score: Double, is_packed: bool) -> Vec<u8> {
     text
 }
 
-pub(crate) fn zscan(view: &View<'_>) -> Answer {
+pub(crate) fn zscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
     let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
     let options = Options::parse(&view.arguments[3..], false)?;

@@ -6,7 +6,7 @@ use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::parse_sort_score;
 use crate::request_budget::{LOOKUP_STEPS, STEP_LEN_BYTES};
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{End, Value};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -39,7 +39,7 @@ impl<'a> Pattern<'a> {
         view.budget().spend(2 * (LOOKUP_STEPS + len_bytes / STEP_LEN_BYTES)).ok()?;
         let key = [self.before, element, self.after].concat();
         match (&view.entry(&key)?.value, self.field) {
-            (Value::Text(text), None) => Some(text.bytes().clone()),
+            (Value::String(text), None) => Some(text.bytes().clone()),
             (Value::Hash(hash), Some(field)) => hash.get(field).cloned(),
             _ => None,
         }
@@ -66,10 +66,10 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(mut words: &'a [Bytes], may_store: bool) -> Result<Options<'a>, Failure> {
+    fn parse(mut args: &'a [Bytes], may_store: bool) -> Result<Options<'a>, Failure> {
         let mut options = Options::default();
-        while let Some(name) = words.first() {
-            words = match words {
+        while let Some(name) = args.first() {
+            args = match args {
                 [_, rest @ ..] if is(name, "asc") => {
                     options.is_descending = false;
                     rest
@@ -199,12 +199,12 @@ fn listed(results: Vec<Option<Bytes>>) -> Reply {
     Reply::Array(results.into_iter().map(Reply::from).collect())
 }
 
-pub(crate) fn sort_ro(view: &View<'_>) -> Answer {
+pub(crate) fn sort_ro(view: &View<'_>) -> CommandResult {
     let options = Options::parse(&view.arguments[2..], false)?;
     Ok(listed(results(view, &options)?))
 }
 
-pub(crate) fn sort(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn sort(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(&edit.arguments[2..], true)?;
     let results = results(&edit.view(), &options)?;
     let Some(key) = options.store else { return Ok(listed(results)) };

@@ -9,7 +9,7 @@ use crate::argument::integer;
 use crate::context::Edit;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::Form;
 use quorate_resp::{Reply, parse_integer};
 
@@ -31,7 +31,7 @@ fn seconds(ns: i128) -> Reply {
 
 /// Replies whether the request is refused, the limit, what is left of it, when to retry (-1 if admitted), and when the
 /// whole limit will be available again, in seconds.
-pub(crate) fn throttle(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() > 6 {
         return Err(Failure::wrong_count("cl.throttle"));
     }
@@ -57,7 +57,7 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> Answer {
     if due_ns != found_ns {
         let at_ms = i64::try_from((due_ns + NS_PER_MS - 1) / NS_PER_MS).unwrap_or(i64::MAX);
         let (value, expiry) = (due_ns.to_string().into(), Expiry::At(at_ms));
-        edit.make(Change::PutText { key: key.clone(), value, form: Form::Whole, expiry });
+        edit.make(Change::PutString { key: key.clone(), value, form: Form::Whole, expiry });
     }
     let can_retry = is_refused && increment_ns <= tolerance_ns;
     Ok(Reply::Array(vec![

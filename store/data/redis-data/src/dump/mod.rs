@@ -16,9 +16,9 @@ impl Held<'_> {
         let expires_at_ms = self.expires_at_ms.map(|at_ms| at_ms.saturating_add(ahead_ms));
         let mut begin = |kind, len: usize| writer.key(self.key, expires_at_ms, kind, len as u64);
         match self.value {
-            Value::Text(text) => {
-                begin(Kind::Text, 1)?;
-                writer.part(Part::Text(text.bytes()))
+            Value::String(text) => {
+                begin(Kind::String, 1)?;
+                writer.part(Part::String(text.bytes()))
             }
             Value::Hash(hash) => {
                 begin(Kind::Hash, hash.len())?;

@@ -25,18 +25,18 @@ fn header(code: &[u8]) -> Result<(String, &[u8]), Reply> {
         return Err(error("Missing library metadata"));
     }
     let end = code.iter().position(|byte| *byte == b'\n').ok_or_else(|| error("Invalid library metadata"))?;
-    let words = split_inline(&code[..end]).ok_or_else(|| error("Invalid library metadata"))?;
-    let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
-    let engine = &words[0]["#!".len()..];
+    let args = split_inline(&code[..end]).ok_or_else(|| error("Invalid library metadata"))?;
+    let args: Vec<_> = args.iter().map(|arg| String::from_utf8_lossy(arg)).collect();
+    let engine = &args[0]["#!".len()..];
     let mut name = None;
-    for word in &words[1..] {
-        match word.split_at_checked("name=".len()) {
+    for arg in &args[1..] {
+        match arg.split_at_checked("name=".len()) {
             Some((prefix, rest)) if prefix.eq_ignore_ascii_case("name=") => {
                 if name.replace(rest).is_some() {
                     return Err(error("Invalid metadata value, name argument was given multiple times"));
                 }
             }
-            _ => return Err(error(&format!("Invalid metadata value given: {word}"))),
+            _ => return Err(error(&format!("Invalid metadata value given: {arg}"))),
         }
     }
     let name = name.ok_or_else(|| error("Library name was not given"))?;

@@ -118,9 +118,9 @@ fn register(lua: &Lua, arguments: &Arguments<'_>, functions: &mut Vec<Registered
     Ok(Variadic::new())
 }
 
-type Named = (Bytes, Function, Vec<&'static str>, Option<Bytes>);
+type NameTable = (Bytes, Function, Vec<&'static str>, Option<Bytes>);
 
-fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<Named, Raised> {
+fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTable, Raised> {
     let (mut name, mut run, mut flags, mut description) = (None, None, Vec::new(), None);
     for pair in named.pairs::<Value, Value>() {
         let (key, value) = pair?;

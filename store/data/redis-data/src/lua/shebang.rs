@@ -28,15 +28,15 @@ pub(crate) fn parse(text: &[u8]) -> Result<(Declared, &[u8]), Reply> {
     let end = text.iter().position(|byte| *byte == b'\n');
     let end = end.ok_or_else(|| Reply::error("ERR Invalid script shebang"))?;
     let line = String::from_utf8_lossy(&text[..end]);
-    let mut words = line.split_ascii_whitespace();
-    let engine = words.next().unwrap_or_default();
+    let mut args = line.split_ascii_whitespace();
+    let engine = args.next().unwrap_or_default();
     if engine != "#!lua" {
         return Err(Reply::error(format!("ERR Unexpected engine in script shebang: {engine}")));
     }
     declared.is_there = true;
-    for word in words {
-        let Some(flags) = word.strip_prefix("flags=") else {
-            return Err(Reply::error(format!("ERR Unknown lua shebang option: {word}")));
+    for arg in args {
+        let Some(flags) = arg.strip_prefix("flags=") else {
+            return Err(Reply::error(format!("ERR Unknown lua shebang option: {arg}")));
         };
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
             match flag {

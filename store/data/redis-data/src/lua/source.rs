@@ -28,55 +28,55 @@ pub(crate) fn check(text: &[u8]) -> Result<(), &'static str> {
     if text.len() <= SHORT_LEN_BYTES {
         return Ok(());
     }
-    if (Words { rest: text }).nth(WORDS_MAX).is_some() {
+    if (Tokens { rest: text }).nth(WORDS_MAX).is_some() {
         return Err("too many names, numbers and strings: pass the values as arguments");
     }
-    if (Words { rest: text }).filter(|word| JUMPS.contains(word)).count() > JUMPS_MAX {
+    if (Tokens { rest: text }).filter(|token| JUMPS.contains(token)).count() > JUMPS_MAX {
         return Err("too many 'and', 'or', 'elseif' and 'break': pass the values as arguments");
     }
     let mut different = BTreeSet::new();
-    for word in (Words { rest: text }) {
-        different.insert(word);
+    for token in (Tokens { rest: text }) {
+        different.insert(token);
         if different.len() > DIFFERENT_MAX {
             return Err("too many different names and strings: pass the values as arguments");
         }
     }
     // The interpreter's table has at least as many lists.
     let count = different.len().next_power_of_two();
-    let (place, mut lists) = (|word: &[u8]| hash(word) as usize % count, vec![0; count]);
-    different.iter().for_each(|word| lists[place(word)] += 1);
-    if (Words { rest: text }).map(|word| lists[place(word)]).sum::<usize>() > LOOKUP_STEPS_MAX {
+    let (place, mut lists) = (|token: &[u8]| hash(token) as usize % count, vec![0; count]);
+    different.iter().for_each(|token| lists[place(token)] += 1);
+    if (Tokens { rest: text }).map(|token| lists[place(token)]).sum::<usize>() > LOOKUP_STEPS_MAX {
         return Err("too many names and strings with equal hashes: pass the values as arguments");
     }
     Ok(())
 }
 
 /// The hash that Lua 5.1 gives a string. It skips parts of long ones.
-fn hash(word: &[u8]) -> u32 {
+fn hash(token: &[u8]) -> u32 {
     // How the compiler reads an escape or a line break is not known here, so these have one hash.
-    if word.iter().any(|byte| b"\\\r\n".contains(byte)) {
+    if token.iter().any(|byte| b"\\\r\n".contains(byte)) {
         return 0;
     }
-    let step = (word.len() >> 5) + 1;
-    let read = word.iter().rev().step_by(step).take(word.len() / step);
-    read.fold(word.len() as u32, |hash, byte| {
+    let step = (token.len() >> 5) + 1;
+    let read = token.iter().rev().step_by(step).take(token.len() / step);
+    read.fold(token.len() as u32, |hash, byte| {
         hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte))
     })
 }
 
 /// The names, keywords, numbers and strings of a text, without its comments.
-struct Words<'a> {
+struct Tokens<'a> {
     rest: &'a [u8],
 }
 
-impl<'a> Iterator for Words<'a> {
+impl<'a> Iterator for Tokens<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
         loop {
             let text = self.rest;
             let is_in_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-            let (word, len) = match text {
+            let (token, len) = match text {
                 [] => return None,
                 [b'-', b'-', comment @ ..] => {
                     let line =
@@ -94,8 +94,8 @@ impl<'a> Iterator for Words<'a> {
                 _ => long(text).map_or((None, 1), |(string, len)| (Some(string), len)),
             };
             self.rest = text.get(len..).unwrap_or_default();
-            if word.is_some() {
-                return word;
+            if token.is_some() {
+                return token;
             }
         }
     }
@@ -123,13 +123,14 @@ fn long(text: &[u8]) -> Option<(&[u8], usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Words, check, hash};
+    use super::{Tokens, check, hash};
 
     #[test]
     fn words_are_those_of_the_compiler() {
         let text = b"a=b1--[==[ no ]] ]==]..'c\\'d'-- no\n[[e\n]]--\rand\"\" f[1]-[=[]]]=]--";
-        let words: Vec<&str> = Words { rest: text }.map(|word| std::str::from_utf8(word).unwrap()).collect();
-        assert_eq!(words, ["a", "b1", "c\\'d", "e\n", "and", "", "f", "1", "]]"]);
+        let tokens: Vec<&str> =
+            Tokens { rest: text }.map(|token| std::str::from_utf8(token).unwrap()).collect();
+        assert_eq!(tokens, ["a", "b1", "c\\'d", "e\n", "and", "", "f", "1", "]]"]);
     }
 
     /// The compiler would need minutes.

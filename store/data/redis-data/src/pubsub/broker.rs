@@ -44,13 +44,13 @@ pub trait Subscriber: Send + Sync {
 
 /// The subscribers of one topic.
 #[derive(Default)]
-struct Audience {
+struct TopicSubscribers {
     clients: BTreeMap<u64, Arc<dyn Subscriber>>,
     /// How many clients other nodes have.
     nodes: BTreeMap<NodeId, u64>,
 }
 
-impl Audience {
+impl TopicSubscribers {
     fn deliver(&self, message: &Message, pattern: Option<&Bytes>) {
         let delivery = Delivery::new(message, pattern);
         self.clients.values().for_each(|client| client.deliver(&delivery));
@@ -60,7 +60,7 @@ impl Audience {
 /// The state of a node: see the [module](super).
 pub struct Broker {
     /// By [`Kind`].
-    topics: [BTreeMap<Bytes, Audience>; 3],
+    topics: [BTreeMap<Bytes, TopicSubscribers>; 3],
     changes: Changes,
     exchange: Exchange,
     script_monitors: Arc<ScriptMonitors>,
@@ -90,8 +90,8 @@ impl Broker {
 
     /// Adds a subscription. Returns its number for [`Broker::known_until`], or 0 if the client has it already.
     pub fn subscribe(&mut self, client: &Arc<dyn Subscriber>, topic: &Topic) -> u64 {
-        let audience = self.topics[topic.kind as usize].entry(topic.name.clone()).or_default();
-        if audience.clients.insert(client.id(), client.clone()).is_some() {
+        let subscribers = self.topics[topic.kind as usize].entry(topic.name.clone()).or_default();
+        if subscribers.clients.insert(client.id(), client.clone()).is_some() {
             return 0;
         }
         self.changes.record(topic, true);
@@ -101,12 +101,12 @@ impl Broker {
     /// Removes a subscription, if the client has it.
     pub fn unsubscribe(&mut self, client: u64, topic: &Topic) {
         let topics = &mut self.topics[topic.kind as usize];
-        let Some(audience) = topics.get_mut(&topic.name) else { return };
-        if audience.clients.remove(&client).is_none() {
+        let Some(subscribers) = topics.get_mut(&topic.name) else { return };
+        if subscribers.clients.remove(&client).is_none() {
             return;
         }
-        self.changes.record(topic, !audience.clients.is_empty());
-        if audience.clients.is_empty() && audience.nodes.is_empty() {
+        self.changes.record(topic, !subscribers.clients.is_empty());
+        if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {
             topics.remove(&topic.name);
         }
     }
@@ -115,30 +115,30 @@ impl Broker {
     fn selecting<'a>(
         &'a self,
         message: &'a Message,
-    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a Audience)> {
+    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a TopicSubscribers)> {
         let same = self.topics[message.kind as usize].get(&message.channel);
         let patterns = (message.kind == Kind::Channel).then_some(&self.topics[Kind::Pattern as usize]);
         let patterns = patterns.into_iter().flatten();
         let mut matcher = GlobMatcher::default();
         let matching = patterns.filter(move |(pattern, _)| matcher.matches(pattern, &message.channel));
         same.into_iter()
-            .map(|audience| (None, audience))
-            .chain(matching.map(|(name, audience)| (Some(name), audience)))
+            .map(|subscribers| (None, subscribers))
+            .chain(matching.map(|(name, subscribers)| (Some(name), subscribers)))
     }
 
     /// Delivers a message from another node to the clients of this node.
     pub fn deliver(&self, message: &Message) {
-        self.selecting(message).for_each(|(pattern, audience)| audience.deliver(message, pattern));
+        self.selecting(message).for_each(|(pattern, subscribers)| subscribers.deliver(message, pattern));
     }
 
     /// Delivers a message of this node's client. Returns the other nodes that must deliver it too, and how many times
     /// it is delivered in total.
     pub fn publish(&self, message: &Message) -> (BTreeSet<NodeId>, usize) {
         let (mut nodes, mut count) = (BTreeSet::new(), 0);
-        for (pattern, audience) in self.selecting(message) {
-            audience.deliver(message, pattern);
-            nodes.extend(self.reachable(audience).map(|(node, _)| node));
-            count += self.clients(audience);
+        for (pattern, subscribers) in self.selecting(message) {
+            subscribers.deliver(message, pattern);
+            nodes.extend(self.reachable(subscribers).map(|(node, _)| node));
+            count += self.clients(subscribers);
         }
         (nodes, count)
     }
@@ -146,24 +146,27 @@ impl Broker {
     /// How many times a message would be delivered.
     #[must_use]
     pub fn count(&self, message: &Message) -> usize {
-        self.selecting(message).map(|(_, audience)| self.clients(audience)).sum()
+        self.selecting(message).map(|(_, subscribers)| self.clients(subscribers)).sum()
     }
 
     /// The subscribers on all connected nodes.
-    fn clients(&self, audience: &Audience) -> usize {
-        let others = self.reachable(audience).map(|(_, clients)| clients).sum::<u64>();
-        audience.clients.len() + usize::try_from(others).unwrap_or(usize::MAX)
+    fn clients(&self, subscribers: &TopicSubscribers) -> usize {
+        let others = self.reachable(subscribers).map(|(_, clients)| clients).sum::<u64>();
+        subscribers.clients.len() + usize::try_from(others).unwrap_or(usize::MAX)
     }
 
-    fn reachable<'a>(&'a self, audience: &'a Audience) -> impl Iterator<Item = (NodeId, u64)> + 'a {
+    fn reachable<'a>(
+        &'a self,
+        subscribers: &'a TopicSubscribers,
+    ) -> impl Iterator<Item = (NodeId, u64)> + 'a {
         let is_connected = |node: &(NodeId, u64)| self.exchange.is_connected(node.0);
-        audience.nodes.iter().map(|(node, clients)| (*node, *clients)).filter(is_connected)
+        subscribers.nodes.iter().map(|(node, clients)| (*node, *clients)).filter(is_connected)
     }
 
     /// The topics of a kind that have subscribers, with their number.
     pub fn topics(&self, kind: Kind) -> impl Iterator<Item = (&Bytes, usize)> {
         let all = self.topics[kind as usize].iter();
-        let all = all.map(|(name, audience)| (name, self.clients(audience)));
+        let all = all.map(|(name, subscribers)| (name, self.clients(subscribers)));
         all.filter(|(_, count)| *count > 0)
     }
 
@@ -176,8 +179,8 @@ impl Broker {
     /// The number of subscribers of a topic.
     #[must_use]
     pub fn subscribers(&self, topic: &Topic) -> usize {
-        let audience = self.topics[topic.kind as usize].get(&topic.name);
-        audience.map_or(0, |audience| self.clients(audience))
+        let subscribers = self.topics[topic.kind as usize].get(&topic.name);
+        subscribers.map_or(0, |subscribers| self.clients(subscribers))
     }
 
     /// Which changes of keys are published.
@@ -255,9 +258,9 @@ impl Broker {
     /// Removes the subscribers of a node.
     fn forget(&mut self, node: NodeId) {
         for topics in &mut self.topics {
-            topics.retain(|_, audience| {
-                audience.nodes.remove(&node);
-                !audience.clients.is_empty() || !audience.nodes.is_empty()
+            topics.retain(|_, subscribers| {
+                subscribers.nodes.remove(&node);
+                !subscribers.clients.is_empty() || !subscribers.nodes.is_empty()
             });
         }
     }
@@ -266,9 +269,9 @@ impl Broker {
         let topics = &mut self.topics[topic.kind as usize];
         if count > 0 {
             topics.entry(topic.name.clone()).or_default().nodes.insert(node, count);
-        } else if let Some(audience) = topics.get_mut(&topic.name) {
-            audience.nodes.remove(&node);
-            if audience.clients.is_empty() && audience.nodes.is_empty() {
+        } else if let Some(subscribers) = topics.get_mut(&topic.name) {
+            subscribers.nodes.remove(&node);
+            if subscribers.clients.is_empty() && subscribers.nodes.is_empty() {
                 topics.remove(&topic.name);
             }
         }
@@ -285,8 +288,8 @@ impl Broker {
     fn send_changes(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
         let topics = &self.topics;
         let count = |topic: &Topic| {
-            let audience = topics[topic.kind as usize].get(&topic.name);
-            audience.map_or(0, |audience| audience.clients.len() as u64)
+            let subscribers = topics[topic.kind as usize].get(&topic.name);
+            subscribers.map_or(0, |subscribers| subscribers.clients.len() as u64)
         };
         self.exchange.send(now, &self.changes, count, out);
         self.changes.known_to_all(self.exchange.known_to_all());

@@ -22,7 +22,7 @@ mod wire;
 
 pub use broker::{Broker, Delivery, Subscriber};
 pub use exchange::{Pause, PeerMessage};
-pub use notifications::{Audience, Notifications};
+pub use notifications::{Notifications, SubscriberInterest};
 pub use script_monitors::{ScriptMonitor, ScriptMonitors};
 pub use topic::{Kind, Message, Topic};
 pub use tracked_keys::{CachingClient, TrackedKeys};

@@ -60,7 +60,7 @@ impl fmt::Display for Notifications {
 }
 
 /// What the data must know to publish messages itself.
-pub trait Audience: fmt::Debug + Send + Sync {
+pub trait SubscriberInterest: fmt::Debug + Send + Sync {
     /// How many clients get this message.
     fn count(&self, message: &Message) -> usize;
 

@@ -10,17 +10,17 @@
 
 mod error;
 mod input;
+mod item;
 mod layout;
+mod module_data;
 mod pack;
 mod packed;
-mod passed_over;
-mod piece;
 mod read;
 mod stream;
 mod write;
 
 pub use error::ReadError;
+pub use item::{Item, Key, Kind, Part};
 pub use pack::Pack;
-pub use piece::{Key, Kind, Part, Piece};
 pub use read::{Reader, functions};
 pub use write::Writer;

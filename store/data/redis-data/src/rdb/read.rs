@@ -2,10 +2,10 @@
 
 use crate::rdb::error::ReadError;
 use crate::rdb::input::{Input, SUM};
+use crate::rdb::item::{Double, Item, Key, Kind, Part};
 use crate::rdb::layout::{MAGIC, VERSION_KNOWN, VERSION_WITH_SUM, record, value};
 use crate::rdb::packed::{integers, listpack, ziplist};
-use crate::rdb::piece::{Double, Key, Kind, Part, Piece};
-use crate::rdb::{passed_over, stream};
+use crate::rdb::{module_data, stream};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::Read;
@@ -27,7 +27,7 @@ pub struct Reader<R> {
     /// The name of a stream.
     key: Bytes,
     /// Pieces from the same pack.
-    parts: VecDeque<Piece>,
+    parts: VecDeque<Item>,
     is_over: bool,
     /// Whether this is a single value.
     is_value: bool,
@@ -79,7 +79,7 @@ impl<'a> Reader<&'a [u8]> {
         let packing = reader.input.u8()?;
         let kind = reader.begin(packing, name)?;
         let key = Key { database: 0, name: name.clone(), expires_at_ms: None, kind };
-        reader.parts.push_front(Piece::Key(key));
+        reader.parts.push_front(Item::Key(key));
         Ok(reader)
     }
 }
@@ -122,7 +122,7 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// [`ReadError`]; do not continue.
     #[expect(clippy::should_implement_trait, reason = "an iterator goes on after an error")]
-    pub fn next(&mut self) -> Result<Option<Piece>, ReadError> {
+    pub fn next(&mut self) -> Result<Option<Item>, ReadError> {
         while !self.is_over {
             if let Some(part) = self.parts.pop_front() {
                 return Ok(Some(part));
@@ -132,15 +132,15 @@ impl<R: Read> Reader<R> {
                 self.read_parts()?;
             } else if self.is_value {
                 self.is_over = true;
-            } else if let Some(piece) = self.next_record()? {
-                return Ok(Some(piece));
+            } else if let Some(item) = self.next_record()? {
+                return Ok(Some(item));
             }
         }
         Ok(None)
     }
 
     /// Reads up to the next key or library of functions; `None` at the end.
-    fn next_record(&mut self) -> Result<Option<Piece>, ReadError> {
+    fn next_record(&mut self) -> Result<Option<Item>, ReadError> {
         let mut expires_at_ms = None;
         loop {
             match self.input.u8()? {
@@ -151,7 +151,7 @@ impl<R: Read> Reader<R> {
                     let words =
                         ["FUNCTION", "LOAD", "REPLACE"].map(|word| Bytes::from_static(word.as_bytes()));
                     let words = words.into_iter().chain([self.input.string()?]).collect();
-                    return Ok(Some(Piece::Command(words)));
+                    return Ok(Some(Item::Command(words)));
                 }
                 record::EXPIRY_MS => expires_at_ms = Some(i64::from_le_bytes(self.input.array()?)),
                 record::EXPIRY_S => {
@@ -163,7 +163,7 @@ impl<R: Read> Reader<R> {
                 record::MODULE => {
                     // The module, and when Redis loads this data.
                     self.input.pass_lengths(3)?;
-                    passed_over::module(&mut self.input)?;
+                    module_data::module(&mut self.input)?;
                 }
                 record::FUNCTION_EARLY => {
                     return Err(ReadError::Unsupported {
@@ -174,7 +174,7 @@ impl<R: Read> Reader<R> {
                 packing => {
                     let name = self.input.string()?;
                     let kind = self.begin(packing, &name)?;
-                    return Ok(Some(Piece::Key(Key { database: self.database, name, expires_at_ms, kind })));
+                    return Ok(Some(Item::Key(Key { database: self.database, name, expires_at_ms, kind })));
                 }
             }
         }
@@ -195,7 +195,7 @@ impl<R: Read> Reader<R> {
     /// Begins to read a value.
     fn begin(&mut self, packing: u8, name: &Bytes) -> Result<Kind, ReadError> {
         let (kind, is_counted) = match packing {
-            value::TEXT => (Kind::Text, false),
+            value::TEXT => (Kind::String, false),
             value::LIST | value::LIST_ZIPLISTS | value::LIST_LISTPACKS => (Kind::List, true),
             value::LIST_ZIPLIST => (Kind::List, false),
             value::SET => (Kind::Set, true),
@@ -212,7 +212,7 @@ impl<R: Read> Reader<R> {
             }
             value::MODULE => {
                 self.input.length()?;
-                passed_over::module(&mut self.input)?;
+                module_data::module(&mut self.input)?;
                 return Ok(Kind::Module);
             }
             value::MODULE_EARLY => {
@@ -234,7 +234,7 @@ impl<R: Read> Reader<R> {
     fn read_parts(&mut self) -> Result<(), ReadError> {
         let input = &mut self.input;
         let part = match self.packing {
-            value::TEXT => Part::Text(input.string()?),
+            value::TEXT => Part::String(input.string()?),
             value::LIST | value::SET => Part::Element(input.string()?),
             value::HASH => Part::Field(input.string()?, input.string()?),
             value::SORTED_SET => {
@@ -259,13 +259,13 @@ impl<R: Read> Reader<R> {
                 } else {
                     stream::rest(input, self.packing, &self.key)?
                 };
-                self.parts.extend(commands.into_iter().map(Piece::Command));
+                self.parts.extend(commands.into_iter().map(Item::Command));
                 return Ok(());
             }
             value::LIST_LISTPACKS if input.length()? == PLAIN => Part::Element(input.string()?),
             _ => return self.read_pack(),
         };
-        self.parts.push_back(Piece::Part(part));
+        self.parts.push_back(Item::Part(part));
         Ok(())
     }
 
@@ -282,14 +282,14 @@ impl<R: Read> Reader<R> {
         let is_hash = matches!(self.packing, value::HASH_ZIPLIST | value::HASH_LISTPACK);
         let is_sorted = matches!(self.packing, value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK);
         if !is_hash && !is_sorted {
-            self.parts.extend(elements.into_iter().map(|element| Piece::Part(Part::Element(element))));
+            self.parts.extend(elements.into_iter().map(|element| Item::Part(Part::Element(element))));
             return Ok(());
         }
         let mut elements = elements.into_iter();
         while let Some(name) = elements.next() {
             let beside = elements.next().ok_or_else(|| self.input.damaged("a name without a value"))?;
             if is_hash {
-                self.parts.push_back(Piece::Part(Part::Field(name, beside)));
+                self.parts.push_back(Item::Part(Part::Field(name, beside)));
             } else {
                 self.scored(name, &beside)?;
             }
@@ -300,7 +300,7 @@ impl<R: Read> Reader<R> {
     fn scored(&mut self, member: Bytes, digits: &[u8]) -> Result<(), ReadError> {
         let score = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).unwrap_or(Double::NAN);
         let score = self.number(score)?;
-        self.parts.push_back(Piece::Part(Part::Scored(member, score)));
+        self.parts.push_back(Item::Part(Part::Scored(member, score)));
         Ok(())
     }
 
@@ -311,7 +311,7 @@ impl<R: Read> Reader<R> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, Part, Piece, ReadError, Reader, SUM, value};
+    use super::{Item, Kind, Part, ReadError, Reader, SUM, value};
     use bytes::Bytes;
 
     /// The dump of a string of zeros, in which each copy of 264 bytes needs three.
@@ -335,11 +335,11 @@ mod tests {
         let (dumped, length) = zeros(4_000);
         let read = |len_max_bytes| {
             let mut reader = Reader::of_value(&dumped, &Bytes::new(), len_max_bytes).expect("a dump");
-            let Ok(Some(Piece::Key(key))) = reader.next() else { panic!("the key is first") };
-            assert_eq!(key.kind, Kind::Text);
+            let Ok(Some(Item::Key(key))) = reader.next() else { panic!("the key is first") };
+            assert_eq!(key.kind, Kind::String);
             reader.next()
         };
-        let whole = Piece::Part(Part::Text(vec![0; length].into()));
+        let whole = Item::Part(Part::String(vec![0; length].into()));
         assert_eq!(read(length).expect("it fits"), Some(whole));
         assert!(matches!(read(length - 1), Err(ReadError::TooLong)));
     }

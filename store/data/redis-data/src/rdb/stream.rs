@@ -25,9 +25,9 @@ const REMOVED: u64 = 1;
 const SHARES_NAMES: u64 = 2;
 
 /// A command, as its words.
-pub type Words = Vec<Bytes>;
+pub type Args = Vec<Bytes>;
 
-fn word(text: &'static str) -> Bytes {
+fn arg(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
@@ -40,7 +40,7 @@ fn length_pair<R: Read>(input: &mut Input<R>) -> Result<(u64, u64), ReadError> {
 }
 
 /// Reads a list of entries, as commands that add them.
-pub fn entries<R: Read>(input: &mut Input<R>, key: &Bytes) -> Result<Vec<Words>, ReadError> {
+pub fn entries<R: Read>(input: &mut Input<R>, key: &Bytes) -> Result<Vec<Args>, ReadError> {
     let first: Option<[u8; 16]> = input.string()?[..].try_into().ok();
     let first = u128::from_be_bytes(first.ok_or_else(|| input.damaged("the id of a stream's entries"))?);
     let elements = listpack(input.string()?);
@@ -48,7 +48,7 @@ pub fn entries<R: Read>(input: &mut Input<R>, key: &Bytes) -> Result<Vec<Words>,
     commands.ok_or_else(|| input.damaged("entries of a stream"))
 }
 
-fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<Words>> {
+fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<Args>> {
     let mut elements = elements.into_iter();
     let integer = |text: Bytes| str::from_utf8(&text).ok()?.parse::<i64>().ok().map(|value| value as u64);
     let (_, _, names) = (elements.next()?, elements.next()?, integer(elements.next()?)?);
@@ -59,26 +59,26 @@ fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<
         let (flags, more_ms, more) =
             (integer(flags)?, integer(elements.next()?)?, integer(elements.next()?)?);
         let id = shown((ms.wrapping_add(more_ms), number.wrapping_add(more)));
-        let mut words = vec![word("XADD"), key.clone(), id];
+        let mut args = vec![arg("XADD"), key.clone(), id];
         if flags & SHARES_NAMES != 0 {
             for name in &names {
-                words.extend([name.clone(), elements.next()?]);
+                args.extend([name.clone(), elements.next()?]);
             }
         } else {
             for _ in 0..integer(elements.next()?)? {
-                words.extend([elements.next()?, elements.next()?]);
+                args.extend([elements.next()?, elements.next()?]);
             }
         }
         elements.next()?;
         if flags & REMOVED == 0 {
-            commands.push(words);
+            commands.push(args);
         }
     }
     Some(commands)
 }
 
 /// Reads what follows the entries, as commands.
-pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<Vec<Words>, ReadError> {
+pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<Vec<Args>, ReadError> {
     let (len, last) = (input.length()?, length_pair(input)?);
     let (mut last_deleted, mut added) = ((0, 0), len);
     if packing >= value::STREAM_2 {
@@ -90,13 +90,12 @@ pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<V
         // There is no other way to create an empty stream.
         let id = shown(last.max((0, 1)));
         commands.push(
-            [&[word("XADD"), key.clone(), word("MAXLEN"), word("0"), id], &[word("x"), word("y")][..]]
-                .concat(),
+            [&[arg("XADD"), key.clone(), arg("MAXLEN"), arg("0"), id], &[arg("x"), arg("y")][..]].concat(),
         );
     }
     let added = ["ENTRIESADDED".into(), added.to_string().into()];
-    let deleted = [word("MAXDELETEDID"), shown(last_deleted)];
-    commands.push([&[word("XSETID"), key.clone(), shown(last)], &added[..], &deleted[..]].concat());
+    let deleted = [arg("MAXDELETEDID"), shown(last_deleted)];
+    commands.push([&[arg("XSETID"), key.clone(), shown(last)], &added[..], &deleted[..]].concat());
     for _ in 0..input.length()? {
         group(input, packing, key, &mut commands)?;
     }
@@ -107,13 +106,13 @@ fn group<R: Read>(
     input: &mut Input<R>,
     packing: u8,
     key: &Bytes,
-    commands: &mut Vec<Words>,
+    commands: &mut Vec<Args>,
 ) -> Result<(), ReadError> {
     let (name, last) = (input.string()?, length_pair(input)?);
-    let mut create = vec![word("XGROUP"), word("CREATE"), key.clone(), name.clone(), shown(last)];
+    let mut create = vec![arg("XGROUP"), arg("CREATE"), key.clone(), name.clone(), shown(last)];
     if packing >= value::STREAM_2 {
         // -1 if it is not known.
-        create.extend([word("ENTRIESREAD"), (input.length()? as i64).to_string().into()]);
+        create.extend([arg("ENTRIESREAD"), (input.length()? as i64).to_string().into()]);
     }
     commands.push(create);
     let mut pending = BTreeMap::new();
@@ -124,7 +123,7 @@ fn group<R: Read>(
     for _ in 0..input.length()? {
         let consumer = input.string()?;
         let who = [key.clone(), name.clone(), consumer];
-        commands.push([&[word("XGROUP"), word("CREATECONSUMER")], &who[..]].concat());
+        commands.push([&[arg("XGROUP"), arg("CREATECONSUMER")], &who[..]].concat());
         input.array::<8>()?;
         if packing >= value::STREAM_3 {
             input.array::<8>()?;
@@ -136,9 +135,9 @@ fn group<R: Read>(
             let id = u128::from_be_bytes(id);
             let id = shown(((id >> 64) as u64, id as u64));
             let options =
-                [word("TIME"), at_ms.to_string().into(), word("RETRYCOUNT"), deliveries.to_string().into()];
-            let end = [word("FORCE"), word("JUSTID")];
-            commands.push([&[word("XCLAIM")], &who[..], &[word("0"), id], &options, &end].concat());
+                [arg("TIME"), at_ms.to_string().into(), arg("RETRYCOUNT"), deliveries.to_string().into()];
+            let end = [arg("FORCE"), arg("JUSTID")];
+            commands.push([&[arg("XCLAIM")], &who[..], &[arg("0"), id], &options, &end].concat());
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Writes pieces to a file.
 
 use crate::rdb::input::SUM;
+use crate::rdb::item::{Kind, Part};
 use crate::rdb::layout::{MAGIC, VERSION_WRITTEN, record, value};
-use crate::rdb::piece::{Kind, Part};
 use crc::{Digest, Table};
 use std::io::{self, Write};
 
@@ -59,7 +59,7 @@ impl<W: Write> Writer<W> {
     /// If parts of the last key are missing, or the kind is not supported.
     pub fn key(&mut self, name: &[u8], expires_at_ms: Option<i64>, kind: Kind, parts: u64) -> io::Result<()> {
         let packing = match kind {
-            Kind::Text => value::TEXT,
+            Kind::String => value::TEXT,
             Kind::List => value::LIST,
             Kind::Set => value::SET,
             Kind::Hash => value::HASH,
@@ -68,7 +68,7 @@ impl<W: Write> Writer<W> {
         };
         self.begin(name, expires_at_ms, packing)?;
         self.left = parts;
-        if kind == Kind::Text { Ok(()) } else { self.length(parts) }
+        if kind == Kind::String { Ok(()) } else { self.length(parts) }
     }
 
     fn begin(&mut self, name: &[u8], expires_at_ms: Option<i64>, packing: u8) -> io::Result<()> {
@@ -114,7 +114,7 @@ impl<W: Write> Writer<W> {
     pub fn part(&mut self, part: Part<&[u8]>) -> io::Result<()> {
         self.left = self.left.checked_sub(1).expect("a key has as many parts as it was said to have");
         match part {
-            Part::Text(text) | Part::Element(text) => self.string(text),
+            Part::String(text) | Part::Element(text) => self.string(text),
             Part::Field(field, value) => {
                 self.string(field)?;
                 self.string(value)

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest valid incarnation.
-const LIVES_MAX: u64 = 1 << 62;
-/// [`pieces`] makes pieces of about this size, but not more than [`PIECES_MAX`], because all rows are read for
+const INCARNATIONS_MAX: u64 = 1 << 62;
+/// [`pieces`] makes pieces of about this size, but not more than [`CHUNKS_MAX`], because all rows are read for
 /// each of them.
-const PIECE_LEN_BYTES: u64 = 128 << 20;
-const PIECES_MAX: u64 = 16;
+const CHUNK_LEN_BYTES: u64 = 128 << 20;
+const CHUNKS_MAX: u64 = 16;
 
 /// The content of the head row.
 struct Head {
@@ -45,7 +45,7 @@ impl Head {
         if u16::try_from(head.databases.len()).is_err() {
             return Err(DecodeError::Invalid { field: "databases" });
         }
-        if head.next.0 > LIVES_MAX {
+        if head.next.0 > INCARNATIONS_MAX {
             return Err(DecodeError::Invalid { field: "next incarnation" });
         }
         Ok(head)
@@ -54,7 +54,7 @@ impl Head {
 
 /// The owner of an incarnation.
 #[derive(Clone, Copy)]
-enum Home {
+enum Owner {
     Database(usize),
     /// A collection, by the number of its database and the place of its key.
     Value(usize, usize),
@@ -62,34 +62,35 @@ enum Home {
 
 /// The keys whose names have this remainder in their hash, divided by the number of pieces.
 #[derive(Clone, Copy)]
-pub(crate) struct Piece {
+pub(crate) struct KeyFilter {
     pub(crate) number: u64,
-    pub(crate) pieces: u64,
+    pub(crate) chunks: u64,
 }
 
-impl Piece {
-    pub(crate) const WHOLE: Piece = Piece { number: 0, pieces: 1 };
+impl KeyFilter {
+    pub(crate) const WHOLE: KeyFilter = KeyFilter { number: 0, chunks: 1 };
 
     fn has(self, key: &[u8]) -> bool {
-        self.pieces == 1 || xxh3_64(key) % self.pieces == self.number
+        self.chunks == 1 || xxh3_64(key) % self.chunks == self.number
     }
 }
 
 /// The state during loading.
 struct Loading {
-    piece: Piece,
+    filter: KeyFilter,
     databases: Vec<Keys>,
-    homes: BTreeMap<Incarnation, Home>,
+    owners: BTreeMap<Incarnation, Owner>,
     /// Names that a newer row marks as deleted.
     gone: BTreeSet<(Incarnation, Bytes)>,
 }
 
 impl Loading {
-    fn new(databases: &[Incarnation], piece: Piece) -> Loading {
-        let homes = databases.iter().enumerate().map(|(at, incarnation)| (*incarnation, Home::Database(at)));
+    fn new(databases: &[Incarnation], filter: KeyFilter) -> Loading {
+        let owners =
+            databases.iter().enumerate().map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
         Loading {
-            piece,
-            homes: homes.collect(),
+            filter,
+            owners: owners.collect(),
             databases: databases.iter().map(|incarnation| Keys::new(*incarnation)).collect(),
             gone: BTreeSet::new(),
         }
@@ -108,8 +109,8 @@ impl Loading {
 
     /// Loads a key, if this row is the current one.
     fn key(&mut self, Row { kind, incarnation, name, value }: Row) -> Result<(), DecodeError> {
-        let Some(Home::Database(at)) = self.homes.get(&incarnation).copied() else { return Ok(()) };
-        if !self.piece.has(&name) {
+        let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
+        if !self.filter.has(&name) {
             return Ok(());
         }
         let Err(absent) = self.databases[at].all().find(&name) else { return Ok(()) };
@@ -125,7 +126,7 @@ impl Loading {
         let parts_incarnation = entry.value.parts().map(|parts| parts.incarnation());
         let place = self.databases[at].push(absent, &name, entry);
         if let Some(incarnation) = parts_incarnation
-            && self.homes.insert(incarnation, Home::Value(at, place)).is_some()
+            && self.owners.insert(incarnation, Owner::Value(at, place)).is_some()
         {
             return Err(DecodeError::Invalid { field: "incarnation" });
         }
@@ -135,7 +136,7 @@ impl Loading {
     /// Parts of one collection.
     fn parts(&mut self, rows: &[Row]) -> Result<(), DecodeError> {
         let incarnation = rows[0].incarnation;
-        let Some(Home::Value(at, place)) = self.homes.get(&incarnation).copied() else { return Ok(()) };
+        let Some(Owner::Value(at, place)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
         let gone = &mut self.gone;
         self.databases[at].change(place, |entry| {
             let parts = entry.value.parts_mut().expect("it had parts when it was read");
@@ -156,10 +157,10 @@ impl Loading {
     /// Everything was read.
     fn end(mut self, head: &Head) -> Result<Vec<Keys>, TableError> {
         let (generation, are_old) = (head.pages.generation(), head.pages.needs_older());
-        for (incarnation, home) in &self.homes {
-            let is_empty = match *home {
-                Home::Database(_) => false,
-                Home::Value(at, place) => {
+        for (incarnation, owner) in &self.owners {
+            let is_empty = match *owner {
+                Owner::Database(_) => false,
+                Owner::Value(at, place) => {
                     let ended = self.databases[at].change(place, |entry| {
                         let parts = entry.value.parts_mut().expect("it had parts when it was read");
                         parts.end_load(generation, are_old).map(|()| entry.value.is_empty())
@@ -186,9 +187,9 @@ fn read_entry(row: Bytes) -> Result<Entry, DecodeError> {
 }
 
 /// How many pieces the state should be loaded in.
-pub(crate) fn pieces(tables: &dyn Read) -> Result<u64, TableError> {
+pub(crate) fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
     let stored = Head::load(tables)?.map_or(0, |head| head.pages.len_bytes());
-    Ok(stored.div_ceil(PIECE_LEN_BYTES).clamp(1, PIECES_MAX))
+    Ok(stored.div_ceil(CHUNK_LEN_BYTES).clamp(1, CHUNKS_MAX))
 }
 
 /// The content of the tables. The default is that of empty tables.
@@ -200,10 +201,10 @@ pub(crate) struct Stored {
     pub(crate) pages: Pages,
 }
 
-pub(crate) fn load(tables: &dyn Read, piece: Piece) -> Result<Stored, TableError> {
+pub(crate) fn load(tables: &dyn Read, filter: KeyFilter) -> Result<Stored, TableError> {
     let Some(head) = Head::load(tables)? else { return Ok(Stored::default()) };
-    let mut loading = Loading::new(&head.databases, piece);
-    if loading.homes.len() < head.databases.len() {
+    let mut loading = Loading::new(&head.databases, filter);
+    if loading.owners.len() < head.databases.len() {
         return Err(corrupt("the databases", "two have one incarnation"));
     }
     for (table, number) in head.pages.counting() {

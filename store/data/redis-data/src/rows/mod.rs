@@ -47,7 +47,7 @@
 mod load;
 mod sweep;
 
-pub(crate) use load::{Piece, Stored, load, pieces};
+pub(crate) use load::{KeyFilter, Stored, chunks, load};
 pub(crate) use sweep::sweep;
 
 use crate::database::Database;
@@ -57,7 +57,7 @@ use crate::pages::{self, Kind, Pages, Sizes, Writer};
 use bytes::Bytes;
 use quorate_table::{Batch, TableError, TableId};
 use quorate_types::codec::Write;
-use quorate_types::mark::Mark;
+use quorate_types::coverage_point::CoveragePoint;
 
 /// The format, the incarnations of the databases, and the existing pages.
 const DATASET: TableId = TableId(20);
@@ -65,7 +65,7 @@ const DATASET: TableId = TableId(20);
 pub const TABLES: [TableId; 3] = [DATASET, pages::TABLES[0], pages::TABLES[1]];
 
 /// The marks of this crate.
-pub const MARKS: &[Mark] = &[pages::GENERATION_COMPLETE];
+pub const COVERAGE_POINTS: &[CoveragePoint] = &[pages::GENERATION_COMPLETE];
 
 const FORMAT: u8 = 2;
 const DATASET_KEY: &[u8] = b"board";
@@ -93,8 +93,8 @@ pub(crate) fn stage(
     batch: &mut Batch,
 ) -> bool {
     let granted = pages.begin(sizes);
-    let (mut room, generation) = (granted, pages.generation());
-    databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut room));
+    let (mut capacity, generation) = (granted, pages.generation());
+    databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut capacity));
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();
@@ -107,14 +107,14 @@ pub(crate) fn stage(
             let Some(parts) = entry.value.parts_mut() else { return true };
             let incarnation = parts.incarnation();
             // Otherwise, the parts of a collection that changes all the time would never be written again.
-            parts.carry(generation, &mut room);
+            parts.carry(generation, &mut capacity);
             parts.save(generation, &mut |name, row| writer.put_part(incarnation, name, row));
             parts.left() == 0
         });
     }
     writer.end();
     let is_complete = databases.iter().all(|database| database.keys().all().left() == 0);
-    pages.end(is_complete, granted - room, sizes.memory_bytes, batch);
+    pages.end(is_complete, granted - capacity, sizes.memory_bytes, batch);
     let mut row = vec![FORMAT];
     row.put_varint(next.0);
     row.put_varint(databases.len() as u64);

@@ -26,7 +26,7 @@ struct Sweep<'a> {
     generation: u64,
     spare_bytes: u64,
     /// How many more parts this call may write.
-    room: usize,
+    capacity: usize,
     /// All large collections. Only needed for those that were deleted, renamed or moved.
     collections: Option<BTreeMap<Incarnation, KeyPosition>>,
 }
@@ -48,7 +48,7 @@ pub(crate) fn sweep(
     tables: &dyn Read,
 ) -> Result<(), TableError> {
     let (generation, spare_bytes) = (pages.generation(), sizes.spare_bytes);
-    let mut sweep = Sweep { databases, generation, spare_bytes, room: PARTS_MAX, collections: None };
+    let mut sweep = Sweep { databases, generation, spare_bytes, capacity: PARTS_MAX, collections: None };
     let (mut unread, mut free, mut is_blocked) = (READ_LEN_BYTES.min(spare_bytes / SPARE_SHARE), 0, false);
     for (table, number) in pages.to_sweep(sizes) {
         let damaged =
@@ -115,8 +115,12 @@ impl Sweep<'_> {
         let Some((at, place)) = found else { return Swept::Free };
         let keys = self.databases[at].keys_mut();
         let fits = keys.all().hashed(place).1.value.memory_bytes() as u64 <= self.spare_bytes;
-        let mut no_room = 0;
-        match keys.carry_parts(place, self.generation, if fits { &mut self.room } else { &mut no_room }) {
+        let mut no_capacity = 0;
+        match keys.carry_parts(
+            place,
+            self.generation,
+            if fits { &mut self.capacity } else { &mut no_capacity },
+        ) {
             0 => Swept::Free,
             _ if fits => Swept::Unfinished,
             _ => Swept::Blocked,

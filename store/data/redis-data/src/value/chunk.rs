@@ -44,7 +44,7 @@ impl Chunk {
     }
 
     /// Whether an element of this size fits.
-    pub(crate) fn has_room(&self, len_bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, len_bytes: usize) -> bool {
         self.len() < LEN_MAX && self.len_bytes + len_bytes <= LEN_MAX_BYTES
     }
 

@@ -112,7 +112,7 @@ impl Chunks {
         };
         self.len += 1;
         self.len_bytes += element.len();
-        if let Some(last) = last.filter(|last| last.chunk.has_room(element.len())) {
+        if let Some(last) = last.filter(|last| last.chunk.has_capacity(element.len())) {
             self.sequence.push(end, last.chunk.push(end, element));
             last.is_changed = true;
             return;
@@ -267,13 +267,13 @@ impl Parts for Chunks {
         self.all.iter().filter(|one| one.is_left).count()
     }
 
-    fn carry(&mut self, generation: u64, room: &mut usize) {
+    fn carry(&mut self, generation: u64, capacity: &mut usize) {
         self.turn(generation);
         for one in self.all.iter_mut().filter(|one| one.is_left) {
-            if *room == 0 {
+            if *capacity == 0 {
                 return;
             }
-            *room = room.saturating_sub(one.chunk.len() + super::weight(one.chunk.len_bytes()));
+            *capacity = capacity.saturating_sub(one.chunk.len() + super::weight(one.chunk.len_bytes()));
             (one.is_changed, one.is_left) = (true, false);
         }
     }

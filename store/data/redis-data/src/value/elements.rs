@@ -1,6 +1,6 @@
 //! The common base of hashes and sets: names with optional values.
 //!
-//! Few elements are an indexed table in their order, and share a row. Many elements are a [`Named`] table, which
+//! Few elements are an indexed table in their order, and share a row. Many elements are a [`NameTable`] table, which
 //! supports scans, with a row for each element. Redis shows the order of small hashes, so a table can be set to keep
 //! its order. It then has the small form, whatever its size.
 //!
@@ -9,7 +9,7 @@
 use super::digest;
 use super::parts::{Parts, PutRow};
 use crate::incarnation::Incarnation;
-use crate::named::Named;
+use crate::name_table::NameTable;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_types::codec::DecodeError;
@@ -43,7 +43,7 @@ enum Table<V> {
 #[derive(Clone, Debug)]
 struct Many<V> {
     incarnation: Incarnation,
-    all: Named<V>,
+    all: NameTable<V>,
 }
 
 /// The data that a change of [`Elements`] replaced.
@@ -68,7 +68,7 @@ impl<V: Beside> Elements<V> {
 
     /// An empty table in the large form.
     pub(crate) fn many(incarnation: Incarnation) -> Elements<V> {
-        let many = Many { incarnation, all: Named::default() };
+        let many = Many { incarnation, all: NameTable::default() };
         Elements { table: Table::Many(Box::new(many)), keeps_order: false, digest: 0, len_bytes: 0 }
     }
 
@@ -112,7 +112,7 @@ impl<V: Beside> Elements<V> {
         (0..self.len()).map(|index| self.at(index).expect("an index below the length"))
     }
 
-    /// The same as [`Named::walk`]. Few elements are returned in one step.
+    /// The same as [`NameTable::walk`]. Few elements are returned in one step.
     pub fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a Bytes, &'a V)) -> u64 {
         match &self.table {
             Table::Few(few) => {
@@ -252,7 +252,7 @@ impl<V: Beside> Elements<V> {
     /// Changes to the large form.
     pub(crate) fn spread(&mut self, incarnation: Incarnation) -> Before<V> {
         let Table::Few(few) = &mut self.table else { unreachable!("they have the form of many") };
-        let mut all = Named::default();
+        let mut all = NameTable::default();
         for (name, value) in std::mem::take(&mut **few) {
             let absent = all.find(&name).expect_err("names differ");
             all.push(absent, name, value);
@@ -352,9 +352,9 @@ impl<V: Beside> Parts for Elements<V> {
         if let Table::Many(many) = &self.table { many.all.left() } else { 0 }
     }
 
-    fn carry(&mut self, generation: u64, room: &mut usize) {
-        self.many_mut().all.carry(generation, room, |value, room| {
-            *room = room.saturating_sub(super::weight(value.row().len()));
+    fn carry(&mut self, generation: u64, capacity: &mut usize) {
+        self.many_mut().all.carry(generation, capacity, |value, capacity| {
+            *capacity = capacity.saturating_sub(super::weight(value.row().len()));
         });
     }
 

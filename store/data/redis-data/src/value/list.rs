@@ -7,7 +7,7 @@ use super::chunks::Chunks;
 use super::digest::{Sequence, Share};
 use super::parts::Parts;
 use crate::incarnation::Incarnation;
-use crate::reads::note_read;
+use crate::read_counter::note_read;
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader};
 

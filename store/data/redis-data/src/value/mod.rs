@@ -16,7 +16,7 @@ mod row;
 mod set;
 mod sorted_set;
 mod stream;
-mod text;
+mod string;
 
 pub use hash::Hash;
 pub use list::{End, List};
@@ -29,7 +29,7 @@ pub use stream::{
     StreamEntry, StreamGroup, StreamId,
 };
 pub(crate) use stream::{Trim, TrimTo};
-pub use text::{Form, Text};
+pub use string::{Form, StringValue};
 
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug)]
 pub enum Value {
     /// A string.
-    Text(Text),
+    String(StringValue),
     /// Fields with values.
     Hash(Hash),
     /// Members without order.
@@ -59,7 +59,7 @@ pub(crate) fn weight(len_bytes: usize) -> usize {
 /// The data that a change of a part replaced.
 #[derive(Clone, Debug)]
 pub(crate) enum Before {
-    Text(text::Before),
+    String(string::Before),
     Hash(elements::Before<Bytes>),
     Set(set::Before),
     List(list::Before),
@@ -72,7 +72,7 @@ impl Value {
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
-            Value::Text(_) => "string",
+            Value::String(_) => "string",
             Value::Hash(_) => "hash",
             Value::Set(_) => "set",
             Value::List(_) => "list",
@@ -84,7 +84,7 @@ impl Value {
     /// Whether it is an empty collection that must be deleted. This never happens to the value of a key.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Value::Text(_) | Value::Stream(_) => false,
+            Value::String(_) | Value::Stream(_) => false,
             Value::Hash(hash) => hash.is_empty(),
             Value::Set(set) => set.is_empty(),
             Value::List(list) => list.is_empty(),
@@ -96,7 +96,7 @@ impl Value {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         match self {
-            Value::Text(text) => text.bytes().len(),
+            Value::String(text) => text.bytes().len(),
             Value::Hash(hash) => hash.memory_bytes(),
             Value::Set(set) => set.memory_bytes(),
             Value::List(list) => list.memory_bytes(),
@@ -120,7 +120,7 @@ impl Value {
     #[must_use]
     pub fn encoding(&self) -> &'static str {
         match self {
-            Value::Text(text) => text.encoding(),
+            Value::String(text) => text.encoding(),
             Value::Hash(hash) => hash.encoding(),
             Value::Set(set) => set.encoding(),
             Value::List(_) => "quicklist",
@@ -132,7 +132,7 @@ impl Value {
     /// Its parts, if they have their own rows.
     pub(crate) fn parts(&self) -> Option<&dyn Parts> {
         match self {
-            Value::Text(_) => None,
+            Value::String(_) => None,
             Value::Hash(hash) => hash.parts(),
             Value::Set(set) => set.parts(),
             Value::List(list) => list.parts(),
@@ -144,7 +144,7 @@ impl Value {
     /// As [`Value::parts`].
     pub(crate) fn parts_mut(&mut self) -> Option<&mut dyn Parts> {
         match self {
-            Value::Text(_) => None,
+            Value::String(_) => None,
             Value::Hash(hash) => hash.parts_mut(),
             Value::Set(set) => set.parts_mut(),
             Value::List(list) => list.parts_mut(),
@@ -156,7 +156,7 @@ impl Value {
     /// Undoes the last change.
     pub(crate) fn restore(&mut self, before: Before) {
         match (self, before) {
-            (Value::Text(text), Before::Text(before)) => text.restore(before),
+            (Value::String(text), Before::String(before)) => text.restore(before),
             (Value::Hash(hash), Before::Hash(before)) => hash.restore(before),
             (Value::Set(set), Before::Set(before)) => set.restore(before),
             (Value::List(list), Before::List(before)) => list.restore(before),
@@ -169,7 +169,7 @@ impl Value {
     /// The number of short rows that its row counts as.
     pub(crate) fn weight(&self) -> usize {
         match self {
-            Value::Text(text) => weight(text.bytes().len()),
+            Value::String(text) => weight(text.bytes().len()),
             _ if self.parts().is_some() => 0,
             Value::Hash(hash) => hash.len(),
             Value::Set(set) => set.len(),
@@ -182,7 +182,7 @@ impl Value {
     /// The visible part of its encoding.
     pub(crate) fn shape(&self) -> u8 {
         match self {
-            Value::Text(text) => text.form().number(),
+            Value::String(text) => text.form().number(),
             Value::Hash(hash) => 10 + u8::from(hash.keeps_order()),
             Value::Set(set) => 20 + u8::from(set.integers().is_some()),
             Value::List(_) => 30,
@@ -194,7 +194,7 @@ impl Value {
     /// The digest of its content. It is updated with each change, so reading it is cheap.
     pub(crate) fn digest(&self) -> u64 {
         match self {
-            Value::Text(text) => text.digest(),
+            Value::String(text) => text.digest(),
             Value::Hash(hash) => hash.digest(),
             Value::Set(set) => set.digest(),
             Value::List(list) => list.digest(),
@@ -206,7 +206,7 @@ impl Value {
     /// The digest, computed from the whole content.
     pub(crate) fn count_digest(&self) -> u64 {
         match self {
-            Value::Text(text) => Text::new(text.bytes(), text.form()).digest(),
+            Value::String(text) => StringValue::new(text.bytes(), text.form()).digest(),
             Value::Hash(hash) => hash.count_digest(),
             Value::Set(set) => set.count_digest(),
             Value::List(list) => list.count_digest(),

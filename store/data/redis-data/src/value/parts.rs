@@ -23,7 +23,7 @@ pub(crate) trait Parts {
 
     /// Includes parts whose row is in the previous generation in the next [`Parts::save`], as long as there is `room`,
     /// which they reduce.
-    fn carry(&mut self, generation: u64, room: &mut usize);
+    fn carry(&mut self, generation: u64, capacity: &mut usize);
 
     /// Calls `row` with the name and content of each part that differs from its row, deleted ones first. They count as
     /// written in this generation, which is the last or the next one.

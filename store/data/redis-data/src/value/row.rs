@@ -1,10 +1,10 @@
 //! The encoding of a value in its key's row. The module `rows` draws it.
 
-use super::{Hash, List, Parts, Set, SortedSet, Stream, Text, Value};
+use super::{Hash, List, Parts, Set, SortedSet, Stream, StringValue, Value};
 use crate::incarnation::Incarnation;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
-const TEXT: u8 = 1;
+const STRING: u8 = 1;
 const PACKED_HASH: u8 = 10;
 const HASH: u8 = 11;
 const HASH_IN_PARTS: u8 = 12;
@@ -22,9 +22,9 @@ impl Value {
     pub(crate) fn put_row(&self, out: &mut Vec<u8>) {
         let incarnation = self.parts().map(Parts::incarnation);
         match self {
-            Value::Text(text) => {
+            Value::String(text) => {
                 out.reserve(2 + text.bytes().len());
-                out.extend([TEXT, text.form().number()]);
+                out.extend([STRING, text.form().number()]);
                 out.extend_from_slice(text.bytes());
             }
             Value::Hash(_) if incarnation.is_some() => out.put_u8(HASH_IN_PARTS),
@@ -70,9 +70,9 @@ impl Value {
     pub(crate) fn read_row(mut input: Reader) -> Result<Value, DecodeError> {
         let kind = input.u8()?;
         let value = match kind {
-            TEXT => {
+            STRING => {
                 let form = input.read()?;
-                return Ok(Value::Text(Text::new(&input.rest(), form)));
+                return Ok(Value::String(StringValue::new(&input.rest(), form)));
             }
             HASH_IN_PARTS => Value::Hash(Hash::many(Incarnation(input.varint()?))),
             SET_IN_PARTS => Value::Set(Set::in_parts(Incarnation(input.varint()?))),

@@ -18,7 +18,7 @@ pub(crate) use top::RankQuery;
 
 use super::digest;
 use crate::incarnation::Incarnation;
-use crate::reads::note_read;
+use crate::read_counter::note_read;
 use packed::Packed;
 use quorate_ranking::{Ranking, Score};
 use quorate_resp::Reply;
@@ -131,10 +131,10 @@ impl SortedSet {
     }
 
     /// Whether there is room for new members of these lengths.
-    pub(crate) fn has_room_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
+    pub(crate) fn has_capacity_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
         match &self.members {
-            Members::Packed(_) => Ranking::new().has_room_for(member_lens_bytes),
-            Members::Ranked(ranked) => ranked.ranking.has_room_for(member_lens_bytes),
+            Members::Packed(_) => Ranking::new().has_capacity_for(member_lens_bytes),
+            Members::Ranked(ranked) => ranked.ranking.has_capacity_for(member_lens_bytes),
         }
     }
 

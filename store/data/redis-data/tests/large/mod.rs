@@ -111,28 +111,28 @@ pub fn command(rng: &mut Rng) -> Command {
         return parse(vec!["FLUSHDB".to_owned()], 0);
     }
     let template = COMMANDS[rng.below(COMMANDS.len() as u64) as usize];
-    let words = template.split(' ').flat_map(|word| match word.split_once('-') {
+    let args = template.split(' ').flat_map(|arg| match arg.split_once('-') {
         Some((ms, number)) if template.starts_with('X') => {
             vec![[fill(rng, ms).concat(), fill(rng, number).concat()].join("-")]
         }
-        _ => fill(rng, word),
+        _ => fill(rng, arg),
     });
-    let words = words.collect();
+    let args = args.collect();
     // Few go to the second database, to which keys are copied and moved.
     let database = u16::from(rng.chance(1, 10) && !template.contains("MOVE"));
-    parse(words, database)
+    parse(args, database)
 }
 
-fn parse(words: Vec<String>, database: u16) -> Command {
-    let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
-    Command::parse(words.clone(), database).unwrap_or_else(|refusal| panic!("{words:?}: {refusal:?}"))
+fn parse(args: Vec<String>, database: u16) -> Command {
+    let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
+    Command::parse(args.clone(), database).unwrap_or_else(|refusal| panic!("{args:?}: {refusal:?}"))
 }
 
-fn fill(rng: &mut Rng, word: &str) -> Vec<String> {
+fn fill(rng: &mut Rng, arg: &str) -> Vec<String> {
     let several = rng.between(1, 60);
     let twin = rng.between(1, 2);
-    match word {
-        "S" | "H" | "L" | "T" | "Z" | "X" => vec![format!("{}{twin}", word.to_lowercase())],
+    match arg {
+        "S" | "H" | "L" | "T" | "Z" | "X" => vec![format!("{}{twin}", arg.to_lowercase())],
         "K" => {
             let kind = ["s", "h", "l", "t", "z", "x"][rng.below(6) as usize];
             vec![format!("{kind}{twin}")]
@@ -148,6 +148,6 @@ fn fill(rng: &mut Rng, word: &str) -> Vec<String> {
         "N" => vec![rng.below(100).to_string()],
         "N1" => vec![rng.between(1, 100).to_string()],
         "B" => vec!["b".repeat(rng.below(6000) as usize)],
-        word => vec![word.to_owned()],
+        arg => vec![arg.to_owned()],
     }
 }

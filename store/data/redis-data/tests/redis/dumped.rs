@@ -19,14 +19,14 @@ const LOOKS: [&str; 9] = [
     "XPENDING K G1",
 ];
 
-fn words(line: &str) -> Vec<Bytes> {
+fn args(line: &str) -> Vec<Bytes> {
     split_inline(line.as_bytes()).unwrap()
 }
 
 /// All looks at a key, without the order of hash tables.
-fn looks(key: &str, mut ask: impl FnMut(&[Bytes]) -> Reply) -> Vec<String> {
+fn looks(key: &str, mut send_request: impl FnMut(&[Bytes]) -> Reply) -> Vec<String> {
     let look = |look: &str| {
-        let reply = ask(&words(&look.replace('K', key)));
+        let reply = send_request(&args(&look.replace('K', key)));
         let Reply::Array(all) = &reply else { return format!("{look}: {reply:?}") };
         let together = if look.starts_with("HGETALL") { 2 } else { all.len().max(1) };
         let together = if look.starts_with("SMEMBERS") { 1 } else { together };
@@ -37,9 +37,9 @@ fn looks(key: &str, mut ask: impl FnMut(&[Bytes]) -> Reply) -> Vec<String> {
     LOOKS.map(look).to_vec()
 }
 
-fn evaluate(dataset: &mut Dataset, words: &[Bytes]) -> Reply {
+fn evaluate(dataset: &mut Dataset, args: &[Bytes]) -> Reply {
     let now = UnixMs(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
-    let command = Command::parse(words.to_vec(), 0).unwrap();
+    let command = Command::parse(args.to_vec(), 0).unwrap();
     let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else { panic!("nothing blocks") };
     let (mut bytes, mut parser) = (Vec::new(), ReplyParser::new(ReplyLimits::default()));
     reply.write(Protocol::Resp2, &mut bytes);
@@ -48,16 +48,16 @@ fn evaluate(dataset: &mut Dataset, words: &[Bytes]) -> Reply {
 }
 
 fn fill(redis: &mut Connection, seed: u64) {
-    redis.ask(&words("FLUSHALL"));
+    redis.send_request(&args("FLUSHALL"));
     for step in sequence(seed) {
         let commands = match step {
             Step::One(command) => vec![command],
             Step::Together(commands) => commands,
         };
         // In a transaction, no command blocks.
-        redis.ask(&words("MULTI"));
-        commands.iter().for_each(|command| drop(redis.ask(command)));
-        redis.ask(&words("EXEC"));
+        redis.send_request(&args("MULTI"));
+        commands.iter().for_each(|command| drop(redis.send_request(command)));
+        redis.send_request(&args("EXEC"));
     }
 }
 
@@ -68,19 +68,19 @@ pub fn check(server: &Server, seeds: u64) -> usize {
     for seed in 0..seeds {
         fill(&mut redis, seed);
         for key in KEYS {
-            let Reply::Bulk(theirs) = redis.ask(&words(&format!("DUMP {key}"))) else { continue };
+            let Reply::Bulk(theirs) = redis.send_request(&args(&format!("DUMP {key}"))) else { continue };
             let mut dataset = Dataset::new(1);
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), theirs];
             assert_eq!(evaluate(&mut dataset, &restore), Reply::OK, "seed {seed}, key {key}");
             dataset.check_invariants();
-            let expect = looks(key, |words| redis.ask(words));
-            assert_eq!(looks(key, |words| evaluate(&mut dataset, words)), expect, "seed {seed}, from Redis");
-            let Reply::Bulk(ours) = evaluate(&mut dataset, &words(&format!("DUMP {key}"))) else {
+            let expect = looks(key, |args| redis.send_request(args));
+            assert_eq!(looks(key, |args| evaluate(&mut dataset, args)), expect, "seed {seed}, from Redis");
+            let Reply::Bulk(ours) = evaluate(&mut dataset, &args(&format!("DUMP {key}"))) else {
                 panic!("there is a value")
             };
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), ours, bytes("REPLACE")];
-            assert_eq!(redis.ask(&restore), Reply::OK, "seed {seed}, key {key}");
-            assert_eq!(looks(key, |words| redis.ask(words)), expect, "seed {seed}, to Redis");
+            assert_eq!(redis.send_request(&restore), Reply::OK, "seed {seed}, key {key}");
+            assert_eq!(looks(key, |args| redis.send_request(args)), expect, "seed {seed}, to Redis");
             compared += 1;
         }
     }
@@ -91,16 +91,18 @@ pub fn check(server: &Server, seeds: u64) -> usize {
 fn check_functions(redis: &mut Connection) {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let code = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
-    redis.ask(&words("FUNCTION FLUSH"));
-    redis.ask(&["FUNCTION", "LOAD", code].map(bytes));
-    let Reply::Bulk(theirs) = redis.ask(&words("FUNCTION DUMP")) else { panic!("there is a library") };
+    redis.send_request(&args("FUNCTION FLUSH"));
+    redis.send_request(&["FUNCTION", "LOAD", code].map(bytes));
+    let Reply::Bulk(theirs) = redis.send_request(&args("FUNCTION DUMP")) else {
+        panic!("there is a library")
+    };
     let mut dataset = Dataset::new(1);
     let restore =
         |dumped: &Bytes, policy| [bytes("FUNCTION"), bytes("RESTORE"), dumped.clone(), bytes(policy)];
     assert_eq!(evaluate(&mut dataset, &restore(&theirs, "APPEND")), Reply::OK);
     assert!(evaluate(&mut dataset, &restore(&theirs, "APPEND")).is_error(), "it exists");
-    assert_eq!(evaluate(&mut dataset, &words("FCALL f 0")), Reply::Integer(1));
-    let Reply::Bulk(ours) = evaluate(&mut dataset, &words("FUNCTION DUMP")) else { panic!("there is one") };
-    assert_eq!(redis.ask(&restore(&ours, "FLUSH")), Reply::OK);
-    assert_eq!(redis.ask(&words("FCALL f 0")), Reply::Integer(1));
+    assert_eq!(evaluate(&mut dataset, &args("FCALL f 0")), Reply::Integer(1));
+    let Reply::Bulk(ours) = evaluate(&mut dataset, &args("FUNCTION DUMP")) else { panic!("there is one") };
+    assert_eq!(redis.send_request(&restore(&ours, "FLUSH")), Reply::OK);
+    assert_eq!(redis.send_request(&args("FCALL f 0")), Reply::Integer(1));
 }

@@ -128,15 +128,15 @@ fn transactions_are_stopped_as_by_redis() {
         let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else { panic!("{case}") };
         let mut run = |lines: &str| {
             for line in lines.split(';').map(str::trim).filter(|line| !line.is_empty()) {
-                other.ask(&quorate_resp::split_inline(line.as_bytes()).unwrap());
+                other.send_request(&quorate_resp::split_inline(line.as_bytes()).unwrap());
             }
         };
         run("FLUSHALL");
         run(before);
-        watcher.ask(&[Bytes::from_static(b"WATCH"), Bytes::from_static(b"k")]);
+        watcher.send_request(&[Bytes::from_static(b"WATCH"), Bytes::from_static(b"k")]);
         run(between);
-        watcher.ask(&[Bytes::from_static(b"MULTI")]);
-        let is_done = watcher.ask(&[Bytes::from_static(b"EXEC")]) != Reply::NullArray;
+        watcher.send_request(&[Bytes::from_static(b"MULTI")]);
+        let is_done = watcher.send_request(&[Bytes::from_static(b"EXEC")]) != Reply::NullArray;
         let expect = verdict.rsplit("in Redis").next().unwrap().trim();
         assert_eq!(is_done, expect == "done", "{case}");
     }
@@ -151,8 +151,8 @@ fn the_table_is_that_of_redis() {
         .iter()
         .filter(|spec| !matches!(spec.group, Group::Leaderboard | Group::Limiter | Group::Cache))
     {
-        let request = ["COMMAND", "INFO", spec.name].map(|word| word.as_bytes().to_vec().into());
-        let Reply::Array(rows) = connection.ask(&request) else { panic!("no answer") };
+        let request = ["COMMAND", "INFO", spec.name].map(|arg| arg.as_bytes().to_vec().into());
+        let Reply::Array(rows) = connection.send_request(&request) else { panic!("no answer") };
         let Reply::Array(row) = &rows[0] else { panic!("{} is unknown", spec.name) };
         let Reply::Array(flags) = &row[2] else { panic!("no flags") };
         let mut flags: Vec<String> = flags

@@ -56,12 +56,12 @@ const PUSHES: [&str; 21] = [
     "XGROUP CREATE x h 0 MKSTREAM",
 ];
 
-fn words(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+fn args(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
 fn command(line: &str) -> Command {
-    Command::parse(words(line), 0).unwrap()
+    Command::parse(args(line), 0).unwrap()
 }
 
 /// What a client gets, as text.
@@ -73,7 +73,9 @@ fn sent(reply: &Reply) -> String {
 
 /// How many clients wait in Redis.
 fn blocked(control: &mut Connection) -> usize {
-    let Reply::Bulk(text) = control.ask(&words("INFO clients")) else { panic!("INFO tells a string") };
+    let Reply::Bulk(text) = control.send_request(&args("INFO clients")) else {
+        panic!("INFO tells a string")
+    };
     let text = String::from_utf8(text.to_vec()).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("blocked_clients:")).unwrap();
     line.trim().parse().unwrap()
@@ -90,7 +92,7 @@ struct Scene {
 impl Scene {
     fn new(server: &Server) -> Scene {
         let mut control = server.connect(Protocol::Resp2);
-        control.ask(&words("FLUSHALL"));
+        control.send_request(&args("FLUSHALL"));
         let clients = (0..CLIENTS).map(|_| server.connect(Protocol::Resp2)).collect();
         Scene {
             control,
@@ -104,7 +106,7 @@ impl Scene {
     /// The control connection does something; those whom it serves get the same answer on both sides.
     fn act(&mut self, line: &str) {
         self.told.push(line.to_owned());
-        let theirs = self.control.ask(&words(line));
+        let theirs = self.control.send_request(&args(line));
         let evaluated = self.dataset.evaluate(UnixMs(0), 0, &command(line));
         let Outcome::Reply(ours) = &evaluated.outcome else { panic!("{line} waits") };
         assert_eq!(sent(&theirs), sent(ours), "{:?}", self.told);
@@ -119,10 +121,10 @@ impl Scene {
     }
 
     /// A client asks for what may make it wait.
-    fn ask(&mut self, client: u64, line: &str) {
+    fn send_request(&mut self, client: u64, line: &str) {
         self.told.push(format!("{client}: {line}"));
         let connection = &mut self.clients[client as usize];
-        connection.send(&[&words(line)]);
+        connection.send(&[&args(line)]);
         let evaluated = self.dataset.evaluate(UnixMs(0), 0, &command(line));
         match evaluated.outcome {
             Outcome::Reply(ours) => {
@@ -169,7 +171,7 @@ pub fn check(server: &Server, seed: u64) {
             let client = rng.below(CLIENTS);
             let waits = scene.waiting.len();
             if !is_asking[client as usize] || waits == 0 {
-                scene.ask(client, WAITS[rng.below(WAITS.len() as u64) as usize]);
+                scene.send_request(client, WAITS[rng.below(WAITS.len() as u64) as usize]);
                 is_asking[client as usize] = scene.waiting.len() > waits;
             }
         } else {

@@ -6,7 +6,7 @@ use quorate_redis_oracle::Server;
 use quorate_resp::{Protocol, Reply, RequestLimits, RequestParser};
 use quorate_types::Rng;
 
-const PIECES: [&str; 26] = [
+const CHUNKS: [&str; 26] = [
     "PING\r\n",
     "PING\n",
     "*1\r\n$4\r\nPING\r\n",
@@ -42,21 +42,21 @@ fn expected(input: &[u8]) -> Option<Vec<u8>> {
     parser.feed(input);
     let mut out = Vec::new();
     loop {
-        let words = match parser.next_request() {
-            Ok(words) => words?,
+        let args = match parser.next_request() {
+            Ok(args) => args?,
             Err(error) => {
                 error.reply().write(Protocol::Resp2, &mut out);
                 return Some(out);
             }
         };
-        if words[0].eq_ignore_ascii_case(b"PING") {
-            match &words[1..] {
+        if args[0].eq_ignore_ascii_case(b"PING") {
+            match &args[1..] {
                 [] => Reply::Status("PONG".into()).write(Protocol::Resp2, &mut out),
-                [word] => Reply::Bulk(word.clone()).write(Protocol::Resp2, &mut out),
+                [arg] => Reply::Bulk(arg.clone()).write(Protocol::Resp2, &mut out),
                 _ => return None,
             }
         } else {
-            Command::parse(words, 0).err()?.write(Protocol::Resp2, &mut out);
+            Command::parse(args, 0).err()?.write(Protocol::Resp2, &mut out);
         }
     }
 }
@@ -66,8 +66,8 @@ pub fn check(server: &Server, count: u64) -> usize {
     let mut compared = 0;
     for seed in 0..count {
         let mut rng = Rng::new(seed);
-        let pieces = (0..rng.between(1, 8)).map(|_| PIECES[rng.below(PIECES.len() as u64) as usize]);
-        let input: String = pieces.collect();
+        let items = (0..rng.between(1, 8)).map(|_| CHUNKS[rng.below(CHUNKS.len() as u64) as usize]);
+        let input: String = items.collect();
         if let Some(expect) = expected(input.as_bytes()) {
             let got = server.all_for(input.as_bytes());
             assert_eq!(

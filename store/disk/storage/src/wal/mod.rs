@@ -16,18 +16,18 @@
 //! After a failed write or sync, the log stops: it is unknown what is on the disk until it is read again, so nothing
 //! may be appended (Rebello et al., USENIX ATC 2020).
 
+mod coverage_points;
 mod error;
 mod extent;
 mod format;
 mod group;
-mod marks;
 mod reader;
 pub mod recovery;
 mod segment;
 mod usage;
 
+pub use coverage_points::COVERAGE_POINTS;
 pub use error::WalError;
-pub use marks::MARKS;
 pub use reader::{Location, RetentionLimits, WalReader};
 pub use recovery::{Recovered, RecoveredGroup, TruncatedTail};
 
@@ -143,10 +143,10 @@ impl Wal {
         let active = Segment::open(disk.as_ref(), dir, newest)?;
         let (len_bytes, next_batch) = (active.len_bytes, replayed.next_batch.number);
         if let Some(missing) = noted.missing_in(Extent { sequence: newest, len_bytes, next_batch }) {
-            marks::DAMAGE_REFUSED.reach();
+            coverage_points::DAMAGE_REFUSED.reach();
             return Err(corrupt(segment::path(dir, newest), replayed.end, missing));
         }
-        marks::LAST_BATCH_REWRITTEN.reach();
+        coverage_points::LAST_BATCH_REWRITTEN.reach();
         // If a sync failed before the restart, the last batch may be only in the page cache, marked as clean: writing
         // it again makes the kernel write it.
         active.file.write_at(replayed.last_batch.offset, &replayed.last_batch.bytes)?;
@@ -223,7 +223,7 @@ impl Wal {
         }
         let log = self.groups.entry(group).or_default();
         if let Some(meta) = &write.reset {
-            marks::RESET.reach();
+            coverage_points::RESET.reach();
             log.reset(meta.clone());
             self.usage.on_reset(group);
         }
@@ -248,8 +248,8 @@ impl Wal {
         if format::is_empty_batch(&self.buffer) {
             return Ok(());
         }
-        let room = self.options.segment_bytes.saturating_sub(self.end);
-        let written = if format::padded(self.buffer.len()) > room {
+        let capacity = self.options.segment_bytes.saturating_sub(self.end);
+        let written = if format::padded(self.buffer.len()) > capacity {
             // A log that is never idle must delete its old segments too.
             self.roll().and_then(|()| self.retire_unneeded().map(drop))
         } else {
@@ -327,8 +327,8 @@ impl Wal {
 
     fn stop(&mut self, cause: DiskError) -> WalError {
         match cause {
-            DiskError::Full { .. } => marks::STOPPED_FULL.reach(),
-            _ => marks::STOPPED_FAILED.reach(),
+            DiskError::Full { .. } => coverage_points::STOPPED_FULL.reach(),
+            _ => coverage_points::STOPPED_FAILED.reach(),
         }
         self.stopped = Some(cause.clone());
         WalError::Stopped { cause }
@@ -352,7 +352,7 @@ impl Wal {
             bug!(RollForgetsHardState, continue);
             format::put_hard_state(&mut self.buffer, *group, log.hard_state);
         }
-        marks::ROLLED.reach();
+        coverage_points::ROLLED.reach();
         let sequence = self.active.sequence + 1;
         let checksum = format::finish_batch(&mut self.buffer, sequence, BLOCK_BYTES, self.next_batch);
         let header = format::SegmentHeader::new(&self.options, sequence, self.next_batch);
@@ -410,7 +410,7 @@ impl Wal {
         {
             segment::retire(self.disk.as_ref(), &self.dir, oldest, 2 * self.options.segment_bytes)?;
             self.usage.on_retired(oldest);
-            marks::RETIRED.reach();
+            coverage_points::RETIRED.reach();
         }
         Ok(self.usage.segment_count() < before)
     }
@@ -418,7 +418,7 @@ impl Wal {
     /// Writes the entries of idle groups again, which have none in segments after `newest`: an idle group must not keep
     /// every segment that was written after its last entry.
     fn move_entries(&mut self, idle: &[GroupId], newest: u64) -> Result<(), DiskError> {
-        marks::IDLE_MOVED.reach();
+        coverage_points::IDLE_MOVED.reach();
         let segments = self.usage.oldest()..=newest;
         for (group, mut entries) in recovery::read_entries(self.disk.as_ref(), &self.dir, segments, idle)? {
             let floor = self.floor(group);

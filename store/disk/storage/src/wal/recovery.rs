@@ -22,8 +22,8 @@
 //! The bytes of an interrupted batch need not be erased: the next batch has the same number and place and overwrites
 //! its start, and no part of the rest can look like a batch.
 
+use super::coverage_points;
 use super::format::{self, BLOCK_BYTES, BatchClaim, BatchId, HeaderError, Record, SegmentHeader};
-use super::marks;
 use super::segment;
 use super::usage::Usage;
 use super::{WalError, WalOptions};
@@ -281,7 +281,7 @@ impl Scanned {
                 }
                 if offset == self.end && claim.id == self.next_batch {
                     let file = self.reader.path.clone();
-                    marks::TAIL_CUT.reach();
+                    coverage_points::TAIL_CUT.reach();
                     tail = Some(TruncatedTail { file, offset, len_bytes: format::padded(claim.len_bytes) });
                 }
             }
@@ -308,7 +308,7 @@ impl SegmentReader {
     }
 
     fn corrupt(&self, offset: u64, reason: &'static str) -> WalError {
-        marks::DAMAGE_REFUSED.reach();
+        coverage_points::DAMAGE_REFUSED.reach();
         WalError::Corrupt { file: self.path.clone(), offset, reason }
     }
 

@@ -174,18 +174,18 @@ mod tests {
     fn members_exchange_samples_only_while_somebody_looks() {
         let (here, there) = (History::default(), History::default());
         (10..13).for_each(|unix_s| there.record(&sample(unix_s)));
-        let (members, looked_at) = ([NodeId(2)], Time::from_millis(1));
-        assert!(here.requests(looked_at, &members).is_empty());
+        let (members, polled_at) = ([NodeId(2)], Time::from_millis(1));
+        assert!(here.requests(polled_at, &members).is_empty());
         here.on_response(NodeId(2), &there.response(0));
-        assert!(times(&here, looked_at, 2).is_empty(), "nobody had looked");
-        assert_eq!(here.requests(looked_at, &members), [(NodeId(2), 0)]);
+        assert!(times(&here, polled_at, 2).is_empty(), "nobody had looked");
+        assert_eq!(here.requests(polled_at, &members), [(NodeId(2), 0)]);
         here.on_response(NodeId(2), &there.response(0));
-        assert_eq!(times(&here, looked_at, 2), [10, 11, 12]);
-        assert_eq!(here.requests(looked_at, &members), [(NodeId(2), 12)]);
+        assert_eq!(times(&here, polled_at, 2), [10, 11, 12]);
+        assert_eq!(here.requests(polled_at, &members), [(NodeId(2), 12)]);
         there.record(&sample(13));
         here.on_response(NodeId(2), &there.response(12));
-        assert_eq!(times(&here, looked_at, 2), [10, 11, 12, 13]);
-        let later = looked_at + WANTED_FOR + Duration::from_millis(1);
+        assert_eq!(times(&here, polled_at, 2), [10, 11, 12, 13]);
+        let later = polled_at + WANTED_FOR + Duration::from_millis(1);
         assert!(here.requests(later, &members).is_empty());
         assert!(times(&here, later, 2).is_empty(), "they are no longer kept");
     }

@@ -26,7 +26,7 @@ pub struct Sample {
 pub struct KeyspaceSample {
     pub name: Bytes,
     pub availability: Availability,
-    /// How many of its parts this node leads.
+    /// How many of its shards this node leads.
     pub leads: u64,
     /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is not known.
     pub staleness: Option<Duration>,

@@ -60,7 +60,7 @@ impl BlockingRequest<'_> {
             Completion::Redis(RedisResponse { body: Response::Replies(replies), .. }) => {
                 matches!(replies[..], [Reply::Integer(_)])
             }
-            completion => matches!(completion, Completion::Failed(RequestFailure::TimedOutUnsent)),
+            completion => matches!(completion, Completion::Failed(RequestFailure::NotApplied)),
         };
         Ok(if is_unblocked && took_nothing {
             let body = Response::Replies(vec![Reply::NullArray]);
@@ -113,9 +113,7 @@ impl Keyspace {
                 Ok(None) => return,
                 // If a leader is replaced before it has put the element back, it returns what was taken.
                 Ok(Some(_))
-                | Err(
-                    RequestFailure::NoLeader | RequestFailure::TimedOutUnsent | RequestFailure::Overloaded,
-                ) => {
+                | Err(RequestFailure::NoLeader | RequestFailure::NotApplied | RequestFailure::Overloaded) => {
                     tokio::time::sleep(PUT_BACK_PAUSE).await;
                 }
                 Err(error) => {

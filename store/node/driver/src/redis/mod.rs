@@ -3,15 +3,15 @@
 //! [`Keyspace::execute_redis`] executes them. With a leader, it gives a request to the state machine of this
 //! node, which evaluates it or sends it to the leader. Without one, the replicas of its keys execute it.
 
+mod barrier;
 mod blocking;
-mod cut;
-mod divided;
-mod reply_room;
+mod reply_budget;
+mod sharded;
 
 use crate::apply_thread::ApplyJob;
 use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
-use crate::shard_parts::ShardParts;
+use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
 use blocking::BlockingRequest;
 use quorate_node::declaration::WRITE_COPIES;
@@ -19,7 +19,7 @@ use quorate_node::{
     Input, MachineInput, Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ReplicaStatus, ToGroup,
     ToMachine,
 };
-use quorate_redis_data::{Command, DatabaseSize, PartUsage, Request, Response};
+use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardUsage};
 use quorate_resp::Reply;
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time, VersionVector};
@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub use cut::{CutError, PartCut};
-pub use divided::SeenUpdates;
-pub use reply_room::ReplyRoom;
+pub use barrier::{BarrierError, ShardBarrier};
+pub use reply_budget::ReplyBudget;
+pub use sharded::SeenUpdates;
 
 /// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
 #[derive(Default)]
@@ -39,7 +39,7 @@ pub struct RedisOptions<'a> {
     /// older.
     pub seen: LogIndex,
     /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces that are
-    /// [divided](Keyspace::is_divided) or have no leader.
+    /// [divided](Keyspace::is_sharded) or have no leader.
     pub max_staleness: Option<Duration>,
     /// What a session that moves between nodes has seen, in a keyspace without a leader. The node first waits for these
     /// updates, and adds those that the response shows.
@@ -68,12 +68,12 @@ impl Keyspace {
             // The latency of a command that waits for data says nothing.
             _ if request.waiting().is_some() => 0,
             // `execute_each` counts them.
-            Request::Commands(_) if self.is_divided() => 0,
+            Request::Commands(_) if self.is_sharded() => 0,
             Request::Commands(commands) => commands.len(),
             _ => 1,
         };
-        let response = if self.is_divided() || !self.level().has_leader() {
-            self.execute_in_parts(request, options).await
+        let response = if self.is_sharded() || !self.level().has_leader() {
+            self.execute_in_shards(request, options).await
         } else {
             match self.read_from_now(&mut request).await {
                 Ok(()) => self.execute_once(request, options).await,
@@ -82,7 +82,7 @@ impl Keyspace {
         };
         self.count(begun_at, count, response.is_ok());
         response.map_err(|error| match error {
-            RequestFailure::TimedOut if can_repeat => RequestFailure::TimedOutUnsent,
+            RequestFailure::TimedOut if can_repeat => RequestFailure::NotApplied,
             other => other,
         })
     }
@@ -116,7 +116,7 @@ impl Keyspace {
         let has_leader = self.level().has_leader();
         let blocking = body.waiting().filter(|_| has_leader).cloned();
         let runs_scripts = has_leader && body.runs_scripts();
-        let deadline = match blocking.as_ref().map(Command::patience_ms) {
+        let deadline = match blocking.as_ref().map(Command::timeout_ms) {
             Some(None) => Time(u64::MAX),
             Some(Some(ms)) => self.node.clock.now() + Duration::from_millis(ms),
             None => self.deadline(RequestOptions::default()),
@@ -181,7 +181,7 @@ impl Keyspace {
         if self.level().has_leader() {
             return Ok(self.shard().group.status.borrow().members.voters().len() / 2);
         }
-        if self.is_divided() {
+        if self.is_sharded() {
             return Ok(self.write_copies() - 1);
         }
         let deadline = self.deadline(RequestOptions { timeout, ..RequestOptions::default() });
@@ -221,36 +221,36 @@ impl Keyspace {
     /// The state of the Redis data on this node. All fields are 0 if the keyspace holds etcd keys.
     #[must_use]
     pub fn redis_status(&self) -> RedisStatus {
-        let parts = self.shards.iter().map(|shard| shard.group.redis().status);
-        parts.reduce(RedisStatus::add).expect("every keyspace has a shard")
+        let shards = self.shards.iter().map(|shard| shard.group.redis().status);
+        shards.reduce(RedisStatus::add).expect("every keyspace has a shard")
     }
 
-    /// The size of the Redis data of each part on this node.
-    pub fn redis_usage(&self) -> impl Iterator<Item = PartUsage> {
-        let parts = self.shards.iter().map(|shard| shard.group.redis().status);
-        parts.map(|status| PartUsage { len_bytes: status.memory_bytes, cache: status.cache })
+    /// The size of the Redis data of each shard on this node.
+    pub fn redis_usage(&self) -> impl Iterator<Item = ShardUsage> {
+        let shards = self.shards.iter().map(|shard| shard.group.redis().status);
+        shards.map(|status| ShardUsage { len_bytes: status.memory_bytes, cache: status.cache })
     }
 
-    /// The size of the tables on this node. The parts of a divided keyspace share them.
+    /// The size of the tables on this node. The shards of a divided keyspace share them.
     #[must_use]
     pub fn tables_len_bytes(&self) -> u64 {
         self.shard().group.persist_handle().len_bytes()
     }
 
-    /// The state of the replica, if the keyspace has no leader. If it is divided, this is about all parts that this
+    /// The state of the replica, if the keyspace has no leader. If it is divided, this is about all shards that this
     /// node keeps.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        let parts = self.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
-        parts.reduce(ReplicaStatus::and)
+        let shards = self.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
+        shards.reduce(ReplicaStatus::and)
     }
 
-    /// The updates that this node has of each part that it keeps, if the keyspace has no leader.
+    /// The updates that this node has of each shard that it keeps, if the keyspace has no leader.
     pub fn updates(&self) -> impl Iterator<Item = (usize, VersionVector)> {
         let replicas = self.shards.iter().map(|shard| shard.group.redis().replica.clone());
-        let all = replicas.enumerate().filter_map(|(part, replica)| Some((part, replica?)));
-        let keeps = |(_, replica): &(usize, ReplicaStatus)| replica.parts > 0 || !self.is_divided();
-        all.filter(keeps).map(|(part, replica)| (part, replica.version))
+        let all = replicas.enumerate().filter_map(|(shard_index, replica)| Some((shard_index, replica?)));
+        let keeps = |(_, replica): &(usize, ReplicaStatus)| replica.shards > 0 || !self.is_sharded();
+        all.filter(keeps).map(|(shard_index, replica)| (shard_index, replica.version))
     }
 
     /// How stale a read from this node's own data can be, if that is known. 0 on the leader.
@@ -260,11 +260,11 @@ impl Keyspace {
             return None;
         }
         let now = self.node.clock.now();
-        let of_part = |shard: &Arc<ShardParts>| match shard.group.status.borrow().is_leader() {
+        let of_shard = |shard: &Arc<ShardHandle>| match shard.group.status.borrow().is_leader() {
             true => Some(Duration::ZERO),
             false => shard.group.redis().status.up_to_date_at.map(|at| now.since(at)),
         };
-        self.shards.iter().map(of_part).collect::<Option<Vec<_>>>()?.into_iter().max()
+        self.shards.iter().map(of_shard).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
     /// Rows that contain everything that was acknowledged before this call, in a keyspace with one leader.
@@ -286,7 +286,7 @@ impl Keyspace {
         // Otherwise, the leader is busy with a script.
         let is_executed =
             matches!(body, Response::Replies(replies) if matches!(replies[..], [Reply::Array(_)]));
-        if is_executed { Ok(seen) } else { Err(RequestFailure::TimedOutUnsent) }
+        if is_executed { Ok(seen) } else { Err(RequestFailure::NotApplied) }
     }
 
     fn send_to_machine(&self, message: ToMachine) {
@@ -308,9 +308,9 @@ mod tests {
     use quorate_types::Bytes;
     use std::time::Duration;
 
-    pub(super) fn request(words: &[&'static str]) -> Request {
-        let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-        Request::Commands(vec![Command::parse(words, 0).expect("a command")])
+    pub(super) fn request(args: &[&'static str]) -> Request {
+        let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        Request::Commands(vec![Command::parse(args, 0).expect("a command")])
     }
 
     #[tokio::test]

@@ -77,7 +77,7 @@ async fn ask_until_listed(
     loop {
         let mut failure = DiscoveryError::NotListed { address: own.to_owned() };
         for address in addresses {
-            match ask(address, own, security).await {
+            match send_request(address, own, security).await {
                 Ok(Found { cluster, members }) => {
                     let me = members.iter().find(|member| member.is_at(own));
                     let Some(me) = me.cloned() else { continue };
@@ -102,7 +102,7 @@ async fn ask_until_listed(
     }
 }
 
-async fn ask(address: &str, own: &str, security: &PeerSecurity) -> Result<Found, HandshakeError> {
+async fn send_request(address: &str, own: &str, security: &PeerSecurity) -> Result<Found, HandshakeError> {
     let attempt = async {
         let (mut stream, proof) = security.connect(address).await?;
         find(&mut stream, own, proof).await

@@ -376,7 +376,7 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 /// Encodes the response to a joining node.
-fn answer(cluster: ClusterId, members: &[u8]) -> Vec<u8> {
+fn respond(cluster: ClusterId, members: &[u8]) -> Vec<u8> {
     [&cluster.0.to_le_bytes()[..], &(members.len() as u32).to_le_bytes(), members].concat()
 }
 
@@ -456,7 +456,7 @@ pub async fn welcome(
     }
     conversation.say(&[verdict.map_or_else(Refused::code, |()| 0)]).await?;
     if let Some(members) = members {
-        conversation.say(&answer(cluster, &members.encoded())).await?;
+        conversation.say(&respond(cluster, &members.encoded())).await?;
     }
     conversation.prove(Side::Accepter).await?;
     verdict?;
@@ -611,11 +611,11 @@ mod tests {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let (hello, proof) =
                 (Hello { cluster: ClusterId(cluster), ..hello() }, || Some(secret.begin(b"")));
-            let (answer, heard) = tokio::join!(
+            let (response, heard) = tokio::join!(
                 register(&mut one, &hello, DirectoryId(directory), proof()),
                 welcome(&mut other, ClusterId(7), NodeId(2), &Door, proof())
             );
-            assert_eq!((refused(&answer), matches!(heard, Ok(None))), (expect, expect.is_none()));
+            assert_eq!((refused(&response), matches!(heard, Ok(None))), (expect, expect.is_none()));
         };
         check(7, 9, None).await;
         check(7, 8, Some(Refused::StartedBefore)).await;
@@ -679,19 +679,19 @@ mod tests {
     #[tokio::test]
     async fn only_nodes_with_the_secret_get_the_list_of_members() {
         let [ours, theirs] = [PeerSecret::draw(), PeerSecret::draw()].map(|secret| secret.expect("random"));
-        for (asks, is_told) in [(&ours, true), (&theirs, false)] {
+        for (asks, is_reported) in [(&ours, true), (&theirs, false)] {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let accept = async {
                 let proof = Some(ours.begin(b""));
                 welcome(&mut other, ClusterId(7), NodeId(2), &Door, proof).await
             };
             let (found, told) = tokio::join!(find(&mut one, "h:2", Some(asks.begin(b""))), accept);
-            assert_eq!(matches!(told, Ok(None)), is_told);
+            assert_eq!(matches!(told, Ok(None)), is_reported);
             match found {
                 Ok(found) => {
                     assert_eq!((found.cluster, Ok(found.members)), (ClusterId(7), Door.members().await));
                 }
-                found => assert_eq!((refused(&found), is_told), (Some(Refused::Secret), false)),
+                found => assert_eq!((refused(&found), is_reported), (Some(Refused::Secret), false)),
             }
         }
     }

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::bytes::BytesMut;
 
 /// How often a silent connection checks whether the other node still belongs to the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of open connections after the handshake: two per executor of each peer, and some for reconnects.
@@ -310,7 +310,7 @@ where
     };
     accepted.roster.introduce(hello.from, introduction);
     let mut buffer = BytesMut::with_capacity(READ_LEN_BYTES);
-    let mut look = tokio::time::interval(LOOK_INTERVAL);
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
     let mut known_changes = accepted.roster.changes();
     let mut access = admit(&accepted.roster, &hello).map_err(HandshakeError::from)?;
     let traffic = accepted.traffic.with(hello.from);
@@ -325,7 +325,7 @@ where
                     traffic.received_len_bytes.fetch_add(read? as u64, Ordering::Relaxed);
                 }
             },
-            _ = look.tick() => {}
+            _ = poll.tick() => {}
         }
         let changes = accepted.roster.changes();
         if changes != known_changes {

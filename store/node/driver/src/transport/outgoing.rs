@@ -166,10 +166,10 @@ impl Outgoing {
             queue.frames.len() + queue.earlier.iter().map(Earlier::len_bytes).sum::<usize>();
         let is_published = matches!(message, PeerMessage::PubSub(_));
         let max = if is_published { MAX_QUEUED_FOR_PUBSUB_LEN_BYTES } else { MAX_QUEUED_LEN_BYTES };
-        let room = queue.connection.is_some() && queued_len_bytes < max;
+        let capacity = queue.connection.is_some() && queued_len_bytes < max;
         let len_bytes = message.data_len_bytes();
         let sent = shared.traffic.clock.on_send(shared.clock.now());
-        let is_queued = if room && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
+        let is_queued = if capacity && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
             let frames = std::mem::take(&mut queue.frames);
             queue.earlier.push_back(Earlier::Encoded(frames));
             let message = message.clone();
@@ -179,7 +179,7 @@ impl Outgoing {
             shared.wake.notify_one();
             true
         } else {
-            room && frame::append(group, message, sent, &mut queue.frames)
+            capacity && frame::append(group, message, sent, &mut queue.frames)
         };
         if !is_queued {
             shared.traffic.dropped.fetch_add(1, Ordering::Relaxed);
@@ -197,9 +197,9 @@ impl PeerSender {
     /// Sends a short message immediately. Returns whether it did; otherwise, the executor must send it.
     pub fn send_now(&self, group: GroupId, message: &PeerMessage) -> bool {
         let mut queue = self.0.queue.hold();
-        let has_room = queue.connection.is_some() && queue.frames.len() < MAX_QUEUED_LEN_BYTES;
+        let has_capacity = queue.connection.is_some() && queue.frames.len() < MAX_QUEUED_LEN_BYTES;
         let sent = self.0.traffic.clock.on_send(self.0.clock.now());
-        let is_queued = has_room
+        let is_queued = has_capacity
             && message.data_len_bytes() < LONG_LEN_BYTES
             && frame::append(group, message, sent, &mut queue.frames);
         if is_queued {
@@ -392,7 +392,7 @@ mod tests {
     use tokio::task::LocalSet;
 
     /// Only ends a test that fails. Without a limit, TCP gives up after a quarter of an hour.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Accepts a connection, and takes this long for the handshake.
     async fn accept(listener: &TcpListener, delay: Duration) -> TcpStream {
@@ -422,7 +422,7 @@ mod tests {
         let run = async {
             let (traffic, clock) = (Arc::default(), Clock::start());
             let lane = Outgoing::start(addresses, hello, PeerSecurity::default(), roster, traffic, clock);
-            tokio::time::timeout(PATIENCE, peer(listener)).await.expect("the lane connects");
+            tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the lane connects");
             drop(lane);
         };
         LocalSet::new().run_until(run).await;

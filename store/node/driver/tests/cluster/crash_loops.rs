@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const POISON: &str = "poison";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS: &str = "level = \"linearizable\"";
 const REDIS: &str = "level = \"linearizable\"\ndata = \"redis\"";
 
@@ -60,7 +60,7 @@ fn count(node: &Running) -> usize {
 async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let begun_at = Instant::now();
     while !condition().await {
-        assert!(begun_at.elapsed() < PATIENCE, "{what}");
+        assert!(begun_at.elapsed() < TIMEOUT, "{what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -5,12 +5,12 @@
 mod pki;
 
 mod crash_loops;
-mod divided;
 mod pubsub;
 mod redis;
 mod scripts;
+mod sharded;
 
-use pki::{Authority, Wish, side};
+use pki::{Authority, CertificateOptions, side};
 use quorate_driver::{
     Freshness, Keyspace, Member, NodeConfig, NodeFailure, RequestOptions, Running, node_id, start,
 };
@@ -49,9 +49,9 @@ fn default_of(node: &Running) -> Keyspace {
 
 async fn put(node: &Running, key: String, value: String) {
     let put = PutRequest { key: Bytes::from(key), value: Bytes::from(value), ..PutRequest::default() };
-    let answer =
+    let response =
         default_of(node).execute(Command::Put(put), RequestOptions::default()).await.expect("an outcome");
-    answer.outcome.expect("not refused");
+    response.outcome.expect("not refused");
 }
 
 async fn count(node: &Running) -> i64 {
@@ -138,7 +138,7 @@ const REVOKED: u64 = 9;
 /// Gives every node a certificate for its peer address.
 fn with_tls(configs: &mut [NodeConfig], authority: &Authority, serial: u64) {
     for config in configs {
-        let wish = Wish { serial, ..Wish::default() };
+        let wish = CertificateOptions { serial, ..CertificateOptions::default() };
         let mut options = side(Some(authority.issue(&config.name, &wish)), authority);
         options.client_cert_auth = true;
         options.crl = Some(authority.revoke(&[REVOKED]));
@@ -208,8 +208,8 @@ async fn reads_are_within_the_declared_staleness_or_fail() {
         config.declarations = Declarations::parse(text).expect("a declaration");
     }
     let mut nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
-    let young_enough = async |node: &Running, patience| {
-        let options = RequestOptions { timeout: Some(patience), ..RequestOptions::default() };
+    let young_enough = async |node: &Running, max_wait| {
+        let options = RequestOptions { timeout: Some(max_wait), ..RequestOptions::default() };
         let keyspace = node.handle().keyspace("a").expect("it was declared");
         let max = keyspace.max_staleness().expect("it was declared");
         keyspace.view(Freshness::Within(max), options).await

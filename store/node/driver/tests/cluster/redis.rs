@@ -14,11 +14,11 @@ fn redis(node: &Running) -> Keyspace {
 }
 
 fn command(line: &str) -> Command {
-    let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    Command::parse(words.collect(), 0).expect("a command")
+    let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+    Command::parse(args.collect(), 0).expect("a command")
 }
 
-pub async fn ask(node: &Running, lines: &[&str]) -> Result<Vec<Reply>, RequestFailure> {
+pub async fn send_request(node: &Running, lines: &[&str]) -> Result<Vec<Reply>, RequestFailure> {
     let commands = lines.iter().map(|line| command(line)).collect();
     match redis(node).execute_redis(Request::Commands(commands), RedisOptions::default()).await?.body {
         Response::Replies(replies) => Ok(replies),
@@ -27,7 +27,7 @@ pub async fn ask(node: &Running, lines: &[&str]) -> Result<Vec<Reply>, RequestFa
 }
 
 async fn number(node: &Running, line: &str) -> Result<i64, RequestFailure> {
-    let replies = ask(node, &[line]).await?;
+    let replies = send_request(node, &[line]).await?;
     match &replies[..] {
         [Reply::Integer(number)] => Ok(*number),
         [Reply::Bulk(text)] => Ok(std::str::from_utf8(text).expect("digits").parse().expect("a number")),
@@ -47,19 +47,20 @@ async fn a_failover_loses_and_repeats_no_increment_with_durability_in_memory() {
     count_while_leaders_go(&Declarations::parse(text).expect("a declaration")).await;
 }
 
-const DIVIDED: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\nparts = 4";
+const SHARDED: &str =
+    "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\nshards = 4";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_loses_and_repeats_no_increment_with_several_leaders() {
-    count_while_leaders_go(&Declarations::parse(DIVIDED).expect("a declaration")).await;
+    count_while_leaders_go(&Declarations::parse(SHARDED).expect("a declaration")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_node_leads_some_parts_and_serves_all_keys() {
+async fn each_node_leads_some_shards_and_serves_all_keys() {
     let dir = tempfile::tempdir().expect("a directory");
-    let nodes = start_divided(dir.path()).await;
+    let nodes = start_sharded(dir.path()).await;
     let leads =
-        |node: &Running| redis(node).shards().filter(|part| part.status().borrow().is_leader()).count();
+        |node: &Running| redis(node).shards().filter(|shard| shard.status().borrow().is_leader()).count();
     let spread = async {
         while nodes.iter().any(|node| leads(node) == 0) {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -69,26 +70,29 @@ async fn each_node_leads_some_parts_and_serves_all_keys() {
     for (position, node) in nodes.iter().enumerate() {
         let lines: Vec<String> = (0..20).map(|key| format!("SET {position}:{key} {key}")).collect();
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-        assert!(ask(node, &lines).await.unwrap().iter().all(|reply| *reply == Reply::OK));
+        assert!(send_request(node, &lines).await.unwrap().iter().all(|reply| *reply == Reply::OK));
     }
     for node in &nodes {
         assert_eq!(number(node, "DBSIZE").await, Ok(64));
-        let refused = ask(node, &["BLPOP 0:1 0:2 1"]).await.unwrap();
+        let refused = send_request(node, &["BLPOP 0:1 0:2 1"]).await.unwrap();
         assert!(
             matches!(&refused[..], [Reply::Error(text)] if text.starts_with(b"CROSSSLOT")),
             "{refused:?}"
         );
-        let (popped, _) = tokio::join!(ask(node, &["BLPOP {1}a {1}b 0"]), ask(&nodes[0], &["RPUSH {1}b x"]));
+        let (popped, _) = tokio::join!(
+            send_request(node, &["BLPOP {1}a {1}b 0"]),
+            send_request(&nodes[0], &["RPUSH {1}b x"])
+        );
         let pair = ["{1}b", "x"].map(|text| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes())));
         assert_eq!(popped.unwrap(), [Reply::Array(pair.to_vec())]);
     }
 }
 
-/// Waits until a command with keys in several parts succeeds. Before all members have said what they support, it is
+/// Waits until a command with keys in several shards succeeds. Before all members have said what they support, it is
 /// refused.
 async fn until_done(node: &Running, line: &str) {
     let done = async {
-        while ask(node, &[line]).await != Ok(vec![Reply::OK]) {
+        while send_request(node, &[line]).await != Ok(vec![Reply::OK]) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -96,11 +100,11 @@ async fn until_done(node: &Running, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
+async fn transfers_between_shards_keep_the_sum_while_leaders_go() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);
     for config in &mut configs {
-        config.declarations = Declarations::parse(DIVIDED).expect("a declaration");
+        config.declarations = Declarations::parse(SHARDED).expect("a declaration");
     }
     let mut nodes: Vec<Option<Running>> =
         configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
@@ -120,8 +124,11 @@ async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
             async move { redis(node).execute_redis(request, RedisOptions::default()).await }
         };
         // Both want the same keys.
-        let (one, other, read) =
-            tokio::join!(transfer(running[0]), transfer(running[1]), ask(running[n % 2], &["MGET a b c d"]));
+        let (one, other, read) = tokio::join!(
+            transfer(running[0]),
+            transfer(running[1]),
+            send_request(running[n % 2], &["MGET a b c d"])
+        );
         done += usize::from(one.is_ok()) + usize::from(other.is_ok());
         if let Ok([Reply::Array(balances)]) = read.as_deref() {
             let balance = |reply: &Reply| match reply {
@@ -141,11 +148,11 @@ async fn transfers_between_parts_keep_the_sum_while_leaders_go() {
     assert!(reads > 45, "most reads succeed: {reads} of 90");
 }
 
-/// The keys `a`, `b`, `c` and `d` are in four parts.
+/// The keys `a`, `b`, `c` and `d` are in four shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_use_keys_in_several_parts() {
+async fn transactions_use_keys_in_several_shards() {
     let dir = tempfile::tempdir().expect("a directory");
-    let nodes = start_divided(dir.path()).await;
+    let nodes = start_sharded(dir.path()).await;
     let set = ["MSET a 1 b 2 c 3 d 4"];
     for node in &nodes {
         until_done(node, set[0]).await;
@@ -154,7 +161,7 @@ async fn transactions_use_keys_in_several_parts() {
         let lines = ["INCR x", "MGET a x2 d", "EXISTS a b x", "DEL a b x", "MGET a", set[0]];
         let expect = [Reply::Integer(1), all, Reply::Integer(3), Reply::Integer(3)];
         let expect = expect.into_iter().chain([Reply::Array(vec![Reply::Null]), Reply::OK]);
-        assert_eq!(ask(node, &lines).await, Ok(expect.collect()));
+        assert_eq!(send_request(node, &lines).await, Ok(expect.collect()));
         let keys = ["a", "b"].map(|key| (0, Bytes::from_static(key.as_bytes()))).to_vec();
         let keyspace = redis(node);
         let execute = |request| keyspace.execute_redis(request, RedisOptions::default());
@@ -172,11 +179,11 @@ async fn transactions_use_keys_in_several_parts() {
     }
 }
 
-/// The keys `a`, `b`, `c` and `d` are in four parts.
+/// The keys `a`, `b`, `c` and `d` are in four shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_and_other_commands_use_values_of_several_parts() {
+async fn scripts_and_other_commands_use_values_of_several_shards() {
     let dir = tempfile::tempdir().expect("a directory");
-    let nodes = start_divided(dir.path()).await;
+    let nodes = start_sharded(dir.path()).await;
     let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
     let lines = [
         "RENAME a b",
@@ -196,8 +203,8 @@ async fn scripts_and_other_commands_use_values_of_several_parts() {
     expect.push(Reply::Array(vec![text("1"), text("2"), Reply::Null]));
     for node in &nodes {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
-        assert_eq!(ask(node, &["DEL c d"]).await, Ok(vec![Reply::Integer(2)]));
-        let mut replies = ask(node, &lines).await.expect("all have a reply");
+        assert_eq!(send_request(node, &["DEL c d"]).await, Ok(vec![Reply::Integer(2)]));
+        let mut replies = send_request(node, &lines).await.expect("all have a reply");
         let refused = replies.split_off(expect.len());
         assert_eq!(replies, expect);
         assert!(refused.iter().all(Reply::is_error), "{refused:?}");
@@ -217,17 +224,17 @@ async fn scripts_and_other_commands_use_values_of_several_parts() {
     let mut done = 0;
     for _ in 0..20 {
         let lines = [add];
-        let (one, other) = tokio::join!(ask(&nodes[0], &lines), ask(&nodes[1], &lines));
+        let (one, other) = tokio::join!(send_request(&nodes[0], &lines), send_request(&nodes[1], &lines));
         done += [one, other].iter().flatten().filter(|replies| !replies[0].is_error()).count();
     }
-    let counts = ask(&nodes[2], &["MGET one two"]).await.expect("read");
+    let counts = send_request(&nodes[2], &["MGET one two"]).await.expect("read");
     assert_eq!(counts, [Reply::Array(vec![text(&done.to_string()), text(&done.to_string())])]);
     assert!(done > 20, "most scripts succeed: {done} of 40");
 }
 
-/// Three nodes whose keyspace has four parts, once they can use several of them in a transaction.
-async fn start_divided(dir: &Path) -> Vec<Running> {
-    let declarations = Declarations::parse(DIVIDED).expect("a declaration");
+/// Three nodes whose keyspace has four shards, once they can use several of them in a transaction.
+async fn start_sharded(dir: &Path) -> Vec<Running> {
+    let declarations = Declarations::parse(SHARDED).expect("a declaration");
     let declared = |config| NodeConfig { declarations: declarations.clone(), ..config };
     let nodes: Vec<Running> =
         configs(dir, 3).into_iter().map(|config| start(&declared(config)).expect("starts")).collect();
@@ -237,16 +244,16 @@ async fn start_divided(dir: &Path) -> Vec<Running> {
     nodes
 }
 
-/// The keys `a`, `b`, `c` and `d` are in four parts.
+/// The keys `a`, `b`, `c` and `d` are in four shards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scripts_use_keys_of_other_parts_without_declaring_them() {
+async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     let dir = tempfile::tempdir().expect("a directory");
-    let nodes = start_divided(dir.path()).await;
+    let nodes = start_sharded(dir.path()).await;
     let (number, text) = (Reply::Integer, Reply::text);
     let add = "EVAL redis.call('INCR',KEYS[1])redis.pcall('INCR','b')return(redis.call('INCR','c')) 1 a";
     for node in &nodes {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
-        let replies = ask(node, &["INCR a", add, "GET a", add, "INCR a"]).await;
+        let replies = send_request(node, &["INCR a", add, "GET a", add, "INCR a"]).await;
         assert_eq!(replies, Ok(vec![number(2), number(4), text("3"), number(5), number(5)]));
         let commands = ["INCR a", add, "GET a"].map(command).to_vec();
         let watch = Request::Watch(vec![(0, Bytes::from_static(b"a"))]);
@@ -258,32 +265,36 @@ async fn scripts_use_keys_of_other_parts_without_declaring_them() {
         let response = redis(node).execute_redis(transaction, RedisOptions::default()).await;
         let expect = Reply::Array(vec![number(6), number(6), text("7")]);
         assert_eq!(response.map(|response| response.body), Ok(Response::Replies(vec![expect])));
-        let all = ask(node, &["EVAL return(redis.call('MGET','a','b','c','d')) 0"]).await;
+        let all = send_request(node, &["EVAL return(redis.call('MGET','a','b','c','d')) 0"]).await;
         assert_eq!(all, Ok(vec![Reply::Array(["7", "5", "6", "4"].map(text).to_vec())]));
     }
     let drain = "EVAL while(redis.pcall('RPOP','b'))do\tend\treturn(1) 1 a";
-    assert_eq!(ask(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
+    assert_eq!(send_request(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
     let many = "EVAL for\ti=1,100\tdo\tredis.call('DEL','a',i)end 1 a";
-    assert_eq!(ask(&nodes[0], &[many, "GET a"]).await, Ok(vec![MissingKeys::reply(), text("7")]));
+    assert_eq!(send_request(&nodes[0], &[many, "GET a"]).await, Ok(vec![MissingKeys::reply(), text("7")]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flush_deletes_the_keys_of_all_parts_at_one_moment() {
+async fn a_flush_deletes_the_keys_of_all_shards_at_one_moment() {
     let dir = tempfile::tempdir().expect("a directory");
-    let nodes = start_divided(dir.path()).await;
+    let nodes = start_sharded(dir.path()).await;
     let mut complete = 0;
     for flush in ["FLUSHALL", "FLUSHDB ASYNC"].into_iter().cycle().take(60) {
         let (flush, set, count) = ([flush], ["MSET a 1 b 2 c 3 d 4"], ["EXISTS a b c d"]);
-        let (flushed, written, during) =
-            tokio::join!(ask(&nodes[0], &flush), ask(&nodes[1], &set), ask(&nodes[2], &count));
+        let (flushed, written, during) = tokio::join!(
+            send_request(&nodes[0], &flush),
+            send_request(&nodes[1], &set),
+            send_request(&nodes[2], &count)
+        );
         assert!(flushed.is_err() || flushed == Ok(vec![Reply::OK]), "{flushed:?}");
         complete += usize::from(flushed.is_ok() && written == Ok(vec![Reply::OK]) && during.is_ok());
-        for replies in [during, ask(&nodes[2], &count).await].into_iter().flatten() {
+        for replies in [during, send_request(&nodes[2], &count).await].into_iter().flatten() {
             assert!(matches!(replies[..], [Reply::Integer(0 | 4)]), "{replies:?}");
         }
     }
     assert!(complete > 30, "all three requests succeed in most rounds: {complete} of 60");
-    let replies = ask(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
+    let replies =
+        send_request(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
     let (number, refusal) = (Reply::Integer, Reply::error("ERR syntax error"));
     assert_eq!(replies, Ok(vec![Reply::OK, refusal, number(1), Reply::OK, number(0)]));
 }
@@ -336,12 +347,16 @@ async fn a_blocking_client_gets_an_element_from_another_node() {
         config.declarations = Declarations::default().with_redis().expect("there is room");
     }
     let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
-    assert_eq!(ask(&nodes[0], &["SET k v", "GET k", "APPEND k w", "STRLEN k"]).await.unwrap().len(), 4);
+    assert_eq!(
+        send_request(&nodes[0], &["SET k v", "GET k", "APPEND k w", "STRLEN k"]).await.unwrap().len(),
+        4
+    );
     for (waiting, pushing) in [(0, 1), (1, 2), (2, 0)] {
-        let gone = tokio::time::timeout(Duration::from_millis(50), ask(&nodes[waiting], &["BLPOP list 0"]));
+        let gone =
+            tokio::time::timeout(Duration::from_millis(50), send_request(&nodes[waiting], &["BLPOP list 0"]));
         assert!(gone.await.is_err(), "the list is empty");
         // The cancellation of the disconnected client arrives before this request.
-        ask(&nodes[waiting], &["GET k"]).await.unwrap();
+        send_request(&nodes[waiting], &["GET k"]).await.unwrap();
         let waits = Request::Commands(vec![command("BLPOP list 0")]);
         let keyspace = redis(&nodes[waiting]);
         let (unblock, unblocked) = tokio::sync::oneshot::channel();
@@ -349,8 +364,10 @@ async fn a_blocking_client_gets_an_element_from_another_node() {
         let options = RedisOptions { unblocked: Some(unblocked), ..RedisOptions::default() };
         let unblocked = keyspace.execute_redis(waits, options).await;
         assert_eq!(unblocked.unwrap().body, Response::Replies(vec![Reply::NullArray]));
-        let (popped, pushed) =
-            tokio::join!(ask(&nodes[waiting], &["BLPOP list 0"]), ask(&nodes[pushing], &["RPUSH list a"]));
+        let (popped, pushed) = tokio::join!(
+            send_request(&nodes[waiting], &["BLPOP list 0"]),
+            send_request(&nodes[pushing], &["RPUSH list a"])
+        );
         assert_eq!(pushed.unwrap(), [Reply::Integer(1)]);
         let pair = ["list", "a"].map(|text| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes())));
         assert_eq!(
@@ -359,8 +376,8 @@ async fn a_blocking_client_gets_an_element_from_another_node() {
             "the disconnected client has taken nothing"
         );
     }
-    assert_eq!(ask(&nodes[1], &["BLPOP list 0.05"]).await.unwrap(), [Reply::NullArray]);
-    ask(&nodes[0], &["XADD stream 1-1 a b"]).await.unwrap();
-    let last = ask(&nodes[1], &["XREAD BLOCK 50 STREAMS stream $"]).await.unwrap();
+    assert_eq!(send_request(&nodes[1], &["BLPOP list 0.05"]).await.unwrap(), [Reply::NullArray]);
+    send_request(&nodes[0], &["XADD stream 1-1 a b"]).await.unwrap();
+    let last = send_request(&nodes[1], &["XREAD BLOCK 50 STREAMS stream $"]).await.unwrap();
     assert_eq!(last, [Reply::NullArray], "it reads only what comes later");
 }

@@ -1,6 +1,6 @@
 //! Scripts on three nodes. The leader runs them.
 
-use super::redis::ask;
+use super::redis::send_request;
 use super::{configs, leader_position};
 use quorate_driver::{Keyspace, RedisOptions, RequestFailure, Running, Timing, start};
 use quorate_node::declaration::{Declarations, REDIS_KEYSPACE};
@@ -21,9 +21,9 @@ const REQUESTS: [usize; 2] = [30, 150];
 
 /// Whether a request was admitted. `None` if this is unknown.
 async fn is_admitted(keyspace: Keyspace) -> Option<bool> {
-    let words = ["EVAL", LIMITER, "1", "limit", &LIMIT.to_string()];
-    let words = words.map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    let command = Command::parse(words.to_vec(), 0).expect("a command");
+    let args = ["EVAL", LIMITER, "1", "limit", &LIMIT.to_string()];
+    let args = args.map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+    let command = Command::parse(args.to_vec(), 0).expect("a command");
     match keyspace
         .execute_redis(Request::Commands(vec![command]), RedisOptions::default())
         .await
@@ -53,16 +53,16 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
         node.as_ref().map(|node| node.handle().keyspace(REDIS_KEYSPACE).expect("it was declared"))
     });
     let followers: Vec<Keyspace> = followers.collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (round, count) in REQUESTS.into_iter().enumerate() {
         let keyspace = |at: usize| followers[at % followers.len()].clone();
         let requests: JoinSet<_> = (0..count).map(|at| is_admitted(keyspace(at))).collect();
         if round == 1 {
             drop(nodes[leader].take());
         }
-        answers.extend(requests.join_all().await);
+        responses.extend(requests.join_all().await);
     }
-    let count = |answer| answers.iter().filter(|other| **other == answer).count();
+    let count = |response| responses.iter().filter(|other| **other == response).count();
     let (admitted, unknown) = (count(Some(true)), count(None));
     assert!((admitted..=admitted + unknown).contains(&LIMIT), "{admitted} admitted, {unknown} unknown");
     assert!(admitted > REQUESTS[0], "the new leader admits requests: {admitted} admitted, {unknown} unknown");
@@ -86,26 +86,31 @@ async fn a_long_script_makes_others_busy_until_it_is_killed() {
         [Reply::Error(text)] => text.starts_with(start.as_bytes()),
         _ => false,
     };
-    assert_eq!(ask(node(1), &["SET a 1"]).await, Ok(vec![Reply::OK]));
+    assert_eq!(send_request(node(1), &["SET a 1"]).await, Ok(vec![Reply::OK]));
 
     let began_at = Instant::now();
-    let script = async { ask(node(1), &["EVAL redis.call('SET','a',2)while(true)do\tend 0"]).await };
+    let script = async { send_request(node(1), &["EVAL redis.call('SET','a',2)while(true)do\tend 0"]).await };
     let others = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let (here, there) = tokio::join!(ask(node(0), &["INCR a"]), ask(node(2), &["INCR a"]));
+        let (here, there) =
+            tokio::join!(send_request(node(0), &["INCR a"]), send_request(node(2), &["INCR a"]));
         for replies in [here, there] {
             let replies = replies.expect("a response in time");
             assert!(is_error(&replies, "BUSY"), "{replies:?}");
         }
         let timeout = Timing::default().request_timeout() + Duration::from_millis(500);
         tokio::time::sleep(timeout.saturating_sub(began_at.elapsed())).await;
-        assert_eq!(ask(node(2), &["SCRIPT KILL"]).await, Ok(vec![Reply::OK]));
+        assert_eq!(send_request(node(2), &["SCRIPT KILL"]).await, Ok(vec![Reply::OK]));
     };
     let (killed, ()) = tokio::join!(script, others);
     let replies = killed.expect("its client waits as long as it runs");
     assert!(is_error(&replies, "ERR Script killed"), "{replies:?}");
     for after in 0..3 {
         let expect = Reply::Integer(2 + after as i64);
-        assert_eq!(ask(node(after), &["INCR a"]).await, Ok(vec![expect]), "the script changed nothing");
+        assert_eq!(
+            send_request(node(after), &["INCR a"]).await,
+            Ok(vec![expect]),
+            "the script changed nothing"
+        );
     }
 }

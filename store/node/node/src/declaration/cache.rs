@@ -40,11 +40,11 @@ impl<'de> Deserialize<'de> for MemorySize {
         #[serde(untagged)]
         enum Written {
             Number(u64),
-            Text(String),
+            String(String),
         }
         let bytes = match Written::deserialize(deserializer) {
             Ok(Written::Number(bytes)) => Some(bytes),
-            Ok(Written::Text(text)) => parse_memory_size(text.as_bytes()),
+            Ok(Written::String(text)) => parse_memory_size(text.as_bytes()),
             Err(_) => None,
         };
         let bytes = bytes.filter(|bytes| *bytes > 0);

@@ -1,8 +1,8 @@
 //! Why a declaration file is refused, and what to write instead.
 
-use super::parts::VOTERS;
+use super::shards::VOTERS;
 use super::{
-    DEFAULT_KEYSPACE, Level, MAX_ALL_GROUPS, MAX_GROUPS, MAX_KEYSPACES, MAX_NAME_LEN_BYTES, MAX_PARTS,
+    DEFAULT_KEYSPACE, Level, MAX_ALL_GROUPS, MAX_GROUPS, MAX_KEYSPACES, MAX_NAME_LEN_BYTES, MAX_SHARDS,
     SELECT_END,
 };
 
@@ -36,7 +36,7 @@ pub enum DeclarationError {
     #[error(
         "keyspace {name:?}: `replicas` does not work with level {level}, because causal order needs all data on every node: remove it"
     )]
-    NotDivided { name: String, level: Level },
+    NotSharded { name: String, level: Level },
     #[error(
         "keyspace {name:?}: with less than {VOTERS} replicas, a single lost node stops a part of the data: use {VOTERS} or more for `replicas`"
     )]
@@ -48,16 +48,16 @@ pub enum DeclarationError {
     )]
     TooFewReplicas { name: String, replicas: u8, copies: u8 },
     #[error(
-        "keyspace {name:?}: `parts` works only together with `replicas`, because otherwise all nodes have all data"
+        "keyspace {name:?}: `shards` works only together with `replicas`, because otherwise all nodes have all data"
     )]
-    PartsWithoutReplicas { name: String },
-    #[error("keyspace {name:?}: `parts` must be from 1 to {MAX_PARTS}")]
-    BadParts { name: String },
+    ShardsWithoutReplicas { name: String },
+    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_SHARDS}")]
+    BadShards { name: String },
     #[error(
-        "keyspace {name:?}: `parts` and `replicas` need `data = \"redis\"` and the level linearizable or eventual: remove them, or change these"
+        "keyspace {name:?}: `shards` and `replicas` need `data = \"redis\"` and the level linearizable or eventual: remove them, or change these"
     )]
     NotIntoGroups { name: String },
-    #[error("keyspace {name:?}: `parts` must be from 1 to {MAX_GROUPS}")]
+    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_GROUPS}")]
     BadGroups { name: String },
     #[error("keyspace {name:?}: a keyspace with level {level} has no leader: remove `leader_region`")]
     NoLeader { name: String, level: Level },
@@ -119,7 +119,7 @@ pub enum DeclarationError {
     #[error("more than {MAX_KEYSPACES} keyspaces are declared")]
     TooMany,
     #[error(
-        "the keyspaces have more than {MAX_ALL_GROUPS} parts with leaders together: declare fewer `parts`"
+        "the keyspaces have more than {MAX_ALL_GROUPS} shards with leaders together: declare fewer `shards`"
     )]
     TooManyGroups,
 }

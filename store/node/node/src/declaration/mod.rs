@@ -36,12 +36,12 @@
 mod cache;
 mod error;
 mod level;
-mod parts;
+mod shards;
 
 pub use cache::{MemorySize, Policy};
 pub use error::DeclarationError;
 pub use level::Level;
-pub use parts::{GROUPS, MAX_ALL_GROUPS, MAX_GROUPS, MAX_PARTS, PARTS, route, slots};
+pub use shards::{GROUPS, MAX_ALL_GROUPS, MAX_GROUPS, MAX_SHARDS, SHARDS, route, slots};
 
 use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};
@@ -62,8 +62,8 @@ pub const MAX_KEYSPACES: usize = 64;
 /// Maximum length of a keyspace name, which is also the name of a directory.
 pub const MAX_NAME_LEN_BYTES: usize = 63;
 
-/// The word for `parts` in the canonical line of a keyspace with a leader. Releases that cannot serve such parts do not
-/// know it, so they refuse the data directory.
+/// The word for `shards` in the canonical line of a keyspace with a leader. Releases that cannot serve such shards do
+/// not know it, so they refuse the data directory.
 const GROUPS_WORD: &str = "groups";
 
 quorate_types::named! {
@@ -119,14 +119,14 @@ pub struct Keyspace {
     /// are more than the number of nodes, reads see every acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
-    /// The number of nodes that store each part of the data, for [`Level::Linearizable`] and [`Level::Eventual`].
+    /// The number of nodes that store each shard of the data, for [`Level::Linearizable`] and [`Level::Eventual`].
     /// Default: all nodes store all data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
-    /// The number of parts. With [`Level::Linearizable`], each part is a Raft group. With `replicas`, the default is
-    /// [`GROUPS`], or [`PARTS`] without a leader. Without both, the data is not divided.
+    /// The number of shards. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`, the default is
+    /// [`GROUPS`], or [`SHARDS`] without a leader. Without both, the data is not divided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub parts: Option<u16>,
+    pub shards: Option<u16>,
     /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
     /// unit, as in Redis: `"500mb"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,7 +154,7 @@ impl Keyspace {
             writes: None,
             reads: None,
             replicas: None,
-            parts: None,
+            shards: None,
             maxmemory: None,
             eviction: None,
             leader_region: None,
@@ -189,8 +189,8 @@ impl Keyspace {
         if let Some(nodes) = self.replicas {
             line += &format!(" replicas {nodes}");
         }
-        if let Some(parts) = self.parts {
-            line += &format!(" {} {parts}", if self.level.has_leader() { GROUPS_WORD } else { "parts" });
+        if let Some(shards) = self.shards {
+            line += &format!(" {} {shards}", if self.level.has_leader() { GROUPS_WORD } else { "shards" });
         }
         if let Some(Policy(policy)) = self.eviction {
             line += &format!(" eviction {}", policy.name());
@@ -220,7 +220,7 @@ impl Keyspace {
                 "writes" => keyspace.writes = Some(words.next()?.parse().ok()?),
                 "reads" => keyspace.reads = Some(words.next()?.parse().ok()?),
                 "replicas" => keyspace.replicas = Some(words.next()?.parse().ok()?),
-                "parts" | GROUPS_WORD => keyspace.parts = Some(words.next()?.parse().ok()?),
+                "shards" | GROUPS_WORD => keyspace.shards = Some(words.next()?.parse().ok()?),
                 "eviction" => keyspace.eviction = Some(Policy::parse(words.next()?)?),
                 "maxmemory" => keyspace.maxmemory = Some(MemorySize(words.next()?.parse().ok()?)),
                 "leader-region" => keyspace.leader_region = Some(words.next()?.to_owned()),
@@ -235,9 +235,9 @@ impl Keyspace {
     #[must_use]
     pub fn can_follow(&self, was: &Keyspace) -> bool {
         let replicates_alike = self.level.has_leader() == was.level.has_leader();
-        let is_divided_alike = self.shards() == was.shards();
+        let is_sharded_alike = self.shards() == was.shards();
         replicates_alike
-            && is_divided_alike
+            && is_sharded_alike
             && (&self.name, self.data, self.select) == (&was.name, was.data, was.select)
     }
 
@@ -366,7 +366,7 @@ impl Declarations {
         if keyspace.writes == Some(0) || keyspace.reads == Some(0) {
             return Err(DeclarationError::NoCopies { name });
         }
-        parts::check(&keyspace)?;
+        shards::check(&keyspace)?;
         cache::check(&keyspace)?;
         if let Some(region) = &keyspace.leader_region {
             if !keyspace.level.has_leader() {
@@ -612,7 +612,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_line_or_field() {
-        for (text, part) in [
+        for (text, shard) in [
             ("[[keyspace]]\nname = \"a\"\n", "missing field `level`"),
             ("[[keyspace]]\nname = \"a\"\nlevel = \"strong\"\n", "unknown variant `strong`"),
             ("[[keyspace]]\nname = \"a\"\nlevel = \"causal\"\ncopies = 3\n", "unknown field `copies`"),
@@ -621,7 +621,7 @@ mod tests {
         ] {
             let error = Declarations::parse(text).unwrap_err().to_string();
             assert!(
-                error.starts_with("this is not a valid declaration file: ") && error.contains(part),
+                error.starts_with("this is not a valid declaration file: ") && error.contains(shard),
                 "{text}: {error}"
             );
         }

@@ -8,7 +8,7 @@
 //!
 //! **Invariant:** two replicas that applied the same log up to an index have the same hash there.
 
-use crate::marks;
+use crate::coverage_points;
 use quorate_membership::ClusterVersion;
 use quorate_types::{LogIndex, StateHash};
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ impl Checkpoints {
         match (self.ours.get(&index), self.theirs.get(&index)) {
             (Some(ours), Some(theirs)) if ours != theirs => Err(Diverged { index }),
             (Some(_), Some(_)) => {
-                marks::CHECKPOINT_EQUAL.reach();
+                coverage_points::CHECKPOINT_EQUAL.reach();
                 self.agreed = self.agreed.max(index);
                 Ok(())
             }

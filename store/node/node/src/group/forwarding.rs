@@ -20,10 +20,10 @@
 //! learned of that. If nobody is there to receive the response, the element is put back
 //! ([`quorate_redis_data::Request::PutBack`]).
 
+use crate::coverage_points;
 use crate::forwarded::{batch_count, respond, send};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
-use crate::marks;
 use crate::redis_messages::{
     ForwardedRequest, Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch,
     ToMachine,
@@ -120,7 +120,7 @@ impl Forwarding {
     pub fn new(seed: u64, sole_leader: SoleLeader) -> Forwarding {
         let mut rng = Rng::new(seed);
         Forwarding {
-            forward: ForwardId { life: rng.next_u64(), number: 0 },
+            forward: ForwardId { incarnation: rng.next_u64(), number: 0 },
             last: rng.next_u64() >> 1,
             last_in_snapshot: 0,
             waiting: Vec::new(),
@@ -155,11 +155,11 @@ impl Forwarding {
     pub fn forward(&mut self, context: Context, requests: Vec<RedisRequest>, out: &mut Vec<Effect>) {
         for request in requests {
             if request.is_canceled() {
-                fail(context.group, request.origin, RequestFailure::TimedOutUnsent, out);
+                fail(context.group, request.origin, RequestFailure::NotApplied, out);
             } else if self.len() < REQUESTS_MAX {
                 self.waiting.push(request);
             } else {
-                marks::REFUSED_OVERLOADED.reach();
+                coverage_points::REFUSED_OVERLOADED.reach();
                 fail(context.group, request.origin, RequestFailure::Overloaded, out);
             }
         }
@@ -174,7 +174,7 @@ impl Forwarding {
             out.push(Effect::Redis { group: context.group, message: ToMachine::Execute { requests } });
             return;
         }
-        marks::REQUESTS_FORWARDED.reach();
+        coverage_points::REQUESTS_FORWARDED.reach();
         while !requests.is_empty() {
             let count = batch_count(&requests, |request| request.body.len_bytes(), BATCH_LEN_BYTES);
             let rest = requests.split_off(count);
@@ -232,7 +232,7 @@ impl Forwarding {
         let mut is_new = self.seen.1.entry(from).or_default().insert(forward);
         bug!(DuplicateCommandExecuted, is_new = true);
         if !is_new {
-            marks::REQUEST_REPEATED.reach();
+            coverage_points::REQUEST_REPEATED.reach();
             return;
         }
         let mut accepted = Vec::with_capacity(requests.len());
@@ -240,8 +240,8 @@ impl Forwarding {
             let origin = Origin::Member(from, number);
             let is_canceled = body.waiting().is_some() && self.canceled.contains(&(from, number));
             if is_canceled {
-                marks::CANCELED_BEFORE_REQUEST.reach();
-                fail(context.group, origin, RequestFailure::TimedOutUnsent, out);
+                coverage_points::CANCELED_BEFORE_REQUEST.reach();
+                fail(context.group, origin, RequestFailure::NotApplied, out);
                 continue;
             }
             // The leader does not execute what arrives after its client has stopped waiting.
@@ -275,7 +275,7 @@ impl Forwarding {
         let Some(Sent { request, .. }) = self.sent.remove(&number) else { return };
         let still_waits = request.deadline > context.now && request.may_wait();
         if still_waits && response.as_ref().is_ok_and(is_empty) {
-            marks::WAIT_RENEWED.reach();
+            coverage_points::WAIT_RENEWED.reach();
             self.waiting.push(request);
             self.send(context, out);
         } else if response == Err(RequestFailure::NoLeader) {
@@ -318,11 +318,11 @@ impl Forwarding {
             let is_lost = number > unknown_upto && *term >= since || request.body.can_repeat();
             match outcomes.responses.remove(&number) {
                 Some(Some(body)) => {
-                    marks::RESPONSE_FROM_LOG.reach();
+                    coverage_points::RESPONSE_FROM_LOG.reach();
                     self.on_response(context, number, Ok(RedisResponse { body, seen }), out);
                 }
                 None if is_lost => {
-                    marks::FORWARDED_AGAIN.reach();
+                    coverage_points::FORWARDED_AGAIN.reach();
                     let request = self.sent.remove(&number).expect("it was there a moment ago").request;
                     self.repeat(context.group, request, out);
                 }
@@ -373,7 +373,7 @@ impl Forwarding {
         let before = self.waiting.len();
         self.waiting.retain(|request| request.origin != origin);
         if self.waiting.len() < before {
-            return fail(context.group, origin, RequestFailure::TimedOutUnsent, out);
+            return fail(context.group, origin, RequestFailure::NotApplied, out);
         }
         let sent = self.sent.iter_mut().find(|(_, sent)| sent.request.origin == origin);
         if let Some((number, sent)) = sent {
@@ -394,8 +394,8 @@ impl Forwarding {
         self.waiting.retain(|request| {
             let is_late = request.deadline <= now;
             if is_late {
-                marks::EXPIRED_UNSENT.reach();
-                fail(group, request.origin, RequestFailure::TimedOutUnsent, out);
+                coverage_points::EXPIRED_UNSENT.reach();
+                fail(group, request.origin, RequestFailure::NotApplied, out);
             }
             !is_late
         });
@@ -415,10 +415,10 @@ impl Forwarding {
         for number in ended {
             let Sent { request, .. } = self.sent.remove(&number).expect("the loop above found it");
             if request.deadline > now && request.body.can_repeat() {
-                marks::READ_FORWARDED_AGAIN.reach();
+                coverage_points::READ_FORWARDED_AGAIN.reach();
                 self.repeat(group, request, out);
             } else {
-                marks::FORWARDED_OUTCOME_UNKNOWN.reach();
+                coverage_points::FORWARDED_OUTCOME_UNKNOWN.reach();
                 fail(group, request.origin, RequestFailure::TimedOut, out);
             }
         }
@@ -453,7 +453,7 @@ mod tests {
         forwarding.on_cancel(context.group, other, 7, &mut Vec::new());
         let body = command(&["BLPOP", "queue", "0"]);
         let request = ForwardedRequest { body, timeout_ms: 3_000, seen: LogIndex(0) };
-        let forward = ForwardId { life: 1, number: 1 };
+        let forward = ForwardId { incarnation: 1, number: 1 };
         // The client of the second request is still there.
         let quorum = Quorum::default();
         let batch = RequestBatch { term: Term(1), forward, first: 7, quorum, requests: vec![request; 2] };
@@ -464,7 +464,7 @@ mod tests {
         else {
             panic!("{effects:?}");
         };
-        let response = Err(RequestFailure::TimedOutUnsent);
+        let response = Err(RequestFailure::NotApplied);
         assert_eq!(
             (*to, refusal),
             (other, &PeerMessage::Redis(RedisMessage::Response { number: 7, response }))
@@ -481,9 +481,9 @@ mod tests {
         );
     }
 
-    fn command(words: &[&'static str]) -> Request {
-        let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-        Request::Commands(vec![Command::parse(words, 0).unwrap()])
+    fn command(args: &[&'static str]) -> Request {
+        let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        Request::Commands(vec![Command::parse(args, 0).unwrap()])
     }
 
     /// A member forwards a read if it cannot prove that its data is recent enough. This leader may be cut off, and not
@@ -493,7 +493,7 @@ mod tests {
         let (me, other, now) = (NodeId(1), NodeId(2), Time::from_millis(1));
         let context = Context { now, me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let request = ForwardedRequest { body: command(&["GET", "a"]), timeout_ms: 3_000, seen: LogIndex(0) };
-        let (forward, quorum) = (ForwardId { life: 1, number: 1 }, Quorum::default());
+        let (forward, quorum) = (ForwardId { incarnation: 1, number: 1 }, Quorum::default());
         let batch = RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
         Forwarding::new(1, SoleLeader::default()).on_requests(context, other, now, batch, &mut effects);
@@ -511,7 +511,7 @@ mod tests {
     /// The leaders of terms 1 and 2 are lost while they have a write, perhaps because of it. A read does no harm.
     #[test]
     fn a_request_cannot_stop_one_leader_after_the_other() {
-        let check = |words: &[&'static str], is_sent_to_third: bool| {
+        let check = |args: &[&'static str], is_sent_to_third: bool| {
             let context = |term| Context {
                 now: Time::from_millis(term),
                 me: NodeId(1),
@@ -523,7 +523,7 @@ mod tests {
             let (origin, deadline) = (Origin::Here(1), Time::from_millis(5_000));
             let request = RedisRequest {
                 origin,
-                body: command(words),
+                body: command(args),
                 deadline,
                 seen: LogIndex(0),
                 max_staleness: None,
@@ -542,9 +542,9 @@ mod tests {
                     &mut out,
                 );
             }
-            assert_eq!(forwarding.sent.len(), usize::from(is_sent_to_third), "{words:?}");
+            assert_eq!(forwarding.sent.len(), usize::from(is_sent_to_third), "{args:?}");
             let failure = Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut };
-            assert_eq!(out.contains(&failure), !is_sent_to_third, "{words:?}");
+            assert_eq!(out.contains(&failure), !is_sent_to_third, "{args:?}");
         };
         check(&["INCR", "a"], false);
         check(&["EVAL_RO", "return 1", "0"], false);
@@ -560,7 +560,8 @@ mod tests {
             let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
             let request =
                 ForwardedRequest { body: command(&["INCR", "a"]), timeout_ms: 9, seen: LogIndex(0) };
-            let (forward, quorum, mut out) = (ForwardId { life: 1, number }, Quorum::default(), Vec::new());
+            let (forward, quorum, mut out) =
+                (ForwardId { incarnation: 1, number }, Quorum::default(), Vec::new());
             let batch =
                 RequestBatch { term: Term(term), forward, first: number, quorum, requests: vec![request] };
             forwarding.on_requests(context, other, Time(0), batch, &mut out);
@@ -600,9 +601,9 @@ mod tests {
         let context =
             Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
-        let send = |forwarding: &mut Forwarding, number, words: &[&'static str]| {
-            let request = ForwardedRequest { body: command(words), timeout_ms: 3_000, seen: LogIndex(0) };
-            let (forward, quorum) = (ForwardId { life: 1, number }, Quorum::default());
+        let send = |forwarding: &mut Forwarding, number, args: &[&'static str]| {
+            let request = ForwardedRequest { body: command(args), timeout_ms: 3_000, seen: LogIndex(0) };
+            let (forward, quorum) = (ForwardId { incarnation: 1, number }, Quorum::default());
             let batch =
                 RequestBatch { term: Term(1), forward, first: number, quorum, requests: vec![request] };
             forwarding.on_requests(context, other, Time(0), batch, &mut Vec::new());

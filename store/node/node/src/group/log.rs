@@ -1,9 +1,9 @@
 //! Writes to the log of the group, and messages that can be sent before the log is on disk.
 
+use crate::coverage_points;
 use crate::group::Group;
 use crate::group::unsynced::Unsynced;
 use crate::input::Effect;
-use crate::marks;
 use crate::peer::PeerMessage;
 use quorate_consensus::raft::{self, LogWrite, WriteId};
 use quorate_types::{NodeId, Time};
@@ -32,7 +32,7 @@ impl Group {
         let has_learners = !self.raft.configuration().learners().is_empty();
         let acknowledges = |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
         if self.unsynced.as_mut().is_some_and(acknowledges) {
-            marks::ACKNOWLEDGED_FROM_MEMORY.reach();
+            coverage_points::ACKNOWLEDGED_FROM_MEMORY.reach();
             std::mem::swap(&mut then, &mut sent);
         }
         out.push(Effect::Append { group, write, log, then });

@@ -3,7 +3,7 @@
 pub(crate) mod checkpoint;
 mod clock;
 mod forwarding;
-mod impossible;
+mod invalid_messages;
 mod log;
 mod members;
 mod non_members;
@@ -14,6 +14,7 @@ mod redis;
 pub(crate) mod restore;
 mod unsynced;
 
+use crate::coverage_points;
 use crate::forwarded::batch_count;
 use crate::group::checkpoint::Checkpoints;
 use crate::group::forwarding::Forwarding;
@@ -21,8 +22,7 @@ use crate::group::non_members::NonMembers;
 use crate::group::pending::Pending;
 use crate::group::reads::Reads;
 use crate::group::unsynced::Unsynced;
-use crate::input::{Effect, Input, LogRequest, PieceRequest, ReadRequest, SnapshotPiece, WriteRequest};
-use crate::marks;
+use crate::input::{ChunkRequest, Effect, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest};
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
 use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
@@ -172,9 +172,9 @@ impl Group {
             Input::LogRead { to, first, entries, .. } => {
                 self.raft_step(now, raft::Input::LogRead { to, first, entries }, out);
             }
-            Input::SnapshotRead { to, piece, .. } => {
-                let input = match piece {
-                    Some(SnapshotPiece { meta, sequence, data, last }) => {
+            Input::SnapshotRead { to, chunk, .. } => {
+                let input = match chunk {
+                    Some(SnapshotChunk { meta, sequence, data, last }) => {
                         raft::Input::SnapshotRead { to, meta, sequence, data, last }
                     }
                     None => raft::Input::SnapshotReadFailed { to },
@@ -206,10 +206,10 @@ impl Group {
             if this.checkpoints.has_diverged() {
                 Some(RequestFailure::Corrupt)
             } else if this.disk_failed {
-                marks::REFUSED_DISK_FAILED.reach();
+                coverage_points::REFUSED_DISK_FAILED.reach();
                 Some(RequestFailure::DiskFailed)
             } else if require_leader && this.raft.leader().is_none() {
-                marks::REFUSED_NO_LEADER.reach();
+                coverage_points::REFUSED_NO_LEADER.reach();
                 Some(RequestFailure::NoLeader)
             } else {
                 None
@@ -223,7 +223,7 @@ impl Group {
                 continue;
             }
             if !self.pending.insert(sequence, envelope.encode(), deadline) {
-                marks::REFUSED_OVERLOADED.reach();
+                coverage_points::REFUSED_OVERLOADED.reach();
                 out.push(Effect::Fail { sequence, failure: RequestFailure::Overloaded });
             }
         }
@@ -306,13 +306,13 @@ impl Group {
             }
             raft::Effect::ReadSnapshot { to, index, sequence } => {
                 let members = self.raft.first_configuration();
-                let request = PieceRequest { to, index, sequence, members };
+                let request = ChunkRequest { to, index, sequence, members };
                 out.push(Effect::ReadSnapshot { group, request });
             }
             raft::Effect::StoreSnapshot { meta, sequence, data, last } => {
                 self.forwarding.iter_mut().for_each(Forwarding::on_snapshot);
-                let piece = SnapshotPiece { meta, sequence, data, last };
-                out.push(Effect::StoreSnapshot { group, piece });
+                let chunk = SnapshotChunk { meta, sequence, data, last };
+                out.push(Effect::StoreSnapshot { group, chunk });
             }
             raft::Effect::Contradicted { from, what } => self.on_contradiction(from, what, out),
             raft::Effect::Became { role, term, leader } => {
@@ -328,13 +328,13 @@ impl Group {
         for id in ids.iter().filter(|id| id.origin == self.me && id.sequence != UNANSWERED) {
             match reason {
                 Rejection::Overloaded => {
-                    marks::REFUSED_OVERLOADED.reach();
+                    coverage_points::REFUSED_OVERLOADED.reach();
                     if self.pending.remove(id.sequence) {
                         out.push(Effect::Fail { sequence: id.sequence, failure: RequestFailure::Overloaded });
                     }
                 }
                 Rejection::NotLeader { .. } | Rejection::Transferring | Rejection::DiskFailed => {
-                    marks::REJECTED_AND_RETRIED.reach();
+                    coverage_points::REJECTED_AND_RETRIED.reach();
                     self.pending.requeue(id.sequence);
                     self.retry_at = Some(now + RETRY_INTERVAL);
                 }
@@ -418,7 +418,7 @@ impl Group {
     /// Ends the requests whose outcomes can no longer be known.
     fn fail_sent(&mut self, out: &mut Vec<Effect>) {
         for sequence in self.pending.take_sent() {
-            marks::GIVEN_UP_FOR_SNAPSHOT.reach();
+            coverage_points::GIVEN_UP_FOR_SNAPSHOT.reach();
             out.push(Effect::Fail { sequence, failure: RequestFailure::TimedOut });
         }
     }
@@ -433,13 +433,12 @@ impl Group {
 
     /// Ends the requests whose deadline has passed.
     fn expire(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let unsent =
-            if self.disk_failed { RequestFailure::DiskFailed } else { RequestFailure::TimedOutUnsent };
+        let unsent = if self.disk_failed { RequestFailure::DiskFailed } else { RequestFailure::NotApplied };
         for expired in self.pending.expire(now) {
             let (failure, mark) = if expired.may_be_done {
-                (RequestFailure::TimedOut, marks::EXPIRED_MAYBE_DONE)
+                (RequestFailure::TimedOut, coverage_points::EXPIRED_MAYBE_DONE)
             } else {
-                (unsent, marks::EXPIRED_UNSENT)
+                (unsent, coverage_points::EXPIRED_UNSENT)
             };
             if !self.disk_failed {
                 mark.reach();

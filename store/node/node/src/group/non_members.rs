@@ -7,7 +7,7 @@
 
 use super::Group;
 use crate::forwarded::send;
-use crate::group::impossible::TERM_STEP_MAX;
+use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
 use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// How often a leader says that it leads.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a node counts as present after its last message.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a node knows about the others if a group is not on all nodes.
 #[derive(Default)]
@@ -48,13 +48,13 @@ struct LeaderHint {
 
 impl NonMembers {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        let forgets_at = self.hint.as_ref().map(|hint| hint.at + PATIENCE);
+        let forgets_at = self.hint.as_ref().map(|hint| hint.at + TIMEOUT);
         self.announce_at.into_iter().chain(forgets_at).min()
     }
 
     /// Whether a node without a copy still responds to this leader.
     pub(crate) fn hears(&self, now: Time, id: NodeId) -> bool {
-        self.nodes.get(&id).copied().flatten().is_some_and(|at| now < at + PATIENCE)
+        self.nodes.get(&id).copied().flatten().is_some_and(|at| now < at + TIMEOUT)
     }
 }
 
@@ -119,7 +119,7 @@ impl Group {
         self.raft.configuration().is_voter(id)
     }
 
-    /// The next step of this leader towards these members. While a part moves, the old members stay until the new ones
+    /// The next step of this leader towards these members. While a shard moves, the old members stay until the new ones
     /// have caught up. A leader that is to leave tries to hand over first, so that no request waits for it.
     pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
         let present = self.raft.configuration();
@@ -152,7 +152,7 @@ impl Group {
 
     /// This node leads now, or time has passed.
     pub(super) fn announce_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
-        self.non_members.hint.take_if(|hint| now >= hint.at + PATIENCE);
+        self.non_members.hint.take_if(|hint| now >= hint.at + TIMEOUT);
         if self.non_members.announce_at.is_none_or(|at| now < at) {
             return;
         }

@@ -11,7 +11,7 @@
 //!
 //! **Invariant:** a proposal is sent again only if no log can contain it, or after a rejection.
 
-use crate::marks;
+use crate::coverage_points;
 use quorate_consensus::raft::{Proposal, ProposalId};
 use quorate_kv::envelope::stamp;
 use quorate_types::{Bytes, NodeId, Term, Time, bug};
@@ -131,7 +131,7 @@ impl Pending {
     pub fn requeue_before(&mut self, term: Term) {
         for request in self.requests.values_mut() {
             if request.sent.is_some_and(|sent| sent < term) {
-                marks::PROVED_LOST.reach();
+                coverage_points::PROVED_LOST.reach();
                 request.sent = None;
                 self.unsent += 1;
             }

@@ -8,8 +8,8 @@ use quorate_types::Time;
 
 impl Group {
     /// Moves the leadership if possible, as [`PreferredLeader::new`] describes.
-    pub fn prefer_leader(&mut self, region: Option<String>, part: Option<usize>) {
-        self.preferred_leader = Some(PreferredLeader::new(region, part));
+    pub fn prefer_leader(&mut self, region: Option<String>, shard: Option<usize>) {
+        self.preferred_leader = Some(PreferredLeader::new(region, shard));
     }
 
     pub(super) fn move_leadership(&mut self, now: Time, out: &mut Vec<Effect>) {

@@ -3,9 +3,9 @@
 //! The Raft core confirms many reads at once: all that arrived while the driver collected its inputs are one batch. The
 //! result is also valid for later reads that accept some staleness. While there are such reads, it is renewed in time.
 
+use crate::coverage_points;
 use crate::group::{Group, RETRY_INTERVAL};
 use crate::input::{Effect, ReadRequest};
-use crate::marks;
 use crate::staleness::Staleness;
 use quorate_consensus::raft::{ReadId, Rejection};
 use quorate_types::{RequestFailure, Time};
@@ -53,7 +53,7 @@ impl Reads {
         if !self.staleness.is_within(now, max) {
             return false;
         }
-        marks::STALE_READ_SERVED.reach();
+        coverage_points::STALE_READ_SERVED.reach();
         let newest = self.in_flight.values().next_back().map(|batch| batch.requested_at);
         self.must_renew |= !self.staleness.is_fresh(now, max) && !Staleness::of(newest).is_fresh(now, max);
         true
@@ -141,12 +141,12 @@ impl Group {
         }
         match reason {
             Rejection::NotLeader { .. } | Rejection::Transferring | Rejection::DiskFailed => {
-                marks::READ_ASKED_AGAIN.reach();
+                coverage_points::READ_ASKED_AGAIN.reach();
                 self.reads.wait_again(id);
                 self.retry_at = Some(now + RETRY_INTERVAL);
             }
             Rejection::Overloaded => {
-                marks::REFUSED_OVERLOADED.reach();
+                coverage_points::REFUSED_OVERLOADED.reach();
                 for sequence in self.reads.refuse(id) {
                     out.push(Effect::Fail { sequence, failure: RequestFailure::Overloaded });
                 }

@@ -1,12 +1,12 @@
 //! What a Raft group does for its Redis machine: it proposes entries, confirms that this node leads, and exchanges
 //! requests with other members.
 
+use crate::coverage_points;
 use crate::forwarded;
 use crate::group::Group;
 use crate::group::forwarding::{CHECK_INTERVAL, Context, Forwarding};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
-use crate::marks;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
 use quorate_types::{NodeId, Term, Time, UNANSWERED};
@@ -170,7 +170,7 @@ impl Group {
         }
         let responds = |id| self.raft.hears(id) || self.non_members.hears(now, id);
         for id in forwarding.take_lost_members(now, responds) {
-            marks::WAITS_OF_LOST_MEMBER_ENDED.reach();
+            coverage_points::WAITS_OF_LOST_MEMBER_ENDED.reach();
             out.push(Effect::Redis { group: self.id, message: ToMachine::MemberLost { id } });
         }
         forwarding.check(context, out);

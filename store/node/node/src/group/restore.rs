@@ -6,7 +6,7 @@
 //! reset. For the same reason, the log can still contain entries that were replaced: the write that replaced them was
 //! lost.
 
-use crate::marks;
+use crate::coverage_points;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Restored, SnapshotMeta};
 use quorate_types::LogIndex;
 use quorate_types::bug;
@@ -54,12 +54,12 @@ pub fn restore(
             Restored { hard_state, snapshot, entries, applied, committed: applied, ..Restored::default() };
         return Ok((restored, None));
     }
-    marks::LOG_RESET.reach();
+    coverage_points::LOG_RESET.reach();
     let has_members = !stored.configuration.voters().is_empty();
     let configuration = if has_members { stored.configuration } else { snapshot.configuration };
     let snapshot = SnapshotMeta { configuration, ..stored };
     if applied_term > hard_state.term {
-        marks::TERM_ONLY_IN_TABLES.reach();
+        coverage_points::TERM_ONLY_IN_TABLES.reach();
         // The write with this term was lost, and with it any vote, which was not sent yet.
         hard_state = HardState { term: applied_term, vote: None };
     }

@@ -98,9 +98,9 @@ mod tests {
 
     /// Simulates a leader that starts `lives` times and runs for `seconds` each. It gets one write in each of the first
     /// `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last life.
-    fn run(mode: AutoCompaction, (lives, seconds): (u64, u64), writes: u64) -> (i64, usize) {
+    fn run(mode: AutoCompaction, (lifetimes, seconds): (u64, u64), writes: u64) -> (i64, usize) {
         let (engine, mut result) = (MemoryEngine::new(), (0, 0));
-        for life in 0..lives {
+        for lifetime in 0..lifetimes {
             let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
             let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.cluster_time_ns(), 0);
             for second in 0..seconds {
@@ -109,7 +109,7 @@ mod tests {
                 let own = compactor.step(now, &kv.view(), Some(cluster_time_ns));
                 proposed += own.iter().len();
                 let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
-                for command in own.into_iter().chain((life * seconds + second < writes).then_some(put)) {
+                for command in own.into_iter().chain((lifetime * seconds + second < writes).then_some(put)) {
                     let envelope = Envelope { cluster_time_ns, ..command.into() };
                     kv.apply(kv.applied().0.next(), Term(1), Some(&envelope)).unwrap().outcome.unwrap();
                 }
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn the_history_of_the_retention_is_kept_however_often_the_node_restarts() {
-        for lives in [(1, 9_000), (15, 600), (300, 30)] {
-            let (kept, _) = run(HOUR, lives, u64::MAX);
-            assert!((3_600..4_600).contains(&kept), "{lives:?}: {kept}");
+        for lifetimes in [(1, 9_000), (15, 600), (300, 30)] {
+            let (kept, _) = run(HOUR, lifetimes, u64::MAX);
+            assert!((3_600..4_600).contains(&kept), "{lifetimes:?}: {kept}");
         }
     }
 
@@ -137,8 +137,8 @@ mod tests {
 
     #[test]
     fn by_revision() {
-        let check = |retention, lives, expect| {
-            assert_eq!(run(AutoCompaction::Revision { retention }, lives, u64::MAX).0, expect);
+        let check = |retention, lifetimes, expect| {
+            assert_eq!(run(AutoCompaction::Revision { retention }, lifetimes, u64::MAX).0, expect);
         };
         check(500, (1, 901), 501);
         check(500, (90, 10), 510);

@@ -1,6 +1,6 @@
 //! The inputs and effects of a state machine.
 
-use crate::input::{Input, SnapshotPiece};
+use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
 use crate::redis_messages::{RedisResponse, ToMachine};
 use quorate_consensus::raft::Entry;
@@ -50,7 +50,7 @@ pub enum MachineInput {
     },
     /// A piece of a snapshot from the leader.
     StoreSnapshot {
-        piece: SnapshotPiece,
+        chunk: SnapshotChunk,
     },
     /// A message from the group or a client to a Redis machine.
     Redis {
@@ -93,7 +93,7 @@ impl MachineInput {
 
 /// The response to a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answer {
+pub struct WriteResult {
     /// The outcome. A refused request has changed nothing.
     pub outcome: Result<Outcome, Refusal>,
     /// The revision of the store after the request.
@@ -113,7 +113,7 @@ pub enum MachineEffect {
         clock_offset_ns: i64,
     },
     /// The response to a request of this node.
-    Answer { sequence: u64, answer: Answer },
+    WriteResult { sequence: u64, response: WriteResult },
     /// The tables now contain this Redis data.
     Stored(StoredState),
     /// Pass this input to the node.

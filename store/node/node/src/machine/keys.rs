@@ -10,14 +10,14 @@
 //! the other nodes have no influence. A leader proposes an expiry only after it has applied an entry of its own term,
 //! because then it knows all earlier renewals.
 
+use crate::coverage_points;
 use crate::input::Input;
-use crate::kept::{keep, kept_configuration};
 use crate::machine::expiry::Expiry;
 use crate::machine::failure::MachineFailure;
-use crate::machine::input::{Answer, CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
+use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, WriteResult};
+use crate::machine::maintenance::{Maintenance, MaintenanceOptions};
 use crate::machine::tables::TableSpace;
-use crate::machine::upkeep::{Upkeep, UpkeepOptions};
-use crate::marks;
+use crate::stored_configuration::{keep, kept_configuration};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::watch::{HubInput, StreamId, WatchHub, WatchMessage};
 use quorate_kv::{AlarmKind, Command, Envelope, HistoryError, Kv, View};
@@ -65,7 +65,7 @@ pub struct KeysMachine {
     expire_again_at: Option<Time>,
     clock_written_at: Time,
     compact_at: Option<Time>,
-    upkeep: Upkeep,
+    maintenance: Maintenance,
     bootstrapper: Bootstrapper,
     deliveries: Vec<(StreamId, WatchMessage)>,
 }
@@ -91,15 +91,15 @@ impl KeysMachine {
             expire_again_at: None,
             clock_written_at: now,
             compact_at: Some(now),
-            upkeep: Upkeep::new(me, &UpkeepOptions::default()),
+            maintenance: Maintenance::new(me, &MaintenanceOptions::default()),
             bootstrapper: Bootstrapper::default(),
             deliveries: Vec::new(),
         }
     }
 
     /// Sets what the leader does automatically. Must be called before the first step.
-    pub fn set_upkeep(&mut self, options: &UpkeepOptions) {
-        self.upkeep = Upkeep::new(self.me, options);
+    pub fn set_maintenance(&mut self, options: &MaintenanceOptions) {
+        self.maintenance = Maintenance::new(self.me, options);
     }
 
     /// Sets the number of the first request since this node started. Nobody waits for its earlier requests, so a replay
@@ -179,7 +179,7 @@ impl KeysMachine {
             let due = self.expire_again_at.map_or(due, |again| due.max(again));
             Some(due.min(self.clock_written_at + CLOCK_INTERVAL))
         });
-        let own = [self.compact_at, self.upkeep.next_deadline(), self.bootstrapper.next_deadline()];
+        let own = [self.compact_at, self.maintenance.next_deadline(), self.bootstrapper.next_deadline()];
         own.into_iter().chain([lease, self.hub.next_deadline()]).flatten().min()
     }
 
@@ -194,7 +194,7 @@ impl KeysMachine {
         };
         let due = [
             self.bootstrapper.step(now, term.is_some(), view.members(), voters).map(Command::Members),
-            self.upkeep.step(now, view, term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns))),
+            self.maintenance.step(now, view, term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns))),
         ];
         let Some(term) = term else { return };
         due.into_iter().flatten().for_each(|command| self.propose(command, term, out));
@@ -221,11 +221,11 @@ impl KeysMachine {
         entries: &mut impl Iterator<Item = Entry>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
-        let (group, mut answers) = (self.group, Vec::new());
+        let (group, mut responses) = (self.group, Vec::new());
         let mut checkpoints = Vec::new();
         for entry in entries {
             let index = entry.index;
-            self.apply_entry(entry, &mut answers, out)?;
+            self.apply_entry(entry, &mut responses, out)?;
             if index.0 % CHECKPOINT_INTERVAL == 0 {
                 let hash = self.kv.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
@@ -240,8 +240,12 @@ impl KeysMachine {
         let clock_offset_ns = self.set_clock(now);
         out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
         self.report_members(&known, out);
-        let answered = answers.iter().map(|(sequence, _)| *sequence).collect();
-        out.extend(answers.into_iter().map(|(sequence, answer)| MachineEffect::Answer { sequence, answer }));
+        let answered = responses.iter().map(|(sequence, _)| *sequence).collect();
+        out.extend(
+            responses
+                .into_iter()
+                .map(|(sequence, response)| MachineEffect::WriteResult { sequence, response }),
+        );
         let applied = Input::Applied { group, index, term, answered, clock_offset_ns };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
@@ -263,7 +267,7 @@ impl KeysMachine {
     fn apply_entry(
         &mut self,
         entry: Entry,
-        answers: &mut Vec<(u64, Answer)>,
+        responses: &mut Vec<(u64, WriteResult)>,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         let Entry { term, index, payload } = entry;
@@ -288,8 +292,9 @@ impl KeysMachine {
                 let is_awaited = self.is_awaited(envelope.id);
                 let applied = self.kv.apply_for(is_awaited, index, term, Some(&envelope))?;
                 if is_awaited {
-                    let answer = Answer { outcome: applied.outcome, revision: applied.revision, term, index };
-                    answers.push((envelope.id.sequence, answer));
+                    let response =
+                        WriteResult { outcome: applied.outcome, revision: applied.revision, term, index };
+                    responses.push((envelope.id.sequence, response));
                 }
             }
         }
@@ -327,7 +332,7 @@ impl KeysMachine {
             self.clock_offset_ns = offset(self.kv.cluster_time_ns(), now);
         } else if !led {
             if self.view.next_lease_expiry().is_some() {
-                marks::LEASES_TAKEN_OVER.reach();
+                coverage_points::LEASES_TAKEN_OVER.reach();
             }
             self.clock_offset_ns = offset(self.kv.cluster_time_ns(), now + TAKEOVER_GRACE);
         }
@@ -349,7 +354,7 @@ impl KeysMachine {
             let waited = self.expire_again_at.take().is_some();
             if expiry <= cluster_time_ns {
                 if waited {
-                    marks::EXPIRY_PROPOSED_AGAIN.reach();
+                    coverage_points::EXPIRY_PROPOSED_AGAIN.reach();
                 }
                 self.expire_again_at = Some(now + EXPIRY_RETRY);
                 let spare_bytes = self.kv.spare_len_bytes();
@@ -361,7 +366,7 @@ impl KeysMachine {
             }
         }
         if now.since(self.clock_written_at) >= CLOCK_INTERVAL {
-            marks::CLOCK_WRITTEN.reach();
+            coverage_points::CLOCK_WRITTEN.reach();
             self.clock_written_at = now;
             self.propose(Command::Tick, term, out);
         }

@@ -12,12 +12,12 @@ mod expiry;
 pub(crate) mod failure;
 pub(crate) mod input;
 pub(crate) mod keys;
+pub(crate) mod maintenance;
 pub(crate) mod redis;
 pub(crate) mod snapshot;
 pub(crate) mod tables;
-pub(crate) mod upkeep;
 
-use crate::input::{Input, SnapshotPiece};
+use crate::input::{Input, SnapshotChunk};
 use failure::MachineFailure;
 use input::{MachineEffect, MachineInput};
 use keys::KeysMachine;
@@ -47,8 +47,8 @@ impl Machine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         let input = match input {
-            MachineInput::StoreSnapshot { piece } => {
-                self.store_snapshot(now, &piece, out)?;
+            MachineInput::StoreSnapshot { chunk } => {
+                self.store_snapshot(now, &chunk, out)?;
                 MachineInput::Tick
             }
             other => other,
@@ -63,26 +63,26 @@ impl Machine {
     fn store_snapshot(
         &mut self,
         now: Time,
-        piece: &SnapshotPiece,
+        chunk: &SnapshotChunk,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         let (group, space) = match self {
             Machine::Keys(machine) => (machine.group, &mut machine.space),
             Machine::Redis(machine) => (machine.group, &mut machine.space),
         };
-        match space.receive(piece)? {
+        match space.receive(chunk)? {
             // Without a response, the leader begins again.
             Received::Unexpected => return Ok(()),
-            Received::Piece => {}
+            Received::Chunk => {}
             Received::All(tables) => {
                 let at = match self {
                     Machine::Keys(machine) => machine.replace_tables(now, tables, out)?,
                     Machine::Redis(machine) => machine.replace_tables(now, tables, out)?,
                 };
-                assert_eq!(at, (piece.meta.index, piece.meta.term), "a snapshot contains its position");
+                assert_eq!(at, (chunk.meta.index, chunk.meta.term), "a snapshot contains its position");
             }
         }
-        let (index, sequence) = (piece.meta.index, piece.sequence);
+        let (index, sequence) = (chunk.meta.index, chunk.sequence);
         out.push(MachineEffect::ToNode(Input::SnapshotStored { group, index, sequence }));
         Ok(())
     }

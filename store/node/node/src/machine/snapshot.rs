@@ -7,16 +7,16 @@
 //! **Invariant:** all pieces of a snapshot for a follower are from one state, as long as its log position is the
 //! newest.
 
-use crate::input::{PieceRequest, SnapshotPiece};
+use crate::coverage_points;
+use crate::input::{ChunkRequest, SnapshotChunk};
 use crate::machine::tables::StoredState;
-use crate::marks;
 use quorate_consensus::raft::Configuration;
 use quorate_table::{SnapshotCursor, TableError};
 use quorate_types::{Bytes, LogIndex, NodeId};
 use std::collections::BTreeMap;
 
 /// The usual size of a piece.
-const PIECE_LEN_BYTES: usize = 1 << 20;
+const CHUNK_LEN_BYTES: usize = 1 << 20;
 
 struct Outgoing {
     state: StoredState,
@@ -30,14 +30,14 @@ struct Outgoing {
 
 impl Outgoing {
     /// Reads the piece `sequence`, if it exists. Only reads this piece if it is the next one.
-    fn walk_to(&mut self, sequence: u64, piece_len_bytes: usize) -> Result<(), TableError> {
+    fn walk_to(&mut self, sequence: u64, chunk_len_bytes: usize) -> Result<(), TableError> {
         if sequence + 1 < self.next_sequence {
             (self.cursor, self.next_sequence) = (Some(SnapshotCursor::default()), 0);
         }
         while self.next_sequence <= sequence
             && let Some(cursor) = &self.cursor
         {
-            let (data, next) = self.state.rows.chunk(cursor, piece_len_bytes)?;
+            let (data, next) = self.state.rows.chunk(cursor, chunk_len_bytes)?;
             self.newest = Some((self.next_sequence, data));
             self.next_sequence += 1;
             self.cursor = next;
@@ -47,21 +47,21 @@ impl Outgoing {
 }
 
 pub struct SnapshotReader {
-    piece_len_bytes: usize,
+    chunk_len_bytes: usize,
     outgoing: BTreeMap<NodeId, Outgoing>,
 }
 
 impl Default for SnapshotReader {
     fn default() -> Self {
-        SnapshotReader::new(PIECE_LEN_BYTES)
+        SnapshotReader::new(CHUNK_LEN_BYTES)
     }
 }
 
 impl SnapshotReader {
     /// A piece ends with the row with which it reaches this size.
     #[must_use]
-    pub fn new(piece_len_bytes: usize) -> Self {
-        SnapshotReader { piece_len_bytes, outgoing: BTreeMap::new() }
+    pub fn new(chunk_len_bytes: usize) -> Self {
+        SnapshotReader { chunk_len_bytes, outgoing: BTreeMap::new() }
     }
 
     /// Reads a piece. If the first piece of a new snapshot is requested, starts a snapshot of `state`. Returns `None`
@@ -72,9 +72,9 @@ impl SnapshotReader {
     pub fn read(
         &mut self,
         state: &StoredState,
-        request: &PieceRequest,
-    ) -> Result<Option<SnapshotPiece>, TableError> {
-        let PieceRequest { to, index, sequence, .. } = *request;
+        request: &ChunkRequest,
+    ) -> Result<Option<SnapshotChunk>, TableError> {
+        let ChunkRequest { to, index, sequence, .. } = *request;
         if index.is_none() && sequence == 0 {
             self.begin(state, &request.members, to);
         }
@@ -83,18 +83,18 @@ impl SnapshotReader {
         if index.is_some_and(|index| index != outgoing.state.at.index) {
             return Ok(None);
         }
-        outgoing.walk_to(sequence, self.piece_len_bytes)?;
+        outgoing.walk_to(sequence, self.chunk_len_bytes)?;
         let Some((at, data)) = &outgoing.newest else { return Ok(None) };
         if *at != sequence {
             return Ok(None);
         }
         let last = outgoing.cursor.is_none();
-        Ok(Some(SnapshotPiece { meta: outgoing.state.at.clone(), sequence, data: data.clone(), last }))
+        Ok(Some(SnapshotChunk { meta: outgoing.state.at.clone(), sequence, data: data.clone(), last }))
     }
 
     fn begin(&mut self, state: &StoredState, members: &Configuration, to: NodeId) {
         if self.outgoing.get(&to).is_some_and(|outgoing| outgoing.state.at.index == state.at.index) {
-            marks::SNAPSHOT_FROM_KEPT_VIEW.reach();
+            coverage_points::SNAPSHOT_FROM_KEPT_VIEW.reach();
             return;
         }
         let mut state = state.clone();
@@ -117,7 +117,7 @@ impl SnapshotReader {
 
 #[cfg(test)]
 mod tests {
-    use super::{PIECE_LEN_BYTES, PieceRequest, SnapshotReader};
+    use super::{CHUNK_LEN_BYTES, ChunkRequest, SnapshotReader};
     use quorate_consensus::raft::Configuration;
     use quorate_kv::{Command, Kv, PutRequest, View};
     use quorate_table::MemoryTables;
@@ -125,8 +125,8 @@ mod tests {
 
     const TO: NodeId = NodeId(2);
 
-    fn request(index: Option<LogIndex>, sequence: u64) -> PieceRequest {
-        PieceRequest { to: TO, index, sequence, members: Configuration::of_voters(vec![NodeId(1), TO]) }
+    fn request(index: Option<LogIndex>, sequence: u64) -> ChunkRequest {
+        ChunkRequest { to: TO, index, sequence, members: Configuration::of_voters(vec![NodeId(1), TO]) }
     }
 
     fn apply(kv: &mut Kv, command: Command) {
@@ -137,7 +137,7 @@ mod tests {
     /// A machine whose snapshot has several pieces. Half of them are history.
     fn machine() -> Kv {
         let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
-        let value = Bytes::from(vec![7; PIECE_LEN_BYTES / 2]);
+        let value = Bytes::from(vec![7; CHUNK_LEN_BYTES / 2]);
         for _ in 0..8 {
             let put = PutRequest { key: "k".into(), value: value.clone(), ..PutRequest::default() };
             apply(&mut kv, Command::Put(put));

@@ -1,9 +1,9 @@
 //! The tables of all kinds of machines: their content, and their replacement by a snapshot of the leader.
 
-use crate::input::SnapshotPiece;
-use crate::kept::kept_configuration;
+use crate::coverage_points;
+use crate::input::SnapshotChunk;
 use crate::machine::failure::MachineFailure;
-use crate::marks;
+use crate::stored_configuration::kept_configuration;
 use quorate_consensus::raft::SnapshotMeta;
 use quorate_kv::View;
 use quorate_table::{Batch, Engine, Snapshot, SnapshotWriter, TableError, Tables};
@@ -44,7 +44,7 @@ pub struct TableSpace {
 pub enum Received {
     /// The previous pieces were lost in a restart. Without a response, the leader starts again.
     Unexpected,
-    Piece,
+    Chunk,
     /// This was the last piece. These tables replace the old ones.
     All(Box<dyn Tables>),
 }
@@ -73,18 +73,18 @@ impl TableSpace {
     }
 
     /// Receives a piece of the leader's snapshot.
-    pub(crate) fn receive(&mut self, piece: &SnapshotPiece) -> Result<Received, MachineFailure> {
-        if piece.sequence == 0 {
+    pub(crate) fn receive(&mut self, chunk: &SnapshotChunk) -> Result<Received, MachineFailure> {
+        if chunk.sequence == 0 {
             if self.incoming.is_some() {
-                marks::SNAPSHOT_BEGUN_OVER.reach();
+                coverage_points::SNAPSHOT_BEGUN_OVER.reach();
             }
             self.incoming = Some(SnapshotWriter::new(self.engine.stage(&self.name)?));
         }
         let Some(mut incoming) = self.incoming.take() else { return Ok(Received::Unexpected) };
-        let _ = incoming.store(&piece.data).map_err(MachineFailure::Snapshot)?;
-        if !piece.last {
+        let _ = incoming.store(&chunk.data).map_err(MachineFailure::Snapshot)?;
+        if !chunk.last {
             self.incoming = Some(incoming);
-            return Ok(Received::Piece);
+            return Ok(Received::Chunk);
         }
         let staged = incoming.finish().map_err(MachineFailure::Snapshot)?;
         Ok(Received::All(self.engine.promote(&self.name, staged)?))

@@ -150,7 +150,7 @@ mod tests {
         for quorum in [Quorum::default(), Quorum { reads: None, writes: Some(3) }] {
             check(RedisMessage::Requests(RequestBatch {
                 term: Term(4),
-                forward: ForwardId { life: u64::MAX, number: 1 },
+                forward: ForwardId { incarnation: u64::MAX, number: 1 },
                 first: 1 << 60,
                 quorum,
                 requests: vec![request.clone(), request.clone()],

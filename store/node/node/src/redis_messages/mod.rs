@@ -23,8 +23,8 @@ pub enum Origin {
     Here(u64),
     /// A client of another member, with the request number of that member.
     Member(NodeId, u64),
-    /// The machine of another part of the keyspace on this node, with the number of its request.
-    Part(GroupId, u64),
+    /// The machine of another shard of the keyspace on this node, with the number of its request.
+    Shard(GroupId, u64),
 }
 
 /// A request of a Redis client. A connection sends its next request after the response to this one.
@@ -137,7 +137,7 @@ pub enum ToGroup {
         number: u64,
         response: Result<RedisResponse, RequestFailure>,
     },
-    /// This is the response to a request of this group's machine to another part of the keyspace.
+    /// This is the response to a request of this group's machine to another shard of the keyspace.
     Responded { number: u64, response: Result<RedisResponse, RequestFailure> },
     /// This leader still runs a script for a client of another member.
     ScriptRuns {
@@ -171,7 +171,7 @@ pub enum ToMachine {
         /// See [`ToGroup::Propose`].
         number: u64,
     },
-    /// The response to a request of this machine to another part of the keyspace.
+    /// The response to a request of this machine to another shard of the keyspace.
     Responded { number: u64, response: Result<RedisResponse, RequestFailure> },
     /// There is a new leader. The input that carries this message also sets the wall clock, before anything is
     /// executed.

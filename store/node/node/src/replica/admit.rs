@@ -36,9 +36,9 @@ pub fn has_read(request: &Request) -> bool {
         Request::ReadRows { .. } | Request::Optimistic(_) => true,
         Request::Watch(_)
         | Request::PutBack { .. }
-        | Request::Across(_)
-        | Request::Part(_)
-        | Request::Cut(_)
+        | Request::CrossShard(_)
+        | Request::Shard(_)
+        | Request::Barrier(_)
         | Request::Shrink(_) => false,
     }
 }

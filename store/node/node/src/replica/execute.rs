@@ -7,7 +7,7 @@ use super::{Replica, admit, fail};
 use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
-use quorate_redis_data::pubsub::Audience;
+use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{Command, MemoryMeter, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
@@ -61,12 +61,12 @@ impl Replica {
         let (mut reads, mut others) = (BTreeMap::<usize, Vec<QuorumRequest>>::new(), Vec::new());
         for (request, quorum) in requests {
             let copies = quorum.reads.map_or(self.protocol.read_copies, usize::from);
-            let must_ask = copies > 1 && is_ready && admit::has_read(&request.body);
-            let queue = if must_ask { reads.entry(copies).or_default() } else { &mut others };
+            let must_query = copies > 1 && is_ready && admit::has_read(&request.body);
+            let queue = if must_query { reads.entry(copies).or_default() } else { &mut others };
             queue.push((request, quorum));
         }
         for (copies, reads) in reads {
-            if let Some(id) = self.requests.ask(now, reads, out) {
+            if let Some(id) = self.requests.send_request(now, reads, out) {
                 self.feed(now, leaderless::Input::Read { id, copies }, out);
             }
         }
@@ -96,7 +96,7 @@ impl Replica {
             } else if self.responses.len() + batch.executed.len() >= RESPONSES_MAX {
                 Some(RequestFailure::Overloaded)
             } else {
-                (queued.0.deadline <= now).then_some(RequestFailure::TimedOutUnsent)
+                (queued.0.deadline <= now).then_some(RequestFailure::NotApplied)
             };
             match refusal {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
@@ -116,8 +116,8 @@ impl Replica {
     }
 
     /// Sets the receivers of notifications about changed keys, and what measures the memory for large requests.
-    pub fn set_up(&mut self, audience: Arc<dyn Audience>, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.data.set_audience(audience);
+    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.data.set_interest(interest);
         self.data.set_memory_meter(meter);
     }
 
@@ -139,7 +139,7 @@ impl Replica {
         let (origin, deadline) = (request.origin, request.deadline);
         let copies = quorum.writes.map(|copies| usize::from(copies).min(self.core.replicas().next.len()));
         if !request.body.is_read() && !self.core.accepts_writes(copies) {
-            let is_slow = !self.core.has_room();
+            let is_slow = !self.core.has_capacity();
             let failure = if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
             return fail(self.id, origin, failure, out);
         }
@@ -150,11 +150,11 @@ impl Replica {
         let (body, written) = match request {
             Request::Commands(commands) => self.evaluate(now, &commands, false, batch),
             Request::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
-            Request::ReadRows { backup, piece } => {
+            Request::ReadRows { backup, chunk } => {
                 // The rows must match the version of the core.
                 self.replicate(now, batch, out);
                 // Without rows, their state no longer exists, and the reader starts again.
-                let rows = self.read_for_backup(now, backup, piece, out);
+                let rows = self.read_for_backup(now, backup, chunk, out);
                 (rows.unwrap_or(Response::Replies(Vec::new())), None)
             }
             _ => (Response::Replies(vec![admit::no_watch(self.level)]), None),
@@ -179,7 +179,7 @@ impl Replica {
             return (Response::Replies(vec![refusal; if is_transaction { 1 } else { commands.len() }]), None);
         }
         let mut len = commands.len().max(1);
-        bug!(DeltaInParts, {
+        bug!(DeltaInChunks, {
             if is_transaction {
                 len = 1;
             }
@@ -242,10 +242,10 @@ impl Replica {
         &mut self,
         now: Time,
         backup: u64,
-        piece: u64,
+        chunk: u64,
         out: &mut Vec<Effect>,
     ) -> Option<Response> {
-        let fetch = Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: piece };
+        let fetch = Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: chunk };
         match self.rows.read(now, &mut self.data, &self.core, Reader::Backup(backup), &fetch, 0) {
             Ok(rows) => rows.map(|Rows { data, is_last, .. }| Response::Rows { rows: data, is_last }),
             Err(error) => {

@@ -1,9 +1,9 @@
 //! Forwards requests for data that other nodes store.
 //!
-//! **Problem:** clients connect to any node, but each part of a divided keyspace is only on a few nodes.
+//! **Problem:** clients connect to any node, but each shard of a divided keyspace is only on a few nodes.
 //!
-//! **Idea:** the node forwards a request to a replica of the part. It uses the same one as long as it responds, so that
-//! clients see their own writes.
+//! **Idea:** the node forwards a request to a replica of the shard. It uses the same one as long as it responds, so
+//! that clients see their own writes.
 //!
 //! **Invariants:** no write is executed twice. It is sent to another replica only if the first one has certainly not
 //! executed it. No write is executed long after its client got an error, because it would overwrite newer data. A
@@ -15,9 +15,9 @@
 
 use super::requests::QuorumRequest;
 use super::{SWEEP_INTERVAL, fail};
+use crate::coverage_points;
 use crate::forwarded::{batch_count, respond};
 use crate::input::Effect;
-use crate::marks;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch,
@@ -75,7 +75,7 @@ impl Forwarding {
         let mut rng = Rng::new(seed);
         Forwarding {
             group,
-            forward: ForwardId { life: rng.next_u64(), number: 0 },
+            forward: ForwardId { incarnation: rng.next_u64(), number: 0 },
             last: rng.next_u64() >> 1,
             sent: BTreeMap::new(),
             waiting: Vec::new(),
@@ -152,7 +152,7 @@ impl Forwarding {
         }
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         let Some(to) = self.replicas.first().copied() else { return self.waiting.extend(requests) };
-        marks::FORWARDED_TO_REPLICA.reach();
+        coverage_points::FORWARDED_TO_REPLICA.reach();
         let mut rest = &requests[..];
         while let Some(((_, quorum), _)) = rest.first() {
             let alike = rest.iter().take_while(|((_, other), _)| other == quorum).count();
@@ -222,13 +222,13 @@ impl Forwarding {
         let mut is_new = self.seen.entry(from).or_default().insert(forward);
         bug!(DuplicateCommandExecuted, is_new = true);
         if !is_new {
-            marks::REQUEST_REPEATED.reach();
+            coverage_points::REQUEST_REPEATED.reach();
             return Vec::new();
         }
         let mut is_late = now.since(sent_at) >= RESPONSE_TIMEOUT;
         bug!(LateRequestExecuted, is_late = false);
         if is_late {
-            marks::REQUEST_LATE.reach();
+            coverage_points::REQUEST_LATE.reach();
             for (number, _) in (first..).zip(&requests) {
                 fail(self.group, Origin::Member(from, number), RequestFailure::NoLeader, out);
             }
@@ -318,18 +318,18 @@ impl Forwarding {
         for Sent { queued, attempts, .. } in ended.into_values() {
             let (request, _) = &queued;
             if request.deadline > now && is_repeatable(request) {
-                marks::READ_FORWARDED_AGAIN.reach();
+                coverage_points::READ_FORWARDED_AGAIN.reach();
                 again.push((queued, attempts));
             } else {
                 let is_read = request.body.is_read();
-                let failure = if is_read { RequestFailure::TimedOutUnsent } else { RequestFailure::TimedOut };
+                let failure = if is_read { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
                 fail(self.group, request.origin, failure, out);
             }
         }
         let (again, late) = again.into_iter().partition(|((request, _), _)| request.deadline > now);
         let late: Vec<(QuorumRequest, usize)> = late;
         for ((request, _), _) in late {
-            fail(self.group, request.origin, RequestFailure::TimedOutUnsent, out);
+            fail(self.group, request.origin, RequestFailure::NotApplied, out);
         }
         self.sweep_at = (self.len() > 0).then(|| now + SWEEP_INTERVAL);
         self.send(now, again, out);
@@ -356,9 +356,9 @@ mod tests {
 
     const START: Time = Time(1);
 
-    fn queued(client: u64, words: &[&'static str]) -> QuorumRequest {
-        let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-        let body = Request::Commands(vec![Command::parse(words, 0).expect("a command")]);
+    fn queued(client: u64, args: &[&'static str]) -> QuorumRequest {
+        let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        let body = Request::Commands(vec![Command::parse(args, 0).expect("a command")]);
         let (origin, deadline) = (Origin::Here(client), START + Duration::from_secs(5));
         (RedisRequest::new(origin, body, deadline), Quorum::default())
     }

@@ -172,7 +172,7 @@ impl Replica {
         ReplicaStatus {
             group: self.id,
             version: self.core.version().clone(),
-            parts: usize::from(self.core.replicas().is_known()),
+            shards: usize::from(self.core.replicas().is_known()),
             replicas: self.core.replicas().nodes().count(),
             reachable: self.core.reachable_replicas(),
             copies: self.protocol.write_copies.min(self.core.reachable_replicas()),
@@ -413,11 +413,11 @@ impl Replica {
                 return self.on_tables_failed(now, &error, out);
             }
         }
-        let (pieces, is_last) =
+        let (chunks, is_last) =
             if is_new { (vec![rows.data], rows.is_last) } else { self.rows.receive(rows) };
         let merged = match is_outdated {
-            true if is_last => self.data.replace(&pieces, &version),
-            _ => pieces.iter().try_for_each(|piece| self.data.merge_rows(piece)),
+            true if is_last => self.data.replace(&chunks, &version),
+            _ => chunks.iter().try_for_each(|chunk| self.data.merge_rows(chunk)),
         };
         if let Err(error) = merged {
             let detail = format!("another replica's rows cannot be read: {error}").into();

@@ -1,14 +1,14 @@
 //! Which nodes store the data, and what this node does when this changes.
 //!
-//! A part of a divided keyspace can leave this node permanently, and data whose last copy was lost starts empty again.
+//! A shard of a divided keyspace can leave this node permanently, and data whose last copy was lost starts empty again.
 //! In both cases, the replica deletes its rows, step by step, and continues as a new one without data. It only
 //! remembers its last incarnation, so that it never uses update numbers again, and when it left, so that it ignores
 //! older lists.
 
 use super::Replica;
 use super::responses::Responses;
+use crate::coverage_points;
 use crate::input::Effect;
-use crate::marks;
 use quorate_leaderless::{self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas};
 use quorate_membership::Members;
 use quorate_types::{NodeId, Time, bug};
@@ -55,7 +55,7 @@ impl Replica {
 
     /// Other nodes have all data of this replica, and this node no longer needs it.
     fn leave(&mut self, now: Time, epoch: Epoch, out: &mut Vec<Effect>) {
-        marks::PART_LEFT.reach();
+        coverage_points::SHARD_LEFT.reach();
         self.responses.fail_all(out);
         let requests = self.requests.take_all();
         let (last, position) = (self.core.replica(), self.core.position());

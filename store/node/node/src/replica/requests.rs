@@ -44,7 +44,12 @@ impl Requests {
     }
 
     /// Keeps reads until the other replicas have responded. `None` if too many wait.
-    pub fn ask(&mut self, now: Time, reads: Vec<QuorumRequest>, out: &mut Vec<Effect>) -> Option<ReadId> {
+    pub fn send_request(
+        &mut self,
+        now: Time,
+        reads: Vec<QuorumRequest>,
+        out: &mut Vec<Effect>,
+    ) -> Option<ReadId> {
         if self.reads.len() >= REQUESTS_MAX {
             reads
                 .iter()
@@ -97,7 +102,7 @@ impl Requests {
         let mut waits = |(request, _): &QuorumRequest| {
             let is_late = request.deadline <= now;
             if is_late {
-                fail(self.group, request.origin, RequestFailure::TimedOutUnsent, out);
+                fail(self.group, request.origin, RequestFailure::NotApplied, out);
             }
             !is_late
         };

@@ -84,7 +84,7 @@ impl Responses {
     /// Sends the response when its data is safe.
     pub fn hold(&mut self, now: Time, response: PendingResponse, out: &mut Vec<Effect>) {
         let mut is_safe = self.from_memory || response.shown.position <= self.persisted;
-        bug!(AnswerBeforeDurable, is_safe = true);
+        bug!(ResponseBeforeDurable, is_safe = true);
         if is_safe {
             self.on_synced(response, out);
         } else {
@@ -189,6 +189,6 @@ fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<E
 
 fn give_up(group: GroupId, response: &PendingResponse, out: &mut Vec<Effect>) {
     let may_be_done = response.shown.written.is_some();
-    let failure = if may_be_done { RequestFailure::TimedOut } else { RequestFailure::TimedOutUnsent };
+    let failure = if may_be_done { RequestFailure::TimedOut } else { RequestFailure::NotApplied };
     fail(group, response.origin, failure, out);
 }

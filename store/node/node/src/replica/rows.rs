@@ -179,16 +179,16 @@ impl RowStore {
         self.outgoing.retain(|_, outgoing| now.since(outgoing.read_at) < OUTGOING_TIMEOUT);
         self.commit(data, core)?;
         // A reader can stop while there are no other changes.
-        let look_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
+        let check_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
         let (persisted, at) = self.persisted;
         let is_due = now.since(at) >= PERSIST_INTERVAL || self.committed.0 - persisted.0 >= PERSIST_ENTRIES;
         if self.is_persisting || !(is_due || self.is_hurried || self.is_merging()) {
             // The log can be compacted later, even if there are no more changes.
             let later = (at + PERSIST_INTERVAL).max(now + WRITE_INTERVAL);
-            self.write_at = (self.committed > persisted).then_some(later).or(look_again);
+            self.write_at = (self.committed > persisted).then_some(later).or(check_again);
             return Ok(None);
         }
-        (self.persisted, self.write_at) = ((self.committed, now), look_again);
+        (self.persisted, self.write_at) = ((self.committed, now), check_again);
         Ok(Some(self.persist()))
     }
 
@@ -258,13 +258,13 @@ impl RowStore {
                 return Ok(None);
             }
             let (snapshot, version) = (self.snapshot(data, core)?, core.version().clone());
-            let piece = rows_since(&*snapshot, &fetch.version, None)?;
-            let is_last = piece.next.is_none();
+            let chunk = rows_since(&*snapshot, &fetch.version, None)?;
+            let is_last = chunk.next.is_none();
             let newest =
-                Rows { request: fetch.request, sequence: 0, state, version, data: piece.rows, is_last };
+                Rows { request: fetch.request, sequence: 0, state, version, data: chunk.rows, is_last };
             let (request, seen) = (fetch.request, fetch.version.clone());
             self.outgoing
-                .insert(to, Outgoing { request, snapshot, seen, newest, next: piece.next, read_at: now });
+                .insert(to, Outgoing { request, snapshot, seen, newest, next: chunk.next, read_at: now });
         }
         let Some(outgoing) = self.outgoing.get_mut(&to).filter(|outgoing| outgoing.request == fetch.request)
         else {
@@ -275,10 +275,10 @@ impl RowStore {
         if fetch.sequence == outgoing.newest.sequence + 1
             && let Some(from) = outgoing.next.take()
         {
-            let piece = rows_since(&*outgoing.snapshot, &outgoing.seen, Some(&from))?;
+            let chunk = rows_since(&*outgoing.snapshot, &outgoing.seen, Some(&from))?;
             outgoing.newest.sequence += 1;
-            (outgoing.newest.data, outgoing.newest.is_last) = (piece.rows, piece.next.is_none());
-            outgoing.next = piece.next;
+            (outgoing.newest.data, outgoing.newest.is_last) = (chunk.rows, chunk.next.is_none());
+            outgoing.next = chunk.next;
         }
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }

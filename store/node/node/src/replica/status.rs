@@ -8,8 +8,8 @@ pub struct ReplicaStatus {
     pub group: GroupId,
     /// The updates that this replica has.
     pub version: VersionVector,
-    /// How many parts of the data this node stores. 0 or 1 if the data is not divided.
-    pub parts: usize,
+    /// How many shards of the data this node stores. 0 or 1 if the data is not divided.
+    pub shards: usize,
     /// How many nodes store the data, including this one.
     pub replicas: usize,
     /// How many of them have responded recently, including this one.
@@ -38,14 +38,14 @@ impl ReplicaStatus {
         self.row_rounds >= OUTRUN_ROUNDS
     }
 
-    /// Combines the states of two parts of a keyspace. Parts that this node does not store have little influence.
+    /// Combines the states of two shards of a keyspace. Shards that this node does not store have little influence.
     #[must_use]
     pub fn and(self, other: ReplicaStatus) -> ReplicaStatus {
         let pending_requests = self.pending_requests + other.pending_requests;
-        let parts = self.parts + other.parts;
-        let (one, other) = if self.parts == 0 { (other, self) } else { (self, other) };
-        if other.parts == 0 {
-            return ReplicaStatus { parts, pending_requests, ..one };
+        let shards = self.shards + other.shards;
+        let (one, other) = if self.shards == 0 { (other, self) } else { (self, other) };
+        if other.shards == 0 {
+            return ReplicaStatus { shards, pending_requests, ..one };
         }
         ReplicaStatus {
             reachable: one.reachable.min(other.reachable),
@@ -54,7 +54,7 @@ impl ReplicaStatus {
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
             row_rounds: one.row_rounds.max(other.row_rounds),
             copied_len_bytes: one.copied_len_bytes + other.copied_len_bytes,
-            parts,
+            shards,
             pending_requests,
             ..one
         }

@@ -62,10 +62,10 @@ fn open(
 }
 
 impl Member {
-    /// `is_divided`: only some nodes store the data.
-    pub fn new(node: NodeId, is_divided: bool, now: Time, rng: &mut Rng) -> Member {
+    /// `is_sharded`: only some nodes store the data.
+    pub fn new(node: NodeId, is_sharded: bool, now: Time, rng: &mut Rng) -> Member {
         let mut protocol = Config::new(node);
-        protocol.is_strict = is_divided;
+        protocol.is_strict = is_sharded;
         // In some clusters, replicas that are only a little behind already need rows.
         protocol.max_recent_bytes = [500, 5_000, 64 << 20][rng.below(3) as usize];
         let options = ReplicaOptions { id: GROUP, level: "causal", databases: 2, protocol };

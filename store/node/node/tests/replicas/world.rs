@@ -128,13 +128,13 @@ impl World {
         }
     }
 
-    fn ask(&mut self, node: NodeId, requested: Requested, words: &str) {
-        self.increments += u64::from(words == "INCR count");
-        let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    fn send_request(&mut self, node: NodeId, requested: Requested, args: &str) {
+        self.increments += u64::from(args == "INCR count");
+        let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         self.last += 1;
         let request = RedisRequest {
             origin: Origin::Here(self.last),
-            body: Request::Commands(vec![Command::parse(words, 0).expect("a command")]),
+            body: Request::Commands(vec![Command::parse(args, 0).expect("a command")]),
             deadline: Time(self.now.0 + REQUEST_TIMEOUT_NS),
             seen: LogIndex(0),
             max_staleness: None,
@@ -261,7 +261,7 @@ impl World {
 
     fn command(&mut self, node: NodeId) {
         let element = self.last + 1;
-        let (requested, words) = match self.rng.below(8) {
+        let (requested, args) = match self.rng.below(8) {
             0..3 => (Requested::Add(element), format!("SADD set {element}")),
             3..5 => (Requested::Count, "INCR count".to_owned()),
             5 => (Requested::Other, format!("HSET hash field{} {element}", element % 3)),
@@ -274,7 +274,7 @@ impl World {
                 ["DEL hash", "DEL text1", "SMEMBERS set", "GET count"][self.rng.below(4) as usize].to_owned(),
             ),
         };
-        self.ask(node, requested, &words);
+        self.send_request(node, requested, &args);
     }
 
     fn restart(&mut self, node: NodeId, crashed: bool) {
@@ -384,9 +384,9 @@ impl World {
         self.read(node, &format!("SISMEMBER set {element}")) == Reply::Integer(1)
     }
 
-    fn read(&self, node: NodeId, words: &str) -> Reply {
-        let words = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let command = Command::parse(words, 0).expect("a command");
+    fn read(&self, node: NodeId, args: &str) -> Reply {
+        let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let command = Command::parse(args, 0).expect("a command");
         self.members[&node].replica.data().dataset().read(UnixMs(UNIX_MS as i64), 0, &command)
     }
 

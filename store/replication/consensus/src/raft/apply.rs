@@ -12,9 +12,9 @@
 
 use super::Raft;
 use super::catch_up::Retention;
+use super::coverage_points;
 use super::input::Effect;
 use super::log::Budget;
-use super::marks;
 use super::progress::Progress;
 use quorate_types::LogIndex;
 use std::collections::VecDeque;
@@ -101,9 +101,9 @@ impl Raft {
             self.apply.on_emitted(last, len_bytes);
             out.push(Effect::Apply { entries });
             if last < self.commit {
-                marks::APPLY_BOUND_MET.reach();
+                coverage_points::APPLY_BOUND_MET.reach();
                 if self.apply.in_flight_bytes >= self.config.max_unapplied_bytes {
-                    marks::UNAPPLIED_WINDOW_FULL.reach();
+                    coverage_points::UNAPPLIED_WINDOW_FULL.reach();
                 }
             }
         }
@@ -143,10 +143,10 @@ impl Raft {
         };
         self.log.compact(allowed, tail, self.unneeded_up_to(), longest);
         if allowed < index {
-            marks::COMPACTION_WAITED.reach();
+            coverage_points::COMPACTION_WAITED.reach();
         }
         if self.log.first_index() <= allowed {
-            marks::COMPACTION_KEPT_TAIL.reach();
+            coverage_points::COMPACTION_KEPT_TAIL.reach();
         }
     }
 }

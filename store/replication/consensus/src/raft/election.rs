@@ -17,8 +17,8 @@
 mod votes;
 
 use super::Raft;
+use super::coverage_points;
 use super::input::{Effect, Role, WriteId};
-use super::marks;
 use super::message::{Body, Message};
 use quorate_types::{LogIndex, NodeId, Term, Time, bug};
 use std::time::Duration;
@@ -191,7 +191,7 @@ impl Raft {
             return;
         }
         if self.role == Role::Candidate {
-            marks::ELECTION_TIMED_OUT.reach();
+            coverage_points::ELECTION_TIMED_OUT.reach();
         }
         self.set_leader(None);
         self.election.votes.clear();
@@ -199,7 +199,7 @@ impl Raft {
             self.campaign_for_pre_votes(out);
         } else {
             if self.log.configuration().is_voter(self.config.id) && !self.is_installing() {
-                marks::SLOW_DISK_KEPT_FROM_ELECTION.reach();
+                coverage_points::SLOW_DISK_KEPT_FROM_ELECTION.reach();
             }
             self.role = self.passive_role();
         }
@@ -279,9 +279,9 @@ impl Raft {
             && self.is_up_to_date(last.0, last.1)
             && !self.disk.has_failed();
         if self.hears_leader() {
-            marks::PRE_VOTE_REFUSED_FOR_LEADER.reach();
+            coverage_points::PRE_VOTE_REFUSED_FOR_LEADER.reach();
         } else if !self.is_up_to_date(last.0, last.1) {
-            marks::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
+            coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
         }
         self.send(from, Body::PreVoteReply { granted, gap_before: self.reported_gap() }, out);
     }
@@ -307,9 +307,9 @@ impl Raft {
         let may_vote = is_free && self.is_up_to_date(last.0, last.1) && !self.disk.has_failed();
         if !may_vote && !is_voted {
             if self.hard_state.vote.is_some() {
-                marks::VOTE_REFUSED_AS_GIVEN.reach();
+                coverage_points::VOTE_REFUSED_AS_GIVEN.reach();
             } else if !self.is_up_to_date(last.0, last.1) {
-                marks::VOTE_REFUSED_FOR_SHORTER_LOG.reach();
+                coverage_points::VOTE_REFUSED_FOR_SHORTER_LOG.reach();
             }
             return self.refuse_vote(from, out);
         }
@@ -320,7 +320,7 @@ impl Raft {
         }
         let gap_before = self.reported_gap();
         if gap_before > Term(0) {
-            marks::VOTED_WITH_GAP.reach();
+            coverage_points::VOTED_WITH_GAP.reach();
         }
         let message =
             Message { term: self.hard_state.term, body: Body::VoteReply { granted: true, gap_before } };
@@ -349,7 +349,7 @@ impl Raft {
             // A quorum without the candidate's own vote, which may not be durable yet, is also a quorum.
             if self.is_elected() {
                 if self.election.own_vote.is_some() {
-                    marks::ELECTED_BEFORE_OWN_VOTE.reach();
+                    coverage_points::ELECTED_BEFORE_OWN_VOTE.reach();
                 }
                 self.become_leader(out);
             }
@@ -362,7 +362,7 @@ impl Raft {
             "only an elected candidate becomes the leader"
         );
         if !self.election.votes.are_proof(self.log.configuration()) {
-            marks::ELECTED_BY_ALL.reach();
+            coverage_points::ELECTED_BY_ALL.reach();
         }
         self.role = Role::Leader;
         self.election.votes.on_elected(self.hard_state.term);

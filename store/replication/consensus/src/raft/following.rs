@@ -10,8 +10,8 @@
 //! Source: Raft §5.3 (with the hint of its last paragraphs), figure 2 "AppendEntries RPC".
 
 use super::Raft;
+use super::coverage_points;
 use super::input::{Effect, WriteId};
-use super::marks;
 use super::message::{Body, Entry, Message};
 use quorate_types::{LogIndex, NodeId, Term, bug};
 
@@ -63,7 +63,7 @@ impl Raft {
         bug!(SkipPreviousTermCheck, has_previous = previous.0 <= self.log.last_index());
         if previous.0 < self.commit {
             // Committed entries are equal on all members, so the comparison can start after them.
-            marks::APPEND_BEHIND_COMMIT.reach();
+            coverage_points::APPEND_BEHIND_COMMIT.reach();
             let known = (self.commit.0 - previous.0.0) as usize;
             entries.drain(..known.min(entries.len()));
         } else if !has_previous {
@@ -75,7 +75,7 @@ impl Raft {
         self.following.is_withholding =
             self.config.reads_log_from_disk && commit > last && self.has_backlog();
         if self.following.is_withholding {
-            marks::ACKNOWLEDGEMENT_WITHHELD.reach();
+            coverage_points::ACKNOWLEDGEMENT_WITHHELD.reach();
         } else {
             self.acknowledge(leader, out);
         }
@@ -97,7 +97,7 @@ impl Raft {
         let from = first.index;
         if from <= self.log.last_index() {
             assert!(from > self.commit, "entry {from} is committed and cannot conflict");
-            marks::CONFLICTING_TAIL_CUT.reach();
+            coverage_points::CONFLICTING_TAIL_CUT.reach();
             self.log.truncate_from(from);
             // With this bug, the core believes that its log was never longer.
             bug!(TruncateWithoutConflict, self.following.reset(self.commit));
@@ -111,7 +111,7 @@ impl Raft {
     }
 
     fn reject_append(&mut self, leader: NodeId, previous: (LogIndex, Term), out: &mut Vec<Effect>) {
-        marks::APPEND_REJECTED.reach();
+        coverage_points::APPEND_REJECTED.reach();
         let (index, term) = self.log.last_not_above(previous.0, previous.1);
         let hint_index = index.max(self.commit);
         let hint_term = self.log.term_at(hint_index).unwrap_or(term);
@@ -135,7 +135,7 @@ impl Raft {
         } else if self.disk.is_idle() {
             self.send(leader, body, out);
         } else {
-            marks::ACKNOWLEDGEMENT_OWED.reach();
+            coverage_points::ACKNOWLEDGEMENT_OWED.reach();
             self.following.acknowledge_after = Some(self.disk.last_issued());
         }
     }

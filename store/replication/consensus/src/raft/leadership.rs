@@ -6,7 +6,7 @@
 //! Idea: one type owns this state and keeps these rules. It sends nothing, and knows neither the log nor the disk.
 
 use super::configuration::Configuration;
-use super::marks;
+use super::coverage_points;
 use super::message::ForwardId;
 use super::progress::Progress;
 use super::proposal::SeenForwards;
@@ -201,7 +201,7 @@ impl Leadership {
     /// When the newest round began that a quorum confirmed. `None` if this leader cannot use a lease.
     pub(super) fn lease_start(&self, own: NodeId, members: &Configuration, now: Time) -> Option<Time> {
         if self.leases_are_invalid {
-            marks::LEASE_VOID.reach();
+            coverage_points::LEASE_VOID.reach();
             return None;
         }
         let sent_at = |id| self.progress(id).map_or(Time(0), Progress::confirmed_sent_at);
@@ -231,7 +231,7 @@ impl Leadership {
     /// Aborts an overdue transfer. Returns the successor if a transfer continues.
     pub(super) fn check_transfer(&mut self, now: Time) -> Option<NodeId> {
         if self.transfer.take_if(|transfer| now >= transfer.deadline).is_some() {
-            marks::TRANSFER_GIVEN_UP.reach();
+            coverage_points::TRANSFER_GIVEN_UP.reach();
         }
         self.transfer.as_ref().map(|transfer| transfer.to)
     }

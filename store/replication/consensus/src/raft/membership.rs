@@ -17,8 +17,8 @@
 
 use super::Raft;
 use super::configuration::Configuration;
+use super::coverage_points;
 use super::input::Effect;
-use super::marks;
 use super::message::{Body, Payload, SnapshotMeta};
 use super::progress::ProgressState;
 use quorate_types::{LogIndex, NodeId, bug};
@@ -35,7 +35,7 @@ impl Raft {
         if !is_new || self.is_installing() || !members.is_voter(self.config.id) {
             return;
         }
-        marks::GROUP_BEGUN.reach();
+        coverage_points::GROUP_BEGUN.reach();
         let campaigns = campaigns || members.voters().len() == 1;
         self.log.reset(SnapshotMeta { configuration: members, ..SnapshotMeta::default() });
         if campaigns && self.leader.is_none() {
@@ -57,9 +57,9 @@ impl Raft {
         }
         let Some(next) = self.next_configuration(target) else { return };
         if next.is_joint() {
-            marks::CHANGE_BEGUN.reach();
+            coverage_points::CHANGE_BEGUN.reach();
         } else {
-            marks::LEARNERS_CHANGED.reach();
+            coverage_points::LEARNERS_CHANGED.reach();
         }
         self.append_configuration(next, out);
     }
@@ -110,7 +110,7 @@ impl Raft {
         let mut voters: Vec<NodeId> = target.voters().iter().copied().filter(|id| is_ready(*id)).collect();
         if !self.could_decide(&voters) {
             if voters != present.voters() {
-                marks::CHANGE_WITHOUT_QUORUM_HELD_BACK.reach();
+                coverage_points::CHANGE_WITHOUT_QUORUM_HELD_BACK.reach();
             }
             voters = present.voters().to_vec();
         }
@@ -124,11 +124,11 @@ impl Raft {
 
     /// Whether a majority of `voters` has responded to this leader, and recently. Then it can commit with them at once.
     fn could_decide(&self, voters: &[NodeId]) -> bool {
-        let has_answered = |id: NodeId| {
+        let has_responded = |id: NodeId| {
             let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
             id == self.config.id || progress.is_some_and(|progress| progress.confirmed_round() > 0)
         };
-        Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_answered(id) && self.hears(id))
+        Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_responded(id) && self.hears(id))
     }
 
     /// Whether a learner has almost all committed entries, and the newest configuration. Without that, it may believe
@@ -185,7 +185,7 @@ impl Raft {
         if present.is_joint() {
             let voters = present.voters().to_vec();
             let next = Configuration::new(voters, Vec::new(), present.learners().to_vec());
-            marks::CHANGE_ENDED.reach();
+            coverage_points::CHANGE_ENDED.reach();
             return self.append_configuration(next, out);
         }
         let leadership = self.leadership.as_mut().expect("checked above");
@@ -197,7 +197,7 @@ impl Raft {
 
     /// This leader has committed a configuration in which it has no vote.
     fn leave_leadership(&mut self, out: &mut Vec<Effect>) {
-        marks::LEADER_LEFT.reach();
+        coverage_points::LEADER_LEFT.reach();
         if let Some(successor) = self.best_successor() {
             self.send(successor, Body::TimeoutNow, out);
         }

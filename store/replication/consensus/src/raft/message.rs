@@ -57,7 +57,7 @@ pub struct Proposal {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ForwardId {
     /// A random number that the forwarding core chose at its start.
-    pub life: u64,
+    pub incarnation: u64,
     /// Counts the attempts since that start.
     pub number: u64,
 }

@@ -22,13 +22,13 @@ mod compacted_terms;
 mod config;
 mod configuration;
 mod contradiction;
+mod coverage_points;
 mod disk;
 mod election;
 mod following;
 mod input;
 mod leadership;
 mod log;
-mod marks;
 mod membership;
 mod message;
 mod progress;
@@ -45,8 +45,8 @@ pub use compacted_terms::CompactedTerms;
 pub use config::{Config, InvalidConfig, MAX_DRIFT_PPM};
 pub use configuration::Configuration;
 pub use contradiction::Contradiction;
+pub use coverage_points::COVERAGE_POINTS;
 pub use input::{Effect, Input, LogWrite, Restored, Role, WriteId};
-pub use marks::MARKS;
 pub use message::{
     Body, Entry, ForwardId, HardState, Message, Payload, Proposal, ProposalId, ReadId, Rejection,
     SnapshotMeta,
@@ -116,10 +116,10 @@ impl Raft {
         assert!(commit <= log.last_index(), "the log contains every committed entry");
         let mut disk = Disk::new(log.last_index());
         if restored.applied > log.last_index() {
-            marks::MACHINE_AHEAD_OF_LOG.reach();
+            coverage_points::MACHINE_AHEAD_OF_LOG.reach();
         }
         if needs_reset {
-            marks::LOG_RESET_AT_START.reach();
+            coverage_points::LOG_RESET_AT_START.reach();
             disk.stage_reset(log.snapshot().clone());
         }
         let mut following = Following::default();
@@ -239,12 +239,12 @@ impl Raft {
                 return self.on_pre_vote(from, term, (last_index, last_term), out);
             }
             Body::Vote { transfer, .. } if self.ignores_vote(term, transfer) => {
-                return marks::VOTE_IGNORED_FOR_LEADER.reach();
+                return coverage_points::VOTE_IGNORED_FOR_LEADER.reach();
             }
             _ if from == self.config.id => return,
             // A voter in an earlier term can also grant a pre-vote. It raises its term only for a real election.
             Body::PreVoteReply { granted: true, gap_before } if term < self.hard_state.term => {
-                marks::PRE_VOTE_FROM_EARLIER_TERM.reach();
+                coverage_points::PRE_VOTE_FROM_EARLIER_TERM.reach();
                 return self.on_pre_vote_reply(from, true, gap_before);
             }
             _ => {}

@@ -12,9 +12,9 @@
 //! Source: our own; dissertation §6.2 does not specify how requests are routed.
 
 use super::Raft;
+use super::coverage_points;
 use super::input::Effect;
 use super::log::ENTRY_OVERHEAD_BYTES;
-use super::marks;
 use super::message::{Body, ForwardId, Payload, Proposal, ProposalId, Rejection};
 use quorate_types::{NodeId, Rng, bug};
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 /// How far attempts can be reordered. Later ones are dropped, and their outcome is unknown.
 const WINDOW: u64 = 128;
 /// Number of restarts of one follower within a leadership that are remembered. The oldest one is forgotten.
-const MAX_LIVES: usize = 4;
+const MAX_INCARNATIONS: usize = 4;
 
 /// The numbers that were seen of a sequence that mostly counts up.
 #[derive(Clone, Copy, Default)]
@@ -55,29 +55,31 @@ impl SeenNumbers {
 /// The forwarded attempts that a leader has seen from one member, within one term.
 #[derive(Default)]
 pub struct SeenForwards {
-    lives: VecDeque<(u64, SeenNumbers)>,
+    incarnations: VecDeque<(u64, SeenNumbers)>,
 }
 
 impl SeenForwards {
     /// Records an attempt and returns whether it is certainly new. An attempt that arrives after many later ones counts
     /// as seen.
     pub fn insert(&mut self, forward: ForwardId) -> bool {
-        if let Some((_, seen)) = self.lives.iter_mut().find(|(life, _)| *life == forward.life) {
+        if let Some((_, seen)) =
+            self.incarnations.iter_mut().find(|(incarnation, _)| *incarnation == forward.incarnation)
+        {
             return seen.insert(forward.number);
         }
-        if self.lives.len() == MAX_LIVES {
-            self.lives.pop_front();
+        if self.incarnations.len() == MAX_INCARNATIONS {
+            self.incarnations.pop_front();
         }
         let mut seen = SeenNumbers::default();
         seen.insert(forward.number);
-        self.lives.push_back((forward.life, seen));
+        self.incarnations.push_back((forward.incarnation, seen));
         true
     }
 }
 
 /// The attempts of this member.
 pub(super) struct Forwards {
-    life: u64,
+    incarnation: u64,
     next: u64,
     /// The first number of the current term.
     floor: u64,
@@ -86,7 +88,7 @@ pub(super) struct Forwards {
 
 impl Forwards {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Forwards { life: rng.next_u64(), next: 0, floor: 0, rejected: SeenNumbers::default() }
+        Forwards { incarnation: rng.next_u64(), next: 0, floor: 0, rejected: SeenNumbers::default() }
     }
 
     pub(super) fn on_new_term(&mut self) {
@@ -95,7 +97,8 @@ impl Forwards {
 
     /// Whether this is the first rejection of `forward` and belongs to the current term.
     fn accepts_rejection(&mut self, forward: ForwardId) -> bool {
-        let is_current = forward.life == self.life && (self.floor..self.next).contains(&forward.number);
+        let is_current =
+            forward.incarnation == self.incarnation && (self.floor..self.next).contains(&forward.number);
         is_current && self.rejected.insert(forward.number)
     }
 }
@@ -112,7 +115,7 @@ impl Raft {
                 out.push(Effect::Rejected { ids, reason });
             }
         } else if let Some(leader) = self.leader {
-            let forward = ForwardId { life: self.forwards.life, number: self.forwards.next };
+            let forward = ForwardId { incarnation: self.forwards.incarnation, number: self.forwards.next };
             self.forwards.next += 1;
             self.send(leader, Body::Forward { forward, proposals }, out);
         } else {
@@ -129,7 +132,7 @@ impl Raft {
     ) -> Option<(Vec<ProposalId>, Rejection)> {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
         if leadership.is_transferring() {
-            marks::PROPOSALS_DURING_TRANSFER.reach();
+            coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }
         let lens_bytes = proposals.iter().map(|proposal| ENTRY_OVERHEAD_BYTES + proposal.command.len());
@@ -142,7 +145,7 @@ impl Raft {
         if refused.is_empty() {
             return None;
         }
-        marks::PROPOSALS_OVERLOADED.reach();
+        coverage_points::PROPOSALS_OVERLOADED.reach();
         Some((ids(&refused), Rejection::Overloaded))
     }
 
@@ -159,7 +162,7 @@ impl Raft {
                 let mut is_new = leadership.insert_forward(from, forward);
                 bug!(DuplicateForwardAppended, is_new = true);
                 if !is_new {
-                    marks::FORWARD_REPEATED.reach();
+                    coverage_points::FORWARD_REPEATED.reach();
                     return;
                 }
                 self.take_proposals(proposals, out)
@@ -167,7 +170,7 @@ impl Raft {
             // This member may have been the leader in this term before a restart, and may have accepted this attempt.
             // So it cannot respond.
             None if self.hard_state.vote == Some(self.config.id) => {
-                marks::FORWARD_UNKNOWN.reach();
+                coverage_points::FORWARD_UNKNOWN.reach();
                 None
             }
             None => Some((ids(&proposals), Rejection::NotLeader { leader: self.leader })),
@@ -185,7 +188,7 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         if self.forwards.accepts_rejection(forward) {
-            marks::FORWARD_REJECTED.reach();
+            coverage_points::FORWARD_REJECTED.reach();
             out.push(Effect::Rejected { ids, reason });
         }
     }
@@ -197,7 +200,7 @@ fn ids(proposals: &[Proposal]) -> Vec<ProposalId> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ForwardId, MAX_LIVES, SeenForwards, SeenNumbers, WINDOW};
+    use super::{ForwardId, MAX_INCARNATIONS, SeenForwards, SeenNumbers, WINDOW};
 
     #[test]
     fn a_number_is_new_only_once_and_not_if_it_is_too_old() {
@@ -220,10 +223,10 @@ mod tests {
     #[test]
     fn a_restarted_member_can_reuse_numbers() {
         let mut seen = SeenForwards::default();
-        for life in 0..2 * MAX_LIVES as u64 {
-            assert!(seen.insert(ForwardId { life, number: 0 }));
-            assert!(!seen.insert(ForwardId { life, number: 0 }));
+        for incarnation in 0..2 * MAX_INCARNATIONS as u64 {
+            assert!(seen.insert(ForwardId { incarnation, number: 0 }));
+            assert!(!seen.insert(ForwardId { incarnation, number: 0 }));
         }
-        assert_eq!(seen.lives.len(), MAX_LIVES);
+        assert_eq!(seen.incarnations.len(), MAX_INCARNATIONS);
     }
 }

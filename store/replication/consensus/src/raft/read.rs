@@ -18,8 +18,8 @@ mod queue;
 mod rounds;
 
 use super::Raft;
+use super::coverage_points;
 use super::input::Effect;
-use super::marks;
 use super::message::{Body, ReadId, Rejection};
 pub(super) use queue::ReadQueue;
 use quorate_types::{LogIndex, NodeId, Time, bug};
@@ -50,7 +50,7 @@ impl Raft {
         let refusal = if self.disk.has_failed() {
             Some(Rejection::DiskFailed)
         } else if self.reads_are_full() {
-            marks::READ_OVERLOADED.reach();
+            coverage_points::READ_OVERLOADED.reach();
             Some(Rejection::Overloaded)
         } else if self.is_leaderless_too_long() {
             Some(Rejection::NotLeader { leader: None })
@@ -72,7 +72,7 @@ impl Raft {
             return self.send(from, Body::ReadIndexReply { id, index: None }, out);
         }
         if self.is_quorum_with(from) {
-            marks::READ_VOUCHED.reach();
+            coverage_points::READ_VOUCHED.reach();
             return self.confirm_read(Waiter::Remote(from, id), self.commit, out);
         }
         self.lead_read(Waiter::Remote(from, id), out);
@@ -88,14 +88,14 @@ impl Raft {
 
     fn lead_read(&mut self, waiter: Waiter, out: &mut Vec<Effect>) {
         if self.has_read_lease() {
-            marks::LEASE_SERVED.reach();
+            coverage_points::LEASE_SERVED.reach();
             return self.confirm_read(waiter, self.commit, out);
         }
         let leadership = self.leadership.as_mut().expect("only a leader confirms reads");
         if leadership.knows_commit(self.commit) {
             bug!(ReadWithoutRound, return self.confirm_read(waiter, self.commit, out));
         } else {
-            marks::READ_BEFORE_FIRST_COMMIT.reach();
+            coverage_points::READ_BEFORE_FIRST_COMMIT.reach();
         }
         leadership.hold_read(waiter);
         self.start_read_round_if_needed(out);
@@ -104,7 +104,7 @@ impl Raft {
     /// This member is no longer the leader. Its own reads wait for the next one. Other members repeat their requests.
     pub(super) fn requeue_reads(&mut self, rounds: ReadRounds) {
         if rounds.len() > 0 {
-            marks::READ_TAKEN_BACK.reach();
+            coverage_points::READ_TAKEN_BACK.reach();
         }
         self.reads.push(rounds.into_reads().filter_map(|read| match read {
             Waiter::Local(id) => Some(id),
@@ -184,7 +184,7 @@ impl Raft {
             self.config.election_timeout_min.as_nanos() * u128::from(trusted_ppm) / 1_000_000;
         bug!(LeaseTooLong, term_nanos = 2 * self.config.election_timeout_max.as_nanos());
         if start > Time(0) && now >= start + Duration::from_nanos(term_nanos as u64) {
-            marks::LEASE_ENDED.reach();
+            coverage_points::LEASE_ENDED.reach();
             return false;
         }
         start > Time(0)
@@ -193,7 +193,7 @@ impl Raft {
     /// Requests an index for the waiting reads from the leader, unless too many batches are unanswered.
     fn request_read_index(&mut self, out: &mut Vec<Effect>) {
         let Some(leader) = self.leader.filter(|leader| *leader != self.config.id) else { return };
-        if let Some(id) = self.reads.ask(self.now) {
+        if let Some(id) = self.reads.send_request(self.now) {
             self.send(leader, Body::ReadIndex { id }, out);
         }
     }
@@ -201,8 +201,8 @@ impl Raft {
     /// A new leader is known. It gets the requests that an earlier one did not answer.
     pub(super) fn repeat_read_requests(&mut self, out: &mut Vec<Effect>) {
         let Some(leader) = self.leader else { return };
-        for id in self.reads.ask_again(self.now, Duration::ZERO) {
-            marks::READ_ASKED_OF_NEXT_LEADER.reach();
+        for id in self.reads.request_again(self.now, Duration::ZERO) {
+            coverage_points::READ_ASKED_OF_NEXT_LEADER.reach();
             self.send(leader, Body::ReadIndex { id }, out);
         }
         self.request_read_index(out);
@@ -240,7 +240,7 @@ impl Raft {
             let due = self.election.leaderless_since() + self.config.election_timeout_max;
             return self.reads.are_unconfirmed().then_some(due);
         }
-        self.reads.ask_again_at(self.config.heartbeat_interval)
+        self.reads.request_again_at(self.config.heartbeat_interval)
     }
 
     /// Repeats unanswered requests. Rejects the reads if there has been no leader for too long.
@@ -249,8 +249,8 @@ impl Raft {
             return self.reject_unconfirmed_reads(Rejection::NotLeader { leader: None }, out);
         }
         let Some(leader) = self.leader.filter(|_| self.leadership.is_none()) else { return };
-        for id in self.reads.ask_again(self.now, self.config.heartbeat_interval) {
-            marks::READ_ASKED_AGAIN.reach();
+        for id in self.reads.request_again(self.now, self.config.heartbeat_interval) {
+            coverage_points::READ_ASKED_AGAIN.reach();
             self.send(leader, Body::ReadIndex { id }, out);
         }
     }
@@ -258,7 +258,7 @@ impl Raft {
     fn reject_unconfirmed_reads(&mut self, reason: Rejection, out: &mut Vec<Effect>) {
         let ids = self.reads.take_unconfirmed();
         if !ids.is_empty() && matches!(reason, Rejection::NotLeader { .. }) {
-            marks::READ_REJECTED_WITHOUT_LEADER.reach();
+            coverage_points::READ_REJECTED_WITHOUT_LEADER.reach();
         }
         out.extend(ids.into_iter().map(|id| Effect::ReadRejected { id, reason }));
     }

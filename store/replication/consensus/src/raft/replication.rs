@@ -12,10 +12,10 @@
 //! Source: Raft §5.3, §5.4.2, §8; dissertation §6.2 (check-quorum), §10.2.1.
 
 use super::Raft;
+use super::coverage_points;
 use super::input::{Effect, Role};
 use super::leadership::Leadership;
 use super::log::Budget;
-use super::marks;
 use super::message::{Body, Entry, Payload};
 use super::progress::{Progress, ProgressState};
 use quorate_types::{LogIndex, NodeId, Term, Time, bug};
@@ -98,7 +98,7 @@ impl Raft {
                 progress.become_replicate();
             } else if progress.has_outgrown_snapshot() {
                 // This took so long that the log after the snapshot is gone. The member needs a newer snapshot.
-                marks::SNAPSHOT_OUTRUN.reach();
+                coverage_points::SNAPSHOT_OUTRUN.reach();
                 progress.become_snapshot(now);
                 out.push(Effect::ReadSnapshot { to: from, index: None, sequence: 0 });
             }
@@ -124,7 +124,7 @@ impl Raft {
         // If the hint is before the compaction point, so is the entry that the member needs.
         let next = found.min(hint.0).next().min(rejected);
         if next < rejected && self.log.term_at(next.previous()) != self.log.term_at(next) {
-            marks::HINT_SKIPPED_TERM.reach();
+            coverage_points::HINT_SKIPPED_TERM.reach();
         }
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_heard(now);
@@ -132,7 +132,7 @@ impl Raft {
             progress.on_denied();
             if progress.has_lost_log() {
                 // The next heartbeats ask this member again. More messages would not help.
-                marks::LOST_LOG_NOTICED.reach();
+                coverage_points::LOST_LOG_NOTICED.reach();
                 return;
             }
         }
@@ -164,11 +164,11 @@ impl Raft {
             return;
         }
         if !is_own {
-            marks::OLD_TERM_HELD_BACK.reach();
+            coverage_points::OLD_TERM_HELD_BACK.reach();
             return;
         }
         if self.log.term_at(self.commit.next()) != Some(self.hard_state.term) {
-            marks::OLD_TERM_COMMITTED.reach();
+            coverage_points::OLD_TERM_COMMITTED.reach();
         }
         let had_read_index = leadership.knows_commit(self.commit);
         self.commit_to(agreed, out);
@@ -205,7 +205,7 @@ impl Raft {
             return;
         }
         if !self.hears_quorum() {
-            marks::QUORUM_LOST.reach();
+            coverage_points::QUORUM_LOST.reach();
             let term = self.hard_state.term;
             return self.become_follower(term);
         }
@@ -242,7 +242,7 @@ impl Raft {
                     sender.replicate(to, progress, out);
                 }
                 ProgressState::Replicate if is_overdue && progress.is_waiting() => {
-                    sender.ask_for_position(to, progress, out);
+                    sender.request_position(to, progress, out);
                 }
                 ProgressState::Snapshot => sender.repeat_snapshot(to, progress, out),
                 ProgressState::Probe | ProgressState::Replicate => {}
@@ -264,10 +264,10 @@ impl Raft {
             return;
         }
         if leadership.take_stall_attempt() {
-            marks::SLOW_DISK_HANDED_OVER.reach();
+            coverage_points::SLOW_DISK_HANDED_OVER.reach();
             self.on_transfer_leadership(successor, out);
         } else {
-            marks::SLOW_DISK_STEPPED_DOWN.reach();
+            coverage_points::SLOW_DISK_STEPPED_DOWN.reach();
             let term = self.hard_state.term;
             self.become_follower(term);
         }
@@ -282,7 +282,7 @@ impl Raft {
     pub(super) fn on_disk_failed(&mut self, out: &mut Vec<Effect>) {
         self.disk.on_failed();
         if self.role == Role::Leader {
-            marks::FAILED_DISK_STEPPED_DOWN.reach();
+            coverage_points::FAILED_DISK_STEPPED_DOWN.reach();
         }
         if self.role == Role::Leader
             && let Some(successor) = self.best_successor()
@@ -327,7 +327,7 @@ impl Sender<'_> {
             };
             let last = self.append(to, progress, previous_term, entries, out);
             if last < self.log.last_index() && !is_probe && !progress.may_send(self.config) {
-                marks::INFLIGHT_WINDOW_FULL.reach();
+                coverage_points::INFLIGHT_WINDOW_FULL.reach();
             }
         }
     }
@@ -358,12 +358,12 @@ impl Sender<'_> {
     }
 
     /// Asks a silent member whether everything that was sent has arrived.
-    fn ask_for_position(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+    fn request_position(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
         let previous_index = progress.next().previous();
         let Some(previous_term) = self.previous_term(progress) else {
             return self.start_snapshot(to, progress, out);
         };
-        marks::SILENT_FOLLOWER_ASKED.reach();
+        coverage_points::SILENT_FOLLOWER_ASKED.reach();
         progress.wait_again(self.now);
         let body = Body::Append { previous_index, previous_term, entries: Vec::new(), commit: self.commit };
         out.push(Effect::Send { to, message: super::Message { term: self.term, body } });

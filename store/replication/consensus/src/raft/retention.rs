@@ -12,8 +12,8 @@
 
 use super::Raft;
 use super::catch_up::{CatchUp, Need, Retention};
+use super::coverage_points;
 use super::input::Effect;
-use super::marks;
 use super::message::{Body, Entry};
 use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
@@ -112,10 +112,10 @@ impl Raft {
         };
         let are_valid = !entries.is_empty() && entries.iter().zip(first.0..).all(is_valid);
         let Some(previous_term) = self.log.compacted_term_at(first.previous()).filter(|_| are_valid) else {
-            marks::LOG_NOT_RETAINED.reach();
+            coverage_points::LOG_NOT_RETAINED.reach();
             return sender.start_snapshot(to, progress, out);
         };
-        marks::LOG_READ_FROM_DISK.reach();
+        coverage_points::LOG_READ_FROM_DISK.reach();
         sender.append(to, progress, previous_term, entries, out);
         self.replicate_to(to, out);
     }

@@ -15,8 +15,8 @@
 mod incoming;
 
 use super::Raft;
+use super::coverage_points;
 use super::input::Effect;
-use super::marks;
 use super::message::{Body, SnapshotMeta};
 use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
@@ -34,22 +34,22 @@ const SLOWEST_BYTES_PER_S: usize = 256 << 10;
 
 impl Sender<'_> {
     pub(super) fn start_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
-        marks::SNAPSHOT_STARTED.reach();
+        coverage_points::SNAPSHOT_STARTED.reach();
         progress.become_snapshot(self.now);
         out.push(Effect::ReadSnapshot { to, index: None, sequence: 0 });
     }
 
     pub(super) fn repeat_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
-        let piece = progress.snapshot().and_then(|snapshot| snapshot.unacknowledged());
-        let transfer_s = piece.as_ref().map_or(0, |(_, (_, data, _))| data.len() / SLOWEST_BYTES_PER_S);
+        let chunk = progress.snapshot().and_then(|snapshot| snapshot.unacknowledged());
+        let transfer_s = chunk.as_ref().map_or(0, |(_, (_, data, _))| data.len() / SLOWEST_BYTES_PER_S);
         if !progress.is_overdue(self.now, self.config.snapshot_retry + Duration::from_secs(transfer_s as u64))
         {
             return;
         }
         progress.wait_again(self.now);
         let snapshot = progress.snapshot().expect("a snapshot is being sent in this state");
-        if let Some((meta, (sequence, data, last))) = piece {
-            marks::SNAPSHOT_PIECE_REPEATED.reach();
+        if let Some((meta, (sequence, data, last))) = chunk {
+            coverage_points::SNAPSHOT_CHUNK_REPEATED.reach();
             let body = Body::SnapshotChunk { meta, sequence, data, last };
             out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
         } else {
@@ -82,7 +82,7 @@ impl Raft {
             return;
         };
         if !is_continued {
-            marks::SNAPSHOT_OUTRUN.reach();
+            coverage_points::SNAPSHOT_OUTRUN.reach();
             // The log after this snapshot is already gone, so the snapshot would not help. The timer requests a newer
             // one.
             return progress.become_snapshot(now);
@@ -99,7 +99,7 @@ impl Raft {
         if let Some(progress) = self.progress_mut(to)
             && progress.state() == ProgressState::Snapshot
         {
-            marks::SNAPSHOT_LOST.reach();
+            coverage_points::SNAPSHOT_LOST.reach();
             progress.become_snapshot(now);
         }
     }
@@ -135,7 +135,7 @@ impl Raft {
     pub(super) fn on_data_deleted(&mut self) {
         let is_member = self.possible_members().contains(&self.config.id);
         assert!(!is_member && self.applied() == self.commit, "only former members delete their data");
-        marks::DATA_DELETED.reach();
+        coverage_points::DATA_DELETED.reach();
         self.incoming.abort();
         self.apply.lacks_data = true;
     }
@@ -188,7 +188,7 @@ impl Raft {
         let mut is_old = meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
         bug!(SnapshotOverNewer, is_old = false);
         if is_old {
-            marks::SNAPSHOT_REFUSED.reach();
+            coverage_points::SNAPSHOT_REFUSED.reach();
             self.incoming.abort();
             if self.needs_snapshot() {
                 return self.request_snapshot(leader, out);
@@ -196,12 +196,12 @@ impl Raft {
             return self.acknowledge(leader, out);
         }
         if meta.index <= self.apply.emitted() {
-            marks::SNAPSHOT_FOR_LOG_ONLY.reach();
+            coverage_points::SNAPSHOT_FOR_LOG_ONLY.reach();
             // After a crash, the state machine is ahead of its log. So only the log needs the snapshot.
             self.incoming.abort();
             return self.install(meta, out);
         }
-        match self.incoming.on_piece(&meta, self.hard_state.term, sequence, last) {
+        match self.incoming.on_chunk(&meta, self.hard_state.term, sequence, last) {
             Received::Store => out.push(Effect::StoreSnapshot { meta, sequence, data, last }),
             Received::Repeated => {}
             Received::Wanted(next) => {
@@ -232,10 +232,10 @@ impl Raft {
         let mut is_held = index <= self.commit || self.log.term_at(index) == Some(meta.term);
         bug!(SnapshotOverNewer, is_held = false);
         if is_held {
-            marks::SNAPSHOT_KEPT_LOG.reach();
+            coverage_points::SNAPSHOT_KEPT_LOG.reach();
             self.following.verify(index);
         } else {
-            marks::SNAPSHOT_INSTALLED.reach();
+            coverage_points::SNAPSHOT_INSTALLED.reach();
             self.log.reset(meta.clone());
             self.disk.stage_reset(meta);
             self.commit = index;

@@ -11,8 +11,8 @@
 //! Source: dissertation §3.10.
 
 use super::Raft;
+use super::coverage_points;
 use super::input::{Effect, Role};
-use super::marks;
 use super::message::Body;
 use quorate_types::{NodeId, Term};
 
@@ -49,9 +49,9 @@ impl Raft {
         let Some(leadership) = self.leadership.as_ref().filter(|_| term > self.hard_state.term) else {
             return;
         };
-        marks::HIGHER_TERM_SEEN_BY_LEADER.reach();
+        coverage_points::HIGHER_TERM_SEEN_BY_LEADER.reach();
         if leadership.has_notified_successor() {
-            marks::TRANSFER_FINISHED.reach();
+            coverage_points::TRANSFER_FINISHED.reach();
         }
     }
 

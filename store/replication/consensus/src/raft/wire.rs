@@ -62,7 +62,7 @@ layout! {
     struct HardState = 1 { term, vote as or_zero }
     struct SnapshotMeta = 1 { index if is_index, term, configuration }
     struct Proposal { id, command }
-    struct ForwardId { life, number }
+    struct ForwardId { incarnation, number }
     struct ReadId(number)
     struct Retention(needs)
     struct Need { member, after if is_index, is_stalled }

@@ -52,7 +52,7 @@ pub struct Member {
     pub applied: Vec<Entry>,
     pub table: Vec<Entry>,
     /// The responses to its clients, as text.
-    pub answers: Vec<String>,
+    pub responses: Vec<String>,
     pub config: Config,
 }
 
@@ -108,7 +108,7 @@ impl Cluster {
                 disk,
                 applied: Vec::new(),
                 table: Vec::new(),
-                answers: Vec::new(),
+                responses: Vec::new(),
                 config,
             };
             cluster.members.insert(id, member);
@@ -163,7 +163,7 @@ impl Cluster {
             | Effect::Rejected { .. }
             | Effect::Contradicted { .. } => {
                 let line = text::effect(id, &effect).expect("responses have a text");
-                self.member(id).answers.push(line.trim().to_string());
+                self.member(id).responses.push(line.trim().to_string());
             }
             Effect::ReadSnapshot { to, index, sequence } => self.read_snapshot(id, to, index, sequence),
             Effect::StoreSnapshot { meta, sequence, last, .. } => {

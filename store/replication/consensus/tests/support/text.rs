@@ -23,7 +23,7 @@ pub fn entries(entries: &[Entry]) -> String {
 fn body(body: &Body) -> String {
     match body {
         Body::PreVote { last_index, last_term } => format!("pre-vote? last {}", at(*last_index, *last_term)),
-        Body::PreVoteReply { granted, gap_before } => format!("pre-vote {}", answer(*granted, *gap_before)),
+        Body::PreVoteReply { granted, gap_before } => format!("pre-vote {}", respond(*granted, *gap_before)),
         Body::Vote { last_index, last_term, transfer } => {
             format!(
                 "vote? last {}{}",
@@ -31,7 +31,7 @@ fn body(body: &Body) -> String {
                 if *transfer { " (transfer)" } else { "" }
             )
         }
-        Body::VoteReply { granted, gap_before } => format!("vote {}", answer(*granted, *gap_before)),
+        Body::VoteReply { granted, gap_before } => format!("vote {}", respond(*granted, *gap_before)),
         Body::Append { previous_index, previous_term, entries: list, commit } => {
             format!(
                 "append after {} [{}] commit {commit}",
@@ -107,7 +107,7 @@ pub fn effect(id: NodeId, effect: &Effect) -> Option<String> {
     })
 }
 
-fn answer(granted: bool, gap_before: Term) -> &'static str {
+fn respond(granted: bool, gap_before: Term) -> &'static str {
     match (granted, gap_before) {
         (false, _) => "no",
         (true, Term(0)) => "yes",

@@ -8,7 +8,7 @@ use quorate_types::{HybridClock, LogIndex, NodeId, ReplicaId, Time, VersionVecto
 use std::collections::{BTreeMap, VecDeque};
 
 /// Pieces of every state that is sent as rows.
-const PIECES: u64 = 2;
+const CHUNKS: u64 = 2;
 
 /// Rows on disk.
 #[derive(Clone, Default)]
@@ -202,8 +202,8 @@ impl Member {
             self.sending.insert(to, (request, self.next_state, state, version));
         }
         let (_, number, state, version) = self.sending.get(&to).filter(|(known, ..)| *known == request)?;
-        let (version, data) = (version.clone(), state.encode(sequence, PIECES));
-        Some((to, Rows { request, sequence, state: *number, version, data, is_last: sequence + 1 == PIECES }))
+        let (version, data) = (version.clone(), state.encode(sequence, CHUNKS));
+        Some((to, Rows { request, sequence, state: *number, version, data, is_last: sequence + 1 == CHUNKS }))
     }
 
     /// Stores a piece of another replica's rows; with the last, merges all. Whether there was one.
@@ -215,12 +215,12 @@ impl Member {
         let (version, is_last) = (rows.version.clone(), rows.is_last);
         self.put_aside.push(rows);
         if is_last {
-            let pieces: Vec<_> =
+            let chunks: Vec<_> =
                 std::mem::take(&mut self.put_aside).into_iter().map(|rows| rows.data).collect();
             if self.core.is_outdated() {
-                self.state.replace(&pieces, &version);
+                self.state.replace(&chunks, &version);
             } else {
-                pieces.iter().for_each(|rows| self.state.merge(rows));
+                chunks.iter().for_each(|rows| self.state.merge(rows));
             }
             self.clock.observe(self.state.last_time());
             self.store(&version);

@@ -17,8 +17,8 @@ mod state;
 mod world;
 
 use options::{Action, Options};
-use quorate_leaderless::MARKS;
-use quorate_types::mark::take_reached;
+use quorate_leaderless::COVERAGE_POINTS;
+use quorate_types::coverage_point::take_reached;
 use quorate_types::{NodeId, Rng};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use world::{Counts, World};
 
 const DEFAULT_SEEDS: u64 = 600;
 /// So many seeds reach every mark.
-const SEEDS_FOR_ALL_MARKS: u64 = 20_000;
+const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
 
 /// Says which seed was running if a check fails.
 struct Reproduction(u64);
@@ -193,8 +193,8 @@ fn replicas_keep_causality_under_faults_and_converge_once_healed() {
     // A world that is too kind, or one in which nothing works, would prove nothing.
     assert!(total.replicated > seeds && total.reads > seeds && total.crashes > seeds, "all of it happens");
     assert!(total.forgotten > seeds / 2, "tombstones are forgotten");
-    let missed: Vec<_> = MARKS.iter().filter(|mark| !reached.contains(mark.0)).collect();
-    assert!(seeds < SEEDS_FOR_ALL_MARKS || missed.is_empty(), "never met: {missed:?}");
+    let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|mark| !reached.contains(mark.0)).collect();
+    assert!(seeds < SEEDS_FOR_FULL_COVERAGE || missed.is_empty(), "never met: {missed:?}");
 }
 
 /// What one thread runs: its counts, and the marks that it reached.

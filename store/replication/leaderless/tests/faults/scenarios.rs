@@ -42,7 +42,7 @@ pub fn assert_forgotten(world: &World) {
 }
 
 /// B lacks `KEY` and asks A for rows.
-fn ask_for_rows(world: &mut World) -> Vec<Packet> {
+fn request_rows(world: &mut World) -> Vec<Packet> {
     world.run_quietly(&BTreeSet::from([A, C]), 2);
     // A announces what it has.
     let announcements = take(world, A, B);
@@ -59,15 +59,15 @@ pub fn pieces_of_two_states_are_not_merged() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
     take(&mut world, A, B);
-    let request = ask_for_rows(&mut world);
+    let request = request_rows(&mut world);
     deliver(&mut world, request.clone());
     assert!(world.work_on_rows(A), "B has asked for rows");
-    let first_piece = take(&mut world, A, B);
+    let first_chunk = take(&mut world, A, B);
     world.write(A, KEY, false);
     deliver(&mut world, request);
     world.work_on_rows(A);
     take(&mut world, A, B);
-    deliver(&mut world, first_piece);
+    deliver(&mut world, first_chunk);
     world.heal();
 }
 
@@ -77,7 +77,7 @@ pub fn a_second_response_does_not_count() {
     let mut world = world(|config| config.max_recent_bytes = 150);
     world.write(A, KEY, false);
     take(&mut world, A, B);
-    let request = ask_for_rows(&mut world);
+    let request = request_rows(&mut world);
     deliver(&mut world, request.clone());
     let late_update = take(&mut world, A, B);
     world.write(A, KEY, false);
@@ -98,7 +98,7 @@ pub fn late_rows_bring_nothing_back() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
     let late_update = take(&mut world, A, B);
-    let request = ask_for_rows(&mut world);
+    let request = request_rows(&mut world);
     deliver(&mut world, request);
     assert!(world.work_on_rows(A), "B has asked for rows");
     let late_rows = take(&mut world, A, B);
@@ -117,7 +117,7 @@ pub fn late_rows_bring_nothing_back_while_others_write() {
     let late_update = take(&mut world, A, B);
     world.write(C, KEY + 1, false);
     let mut late = take(&mut world, C, B);
-    let request = ask_for_rows(&mut world);
+    let request = request_rows(&mut world);
     deliver(&mut world, request);
     assert!(world.work_on_rows(A), "B has asked for rows");
     let late_rows = take(&mut world, A, B);
@@ -157,7 +157,7 @@ pub fn half_of_the_rows_shows_nothing() {
     world.write(A, KEY + 1, false);
     take(&mut world, A, B);
     let before = world.members[&B].core.version().clone();
-    let mut pieces = 0;
+    let mut chunks = 0;
     while world.members[&B].core.version() == &before {
         assert!(world.members[&B].state.visible().is_empty(), "B shows a part of A's state");
         world.pass(world.options.config.retry_interval);
@@ -168,9 +168,9 @@ pub fn half_of_the_rows_shows_nothing() {
             world.sync(A);
             world.work_on_rows(A);
         }
-        pieces += u32::from(world.work_on_rows(B));
+        chunks += u32::from(world.work_on_rows(B));
     }
-    assert!(pieces > 1, "the state comes in pieces");
+    assert!(chunks > 1, "the state comes in pieces");
     world.heal();
 }
 

@@ -59,9 +59,9 @@ impl Registers {
     }
 
     /// The rows of piece `piece` of `pieces`.
-    pub fn encode(&self, piece: u64, pieces: u64) -> Bytes {
+    pub fn encode(&self, chunk: u64, chunks: u64) -> Bytes {
         let mut out = Vec::new();
-        for (key, entry) in self.entries.iter().filter(|(key, _)| *key % pieces == piece) {
+        for (key, entry) in self.entries.iter().filter(|(key, _)| *key % chunks == chunk) {
             out.put_varint(*key);
             entry.at.encode(&mut out);
             out.put_varint(entry.dot.sequence);

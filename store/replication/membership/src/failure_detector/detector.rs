@@ -335,7 +335,7 @@ mod tests {
     }
 
     /// What the detector sends when member `from` sends it a message.
-    fn answers(
+    fn responds(
         detector: &mut Detector,
         from: u64,
         kind: Kind,
@@ -362,13 +362,13 @@ mod tests {
         let update = |incarnation, state, by| Update { id: OWN, incarnation, state, by };
         for (accusation, refutation) in [(0, 1), (0, 1), (5, 6)] {
             let accusation = update(accusation, MemberState::Suspect, NodeId(3));
-            let answers = answers(&mut detector, 2, Kind::Ping, 7, &[accusation]);
+            let responses = responds(&mut detector, 2, Kind::Ping, 7, &[accusation]);
             let message = Message {
                 kind: Kind::Ack,
                 number: 7,
                 updates: vec![update(refutation, MemberState::Alive, OWN)],
             };
-            assert_eq!(answers, [(NodeId(2), message)]);
+            assert_eq!(responses, [(NodeId(2), message)]);
         }
         // An accusation that was refuted before says nothing about this member's health.
         assert_eq!(detector.local_health(), 2);
@@ -378,19 +378,19 @@ mod tests {
     fn a_probe_for_another_member_ends_with_one_answer() {
         let mut detector = detector();
         let kind = Kind::PingReq { target: NodeId(3) };
-        let pings = answers(&mut detector, 2, kind, 7, &[]);
+        let pings = responds(&mut detector, 2, kind, 7, &[]);
         let (to, ping) = &pings[0];
         assert_eq!((*to, ping.kind), (NodeId(3), Kind::Ping));
         let ack = Message { kind: Kind::Ack, number: 7, updates: vec![] };
-        assert_eq!(answers(&mut detector, 3, Kind::Ack, ping.number, &[]), [(NodeId(2), ack)]);
-        assert_eq!(answers(&mut detector, 3, Kind::Ack, ping.number, &[]), []);
+        assert_eq!(responds(&mut detector, 3, Kind::Ack, ping.number, &[]), [(NodeId(2), ack)]);
+        assert_eq!(responds(&mut detector, 3, Kind::Ack, ping.number, &[]), []);
     }
 
     #[test]
     fn probes_for_others_are_bounded() {
         let mut detector = detector();
         let kind = Kind::PingReq { target: NodeId(3) };
-        let pings = (0..100).map(|number| answers(&mut detector, 2, kind, number, &[]).len());
+        let pings = (0..100).map(|number| responds(&mut detector, 2, kind, number, &[]).len());
         assert_eq!(pings.sum::<usize>(), MAX_INDIRECT);
         let mut out = Vec::new();
         detector.step(Time(0) + NACK_TIMEOUT, Input::Tick, &mut out);

@@ -84,7 +84,7 @@ async fn shop(scene: &Scene, at: usize, visits: &Visits, elements: &Mutex<BTreeS
         };
         let element = (turn * scene.member_count() as u64 + at as u64) as i64;
         let call = recorded.invoke("add", Value::Nil, element);
-        let added = connected.ask(&format!("SADD cart:{} {element}", turn % CARTS)).await;
+        let added = connected.send_request(&format!("SADD cart:{} {element}", turn % CARTS)).await;
         if added == Ok(Reply::Integer(1)) {
             call.ok(Value::Nil);
             elements.hold().insert(element);
@@ -92,7 +92,7 @@ async fn shop(scene: &Scene, at: usize, visits: &Visits, elements: &Mutex<BTreeS
             call.info();
         }
         let counted = match &added {
-            Ok(_) => connected.ask("INCR visits").await,
+            Ok(_) => connected.send_request("INCR visits").await,
             Err(broken) => Err(broken.clone()),
         };
         match (&added, &counted) {
@@ -146,17 +146,17 @@ async fn shown(address: &str) -> Result<Shown, String> {
     let mut connection = connect(address).await?;
     let mut elements = BTreeSet::new();
     for cart in 0..CARTS {
-        match connection.ask(&format!("SMEMBERS cart:{cart}")).await? {
+        match connection.send_request(&format!("SMEMBERS cart:{cart}")).await? {
             Reply::Array(found) | Reply::Set(found) => elements.extend(found.iter().filter_map(number)),
             other => return Err(format!("a cart is {other:?}")),
         }
     }
-    let visits = number(&connection.ask("GET visits").await?).ok_or("there are no visits")?;
+    let visits = number(&connection.send_request("GET visits").await?).ok_or("there are no visits")?;
     Ok(Shown { elements, visits })
 }
 
 async fn connect(address: &str) -> Result<Connection, String> {
     let mut connection = Connection::open(address, CALL_TIMEOUT).await?;
-    connection.ask(SELECT).await?;
+    connection.send_request(SELECT).await?;
     Ok(connection)
 }

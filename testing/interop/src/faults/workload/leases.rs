@@ -61,7 +61,7 @@ impl Leased {
     }
 }
 
-fn life(ttl_s: i64) -> Duration {
+fn lifetime(ttl_s: i64) -> Duration {
     Duration::from_secs(ttl_s.unsigned_abs())
 }
 
@@ -83,7 +83,7 @@ impl Caller {
     async fn make(&mut self, key: String, value: i64) -> Option<Leased> {
         let requested_at = Instant::now();
         let granted = self.client.lease_grant(TTL_S, 0).await.ok()?;
-        let alive_until = requested_at + life(granted.ttl) - self.scene.lease_slack;
+        let alive_until = requested_at + lifetime(granted.ttl) - self.scene.lease_slack;
         let put = pb::PutRequest {
             key: key.clone().into(),
             value: value.to_string().into(),
@@ -112,7 +112,7 @@ impl Caller {
             match keep_alive.renew().await {
                 Ok(ttl_s) => {
                     leased.alive_until =
-                        leased.alive_until.max(requested_at + life(ttl_s) - self.scene.lease_slack);
+                        leased.alive_until.max(requested_at + lifetime(ttl_s) - self.scene.lease_slack);
                     self.scene.wrote();
                 }
                 Err(Error::LeaseGone { .. }) => {
@@ -142,7 +142,7 @@ impl Caller {
             let requested_at = Instant::now();
             let is_there = self.read(&mut leased).await;
             let well_since = self.scene.healed().map(|healed| healed.max(renewed_last));
-            let limit = well_since.map(|since| since + 2 * life(TTL_S) + SLACK);
+            let limit = well_since.map(|since| since + 2 * lifetime(TTL_S) + SLACK);
             match is_there {
                 Some(false) => return,
                 Some(true) if limit.is_some_and(|limit| requested_at > limit) => {
@@ -153,7 +153,7 @@ impl Caller {
                     ));
                     return;
                 }
-                None if limit.is_some_and(|limit| requested_at > limit + life(TTL_S)) => {
+                None if limit.is_some_and(|limit| requested_at > limit + lifetime(TTL_S)) => {
                     self.scene.find(format!("{} could not be read after the fault", leased.key));
                     return;
                 }
@@ -194,10 +194,10 @@ mod tests {
     use quorate_check::verdict::Answer;
 
     /// A key is written, and is missing although its lease has `life` left; perhaps it exists again later.
-    fn missed(life: Duration, comes_back: bool) -> Answer {
+    fn missed(lifetime: Duration, comes_back: bool) -> Answer {
         let recorder = Recorder::new(10);
         let (mut client, mut expiry) = (recorder.client("c"), recorder.client("expiry"));
-        let alive_until = Instant::now() + life;
+        let alive_until = Instant::now() + lifetime;
         let mut leased = Leased { key: "k".to_owned(), lease: 1, alive_until, may_be_gone: false };
         client.invoke("write", "k", 1).ok(Value::Nil);
         let call = client.invoke("read", "k", Value::Nil);

@@ -120,11 +120,11 @@ impl Caller {
         let key = pb::PutRequest { key: lock.to_owned().into(), lease, ..Default::default() };
         let txn = Txn::new().when(Compare::create_revision(lock.to_owned()).eq(0)).then(key.into());
         let call = self.recorded.invoke("acquire", lock, Value::Nil);
-        let answer = self.client.txn(txn).await;
+        let response = self.client.txn(txn).await;
         self.held.expire_due(&self.scene);
-        match answer {
-            Ok(answer) if answer.succeeded => {
-                let token = answer.header.map_or(0, |header| header.revision);
+        match response {
+            Ok(response) if response.succeeded => {
+                let token = response.header.map_or(0, |header| header.revision);
                 call.ok(token);
                 self.scene.wrote();
                 Some(Some(token))
@@ -150,9 +150,9 @@ impl Caller {
             .when(Compare::value(resource(lock)).lt(token(held + 1)))
             .then(Op::put(resource(lock), token(held)));
         let call = self.recorded.invoke("guarded", lock, held);
-        let answer = self.client.txn(txn).await;
+        let response = self.client.txn(txn).await;
         self.held.expire_due(&self.scene);
-        end(call, answer)
+        end(call, response)
     }
 
     async fn release(&mut self, lock: &str, lease: i64, held: i64) -> Option<()> {
@@ -160,10 +160,10 @@ impl Caller {
             .when(Compare::create_revision(lock.to_owned()).eq(held))
             .then(Op::delete(lock.to_owned()));
         let call = self.recorded.invoke("release", lock, held);
-        let answer = self.client.txn(txn).await;
+        let response = self.client.txn(txn).await;
         self.held.expire_due(&self.scene);
-        let is_settled = answer.is_ok();
-        let outcome = end(call, answer);
+        let is_settled = response.is_ok();
+        let outcome = end(call, response);
         if is_settled {
             self.held.settle(lease);
         }
@@ -172,10 +172,10 @@ impl Caller {
 }
 
 /// Records whether a transaction succeeded.
-fn end(call: Pending<'_>, answer: Result<pb::TxnResponse, Error>) -> Option<()> {
-    match answer {
-        Ok(answer) => {
-            call.ok(Value::Bool(answer.succeeded));
+fn end(call: Pending<'_>, response: Result<pb::TxnResponse, Error>) -> Option<()> {
+    match response {
+        Ok(response) => {
+            call.ok(Value::Bool(response.succeeded));
             Some(())
         }
         Err(error) => {
@@ -207,10 +207,10 @@ mod tests {
     use quorate_check::verdict::Answer;
 
     /// Two holders, of whom the first has not released the lock; its lease can expire after `life`.
-    fn two_holders(life: Duration) -> Answer {
+    fn two_holders(incarnation: Duration) -> Answer {
         let scene = Scene::new(vec!["10.0.0.1:1".to_owned()], Duration::ZERO, false);
         let held = Held::default();
-        held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + life });
+        held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + incarnation });
         scene.recorder().client("a").invoke("acquire", "lock", Value::Nil).ok(7);
         let mut second = scene.recorder().client("b");
         let call = second.invoke("acquire", "lock", Value::Nil);

@@ -98,9 +98,9 @@ impl Caller {
             .when(Compare::value(key.to_owned()).eq(old.to_string()))
             .then(Op::put(key.to_owned(), new.to_string()));
         match self.client.txn(swap).await {
-            Ok(answer) => {
-                call.ok(Value::Bool(answer.succeeded));
-                if answer.succeeded {
+            Ok(response) => {
+                call.ok(Value::Bool(response.succeeded));
+                if response.succeeded {
                     self.scene.wrote();
                 }
                 true

@@ -103,7 +103,7 @@ impl Caller {
         }
         let call = self.recorded.invoke("txn", Value::Nil, Value::list(mops.clone()));
         match self.client.txn(txn).await {
-            Ok(answer) if answer.succeeded => {
+            Ok(response) if response.succeeded => {
                 call.ok(Value::list(mops));
                 self.scene.wrote();
                 true
@@ -142,8 +142,8 @@ fn longer(elements: &[i64], element: i64) -> String {
 /// Reads lists at one revision.
 async fn read(client: &Client, keys: &[String]) -> Result<Vec<List>, Error> {
     let txn = keys.iter().fold(Txn::new(), |txn, key| txn.then(Op::get(key.clone())));
-    let answer: pb::TxnResponse = client.txn(txn).await?;
-    let ranges = answer.responses.into_iter().map(|response| match response.response {
+    let reply: pb::TxnResponse = client.txn(txn).await?;
+    let ranges = reply.responses.into_iter().map(|response| match response.response {
         Some(Response::ResponseRange(range)) => range.kvs,
         _ => Vec::new(),
     });

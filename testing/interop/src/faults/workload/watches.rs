@@ -126,10 +126,10 @@ impl Writer {
         let put =
             |txn: Txn, (key, element): &(String, i64)| txn.then(Op::put(key.clone(), element.to_string()));
         match self.client.txn(pairs.iter().fold(Txn::new(), put)).await {
-            Ok(answer) => {
+            Ok(response) => {
                 calls.into_iter().for_each(|call| call.ok(Value::Nil));
                 self.scene.wrote();
-                let revision = answer.header.map_or(0, |header| header.revision);
+                let revision = response.header.map_or(0, |header| header.revision);
                 let all = pairs.iter().map(|(key, element)| Acknowledged {
                     revision,
                     key: key.clone(),

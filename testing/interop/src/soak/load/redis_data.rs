@@ -26,17 +26,17 @@ data = "redis"
 select = 2
 
 [[keyspace]]
-name = "divided"
+name = "sharded"
 level = "linearizable"
 data = "redis"
 select = 3
-parts = 8
+shards = 8
 "#;
 /// The databases. The first and the last are in the default keyspace for Redis clients.
 const QUEUE: u8 = 0;
 const CACHE: u8 = 1;
 const CAUSAL: u8 = 2;
-const DIVIDED: u8 = 3;
+const SHARDED: u8 = 3;
 const EXPIRING: u8 = 4;
 
 const PERIOD: Duration = Duration::from_millis(100);
@@ -67,7 +67,7 @@ pub fn start(clients: &Rc<Clients>) -> Vec<Running> {
         clients.spawn("job queue", PERIOD, Queue { session: session(QUEUE), waiting, uncertain, unseen: 0 }),
         clients.spawn("expiring keys", PERIOD, Expiring(session(EXPIRING))),
         clients.spawn("causal counters", PERIOD, counters(CAUSAL)),
-        clients.spawn("counters in parts", PERIOD, counters(DIVIDED)),
+        clients.spawn("counters in shards", PERIOD, counters(SHARDED)),
     ]
 }
 
@@ -158,7 +158,7 @@ impl Load for Queue {
         if excess == 0 {
             return Ok(1);
         }
-        let taken = self.session.redis.ask(request(&format!("LPOP jobs {excess}"), [])).await;
+        let taken = self.session.redis.send_request(request(&format!("LPOP jobs {excess}"), [])).await;
         for id in job_ids(taken.inspect_err(|_| self.unseen += excess)?)? {
             if !self.waiting.remove(&id) && !self.uncertain.remove(&id) {
                 return Err(Fault::Wrong(format!("job {id} came out twice")));
@@ -168,7 +168,7 @@ impl Load for Queue {
     }
 
     async fn verify(&mut self, node: &Addresses) -> Result<(), Fault> {
-        let found = job_ids(self.session.at(node).ask(request("LRANGE jobs 0 -1", [])).await?)?;
+        let found = job_ids(self.session.at(node).send_request(request("LRANGE jobs 0 -1", [])).await?)?;
         if let Some(id) = found.iter().find(|id| !self.waiting.contains(id) && !self.uncertain.contains(id)) {
             return Err(Fault::Wrong(format!("job {id} was taken, but is still in the queue")));
         }
@@ -195,7 +195,7 @@ impl Load for Expiring {
     }
 }
 
-/// Increments random counters, and rewrites a value beside each. With parts, a step is one transaction across them.
+/// Increments random counters, and rewrites a value beside each. With shards, a step is one transaction across them.
 struct Counters {
     session: Session,
     rng: Rng,
@@ -213,7 +213,7 @@ impl Load for Counters {
             requests.push(request(&format!("SET value:{counter}"), [value(seed, VALUE_LEN_BYTES)]));
             self.ranges[counter].1 += 1;
         }
-        if self.session.database == DIVIDED {
+        if self.session.database == SHARDED {
             requests = [vec![request("MULTI", [])], requests, vec![request("EXEC", [])]].concat();
         }
         self.session.redis.send(&requests).await?;

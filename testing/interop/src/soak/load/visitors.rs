@@ -10,7 +10,7 @@ use tokio::time::timeout;
 const PERIOD: Duration = Duration::from_millis(200);
 const LEASE_TTL_S: i64 = 5;
 /// How long a visitor waits for something that never happens.
-const PATIENCE: Duration = Duration::from_millis(30);
+const TIMEOUT: Duration = Duration::from_millis(30);
 
 struct Visitors {
     clients: Rc<Clients>,
@@ -27,8 +27,7 @@ impl Load for Visitors {
         let name = format!("visitor-{}", self.count);
         let client = self.clients.etcd();
         client.lease_grant(LEASE_TTL_S, 0).await?;
-        if let Ok(update) =
-            timeout(PATIENCE, client.watch(name.clone(), WatchOptions::default()).next()).await
+        if let Ok(update) = timeout(TIMEOUT, client.watch(name.clone(), WatchOptions::default()).next()).await
         {
             update?;
         }
@@ -36,10 +35,10 @@ impl Load for Visitors {
             let mut redis = self.clients.redis(0);
             (0..self.count % self.clients.nodes.len()).for_each(|_| redis.change_node());
             // If the node is down, this changes to the next one.
-            if redis.ask(request("PING", [])).await.is_err() {
-                redis.ask(request("PING", [])).await?;
+            if redis.send_request(request("PING", [])).await.is_err() {
+                redis.send_request(request("PING", [])).await?;
             }
-            if let Ok(reply) = timeout(PATIENCE, redis.ask(request(&command, []))).await {
+            if let Ok(reply) = timeout(TIMEOUT, redis.send_request(request(&command, []))).await {
                 reply?;
             }
         }

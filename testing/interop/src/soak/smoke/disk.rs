@@ -16,11 +16,11 @@ use tokio::time::sleep;
 
 const KEYSPACES: &str = r#"
 [[keyspace]]
-name = "divided"
+name = "sharded"
 level = "linearizable"
 data = "redis"
 select = 1
-parts = 4
+shards = 4
 
 [[keyspace]]
 name = "causal"
@@ -80,7 +80,8 @@ async fn remove_all(nodes: &[Node]) -> Result<(), String> {
 
     for_each_key(&mut redis(EXPIRING), |key| request(&format!("PEXPIRE {key} 500"), [])).await?;
     for database in FLUSHED {
-        until("FLUSHALL succeeds", async || redis(database).ask(request("FLUSHALL", [])).await).await?;
+        until("FLUSHALL succeeds", async || redis(database).send_request(request("FLUSHALL", [])).await)
+            .await?;
     }
     delete_and_compact(&client, Keys::prefix("deleted/")).await?;
     delete_and_compact(&client, Keys::prefix("live/")).await?;

@@ -35,7 +35,7 @@ pub enum Respects {
 }
 
 /// Number of steps per transaction before a search continues with another hint.
-const PATIENCE: u64 = 1000;
+const TIMEOUT: u64 = 1000;
 
 /// One of the six levels, for one history.
 struct Problem<'q> {
@@ -75,21 +75,21 @@ pub fn decide(
     };
     let problem = Problem { shape, respects, included, segments: &segments, history };
     let sessions = respects != Respects::Nothing;
-    let patience = PATIENCE * included.len() as u64;
-    let mut attempt = Attempt { sessions, moments: None, effort: patience / 10 };
+    let timeout = TIMEOUT * included.len() as u64;
+    let mut attempt = Attempt { sessions, moments: None, effort: timeout / 10 };
     if respects == Respects::RealTime {
         let moments = Moments::new(included, &|txn| problem.span(txn, 0), &mut held, budget)?;
         attempt = Attempt { moments: Some(&moments), effort: u64::MAX, ..attempt };
-        return Ok(problem.ask(attempt, budget)?.expect("a search without an end decides"));
+        return Ok(problem.send_request(attempt, budget)?.expect("a search without an end decides"));
     }
-    if let Some(verdict) = problem.ask(attempt, budget)? {
+    if let Some(verdict) = problem.send_request(attempt, budget)? {
         return Ok(verdict);
     }
     if let Some(verdict) = problem.with_hints(budget)? {
         return Ok(verdict);
     }
     attempt.effort = u64::MAX;
-    Ok(problem.ask(attempt, budget)?.expect("a search without an end decides"))
+    Ok(problem.send_request(attempt, budget)?.expect("a search without an end decides"))
 }
 
 impl Problem<'_> {
@@ -97,10 +97,10 @@ impl Problem<'_> {
     /// execution found this way satisfies the level. If there is none, nothing follows.
     fn with_hints(&self, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds(_));
-        let effort = PATIENCE * self.included.len() as u64;
+        let effort = TIMEOUT * self.included.len() as u64;
         let hinted = Attempt { sessions: true, moments: None, effort };
         if self.respects == Respects::Nothing
-            && let Some(verdict) = self.ask(hinted, budget)?.filter(holds)
+            && let Some(verdict) = self.send_request(hinted, budget)?.filter(holds)
         {
             return Ok(Some(verdict));
         }
@@ -111,7 +111,7 @@ impl Problem<'_> {
             let moments = Moments::new(self.included, &|txn| self.span(txn, tolerance), &mut held, budget)?;
             let sessions = self.respects != Respects::Nothing;
             let hinted = Attempt { sessions, moments: Some(&moments), effort };
-            if let Some(verdict) = self.ask(hinted, budget)?.filter(holds) {
+            if let Some(verdict) = self.send_request(hinted, budget)?.filter(holds) {
                 return Ok(Some(verdict));
             }
         }
@@ -133,7 +133,7 @@ impl Problem<'_> {
     }
 
     /// Searches with the given assumptions. `None` if the step limit was reached.
-    fn ask(&self, attempt: Attempt<'_>, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
+    fn send_request(&self, attempt: Attempt<'_>, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let mut held = budget.hold(0)?;
         let (included, history) = (self.included, self.history);
         let words = Words { included, history };

@@ -42,9 +42,13 @@ impl Counters {
         increments(body).for_each(|(_, counter)| self.of(counter).unknown += 1);
     }
 
-    pub(super) fn on_response(&mut self, open: &OpenRequest, answer: &Result<RedisResponse, RequestFailure>) {
+    pub(super) fn on_response(
+        &mut self,
+        open: &OpenRequest,
+        response: &Result<RedisResponse, RequestFailure>,
+    ) {
         let body = &open.body;
-        match answer {
+        match response {
             Ok(RedisResponse { body: Response::Replies(replies), .. }) => {
                 let replies = if let [Reply::Array(all)] = &replies[..] { all } else { replies };
                 let is_done = |position: usize| matches!(replies.get(position), Some(Reply::Integer(_)));

@@ -77,9 +77,9 @@ impl LeaderlessOracle {
         self.violation.as_ref()
     }
 
-    fn look(&mut self, now: Time, look: impl FnOnce(&mut Self) -> Check) {
+    fn run_check(&mut self, now: Time, run_check: impl FnOnce(&mut Self) -> Check) {
         if self.violation.is_none()
-            && let Err(Broken { invariant, words }) = look(self)
+            && let Err(Broken { invariant, words }) = run_check(self)
         {
             self.violation = Some(Violation { invariant, words, at: now });
         }
@@ -87,7 +87,7 @@ impl LeaderlessOracle {
 
     /// A node has started. Its replica has not handled any input yet.
     pub fn on_started(&mut self, now: Time, node: NodeId, replica: &Replica) {
-        self.look(now, |this| this.updates.on_started(node, replica));
+        self.run_check(now, |this| this.updates.on_started(node, replica));
     }
 
     /// A node has stopped. Its clients get no responses anymore.
@@ -137,7 +137,7 @@ impl LeaderlessOracle {
 
     /// A replica has handled an input. Its effects have not been carried out yet.
     pub fn on_stepped(&mut self, now: Time, node: NodeId, replica: &Replica, effects: &[Effect]) {
-        self.look(now, |this| {
+        self.run_check(now, |this| {
             this.updates.on_stepped(node, replica, effects)?;
             this.requests.on_stepped(node, replica)?;
             if this.clocks_are_true { this.deadlines.on_stepped(now, node) } else { Ok(()) }
@@ -150,7 +150,7 @@ impl LeaderlessOracle {
     }
 
     pub fn on_persisted(&mut self, now: Time, node: NodeId, write: &LogWrite) {
-        self.look(now, |this| this.updates.on_persisted(node, write));
+        self.run_check(now, |this| this.updates.on_persisted(node, write));
     }
 
     /// A request has ended. `responder` is the other node whose replica executed it, if any. `placement` are the nodes
@@ -160,16 +160,16 @@ impl LeaderlessOracle {
         now: Time,
         request: RequestId,
         responder: Option<NodeId>,
-        answer: &Result<RedisResponse, RequestFailure>,
+        response: &Result<RedisResponse, RequestFailure>,
         placement: Option<&Placement>,
     ) {
         let keeping = placement.map_or(Vec::new(), |placement| placement.replicas.nodes().collect());
         self.deadlines.on_ended(request);
-        self.look(now, |this| {
+        self.run_check(now, |this| {
             let Some(mut open) = this.requests.take(request) else { return Ok(()) };
-            open.find_executor(responder, answer, &this.updates);
-            this.counters.on_response(&open, answer);
-            this.requests.on_response(now, &open, answer, &this.updates, &keeping)
+            open.find_executor(responder, response, &this.updates);
+            this.counters.on_response(&open, response);
+            this.requests.on_response(now, &open, response, &this.updates, &keeping)
         });
     }
 
@@ -183,7 +183,7 @@ impl LeaderlessOracle {
         if placement.replicas.is_moving() && placement.replicas.nodes().any(|node| !healed.contains(&node)) {
             others.retain(|(node, _)| !placement.replicas.current.contains_key(node));
         }
-        self.look(now, |this| {
+        self.run_check(now, |this| {
             let is_whole = keeping.len() == placement.replicas.next.len();
             this.updates.check_end(&keeping, is_whole)?;
             this.updates.check_left(&others)?;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum response time of a causal keyspace. Its node may first have to detect that others are unreachable.
-const PATIENCE: Duration = Duration::from_millis(2_200);
+const TIMEOUT: Duration = Duration::from_millis(2_200);
 /// A replica must not execute writes that another node has sent longer ago than this. The client may already have got
 /// an error and written a newer value.
 const HELD_UP_MAX: Duration = Duration::from_secs(1);
@@ -64,10 +64,10 @@ impl OpenRequest {
     pub(super) fn find_executor(
         &mut self,
         responder: Option<NodeId>,
-        answer: &Result<RedisResponse, RequestFailure>,
+        response: &Result<RedisResponse, RequestFailure>,
         updates: &Updates,
     ) {
-        let (Ok(RedisResponse { seen, .. }), None) = (answer, self.written) else { return };
+        let (Ok(RedisResponse { seen, .. }), None) = (response, self.written) else { return };
         let Some(executor) = responder else {
             self.written = updates.newest(self.node, seen.0);
             return;
@@ -206,14 +206,14 @@ impl Requests {
         &mut self,
         now: Time,
         open: &OpenRequest,
-        answer: &Result<RedisResponse, RequestFailure>,
+        response: &Result<RedisResponse, RequestFailure>,
         updates: &Updates,
         keeping: &[NodeId],
     ) -> Check {
         let node = open.executor.unwrap_or(open.node);
-        if let Err(failure) = answer {
+        if let Err(failure) = response {
             let is_promised = self.terms.is_available && !open.is_hindered;
-            if is_promised && now.since(open.at) > PATIENCE {
+            if is_promised && now.since(open.at) > TIMEOUT {
                 let words = format!(
                     "Node {node} did not respond to a request to a causal keyspace in time: {failure}."
                 );

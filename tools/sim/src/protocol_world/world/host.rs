@@ -12,7 +12,7 @@ pub struct Host<C: Core> {
     /// The member, while it is up.
     pub core: Option<C>,
     /// Counts the starts.
-    pub life: u64,
+    pub incarnation: u64,
     pub disk: Disk<C>,
     /// The last position that it has applied since it started.
     pub applied: Position,
@@ -36,7 +36,7 @@ impl<C: Core> Host<C> {
             id,
             clock,
             core: None,
-            life: 0,
+            incarnation: 0,
             disk: Disk::default(),
             applied: 0,
             requested: BTreeSet::new(),

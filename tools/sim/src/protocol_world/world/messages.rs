@@ -14,8 +14,8 @@ const REPEAT_NS: u64 = 20 * MS;
 impl<C: Core> World<'_, C> {
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, message: C::Message) {
         if from == to {
-            let life = self.host(from).life;
-            return self.queue.put(self.now, Event::Own { node: from, life, message });
+            let incarnation = self.host(from).incarnation;
+            return self.queue.put(self.now, Event::Own { node: from, incarnation, message });
         }
         self.counts.messages += 1;
         let number = self.counts.messages;

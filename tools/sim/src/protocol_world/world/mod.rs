@@ -62,13 +62,13 @@ pub enum Event<M> {
     /// A message of a member to itself.
     Own {
         node: NodeId,
-        life: u64,
+        incarnation: u64,
         message: M,
     },
     /// A sync of the disk has ended.
     Synced {
         node: NodeId,
-        life: u64,
+        incarnation: u64,
     },
     /// Void if the timer has been set again.
     Tick {
@@ -220,10 +220,10 @@ impl<'a, C: Core> World<'a, C> {
                     self.step(node, Input::Disconnected { from });
                 }
             }
-            Event::Own { node, life, message } if self.host(node).life == life => {
+            Event::Own { node, incarnation, message } if self.host(node).incarnation == incarnation => {
                 self.step(node, Input::Message { from: node, message });
             }
-            Event::Synced { node, life } if self.host(node).life == life => {
+            Event::Synced { node, incarnation } if self.host(node).incarnation == incarnation => {
                 let then = self.host(node).disk.end_sync();
                 then.into_iter().for_each(|(to, message)| self.send(node, to, message));
                 self.sync(node);
@@ -243,11 +243,11 @@ impl<'a, C: Core> World<'a, C> {
                 if let Some(Request { command, .. }) = &request {
                     self.note_call(client, command.0 as usize);
                 }
-                self.ask(client, request);
+                self.send_request(client, request);
             }
             Event::Repeat { client, command } => {
                 let request = self.clients.repeat(self.now, client, command);
-                self.ask(client, request);
+                self.send_request(client, request);
             }
             Event::Request { node, command } => self.on_request(node, command),
             Event::Response { command, from, reply } => self.on_response(command, from, reply),
@@ -283,13 +283,13 @@ impl<'a, C: Core> World<'a, C> {
             let words = "a part of its disk is unreadable".to_owned();
             return self.happened(Actor::Node(id), EventKind::Refused { words });
         }
-        host.life += 1;
+        host.incarnation += 1;
         self.connections.restart(id);
         let host = self.host(id);
-        let (life, local) = (host.life, host.clock.local(now));
+        let (incarnation, local) = (host.incarnation, host.clock.local(now));
         let records = host.disk.records();
         let words = format!("{} records on its disk", records.len());
-        let seed = self.noise.of(Topic::Start, id.0, life).next_u64();
+        let seed = self.noise.of(Topic::Start, id.0, incarnation).next_u64();
         self.host(id).core = Some(C::start(config, records, local, seed));
         self.counts.starts += 1;
         self.happened(Actor::Node(id), EventKind::Started { words });
@@ -297,9 +297,9 @@ impl<'a, C: Core> World<'a, C> {
     }
 
     fn crash(&mut self, id: NodeId, power: bool) {
-        let life = self.host(id).life;
+        let incarnation = self.host(id).incarnation;
         if self.host(id).core.is_some() {
-            let mut rng = self.noise.of(Topic::Survivors, id.0, life);
+            let mut rng = self.noise.of(Topic::Survivors, id.0, incarnation);
             self.host(id).stop(power, &mut rng);
             let how = if power { "power failure" } else { "process killed" };
             self.happened(Actor::Node(id), EventKind::Crashed { how });
@@ -315,7 +315,7 @@ impl<'a, C: Core> World<'a, C> {
         let mut effects = Vec::new();
         core.step(local, input, &mut effects);
         core.check_invariants();
-        let life = host.life;
+        let incarnation = host.incarnation;
         self.counts.steps += 1;
         if self.counts.steps > MAX_STEPS {
             return self.fail((Invariant::Liveness, "the cluster never becomes idle".to_owned()));
@@ -330,7 +330,7 @@ impl<'a, C: Core> World<'a, C> {
                 Effect::Send { to, message } => self.send(id, to, message),
                 Effect::Apply { value } => self.apply(id, value),
             }
-            if !self.survives_effect(id) || self.host(id).life != life {
+            if !self.survives_effect(id) || self.host(id).incarnation != incarnation {
                 return;
             }
         }
@@ -368,11 +368,11 @@ impl<'a, C: Core> World<'a, C> {
         if !self.host(id).disk.begin_sync() {
             return;
         }
-        let (life, steps) = (self.host(id).life, self.counts.steps);
+        let (incarnation, steps) = (self.host(id).incarnation, self.counts.steps);
         let usual_us = self.scenario.settings.disk.sync_max_us;
         let slow_us: u64 = self.host(id).disk.slow_us.values().sum();
         let us = slow_us + self.noise.of(Topic::LogBatch, id.0, steps).below(usual_us + 1);
-        self.queue.put(Time(self.now.0 + 1000 * us), Event::Synced { node: id, life });
+        self.queue.put(Time(self.now.0 + 1000 * us), Event::Synced { node: id, incarnation });
     }
 
     /// Checks a member that has begun to lead, or has changed its leadership.
@@ -388,10 +388,10 @@ impl<'a, C: Core> World<'a, C> {
         let term = Term(core.leadership());
         if number > 0 {
             self.counts.elections += 1;
-            let life = if C::LEADS_AGAIN { 0 } else { host.life };
+            let incarnation = if C::LEADS_AGAIN { 0 } else { host.incarnation };
             // Nothing can be expected from a leader that lies.
             let keeps = |position, chosen| lies || core.keeps(position, chosen);
-            let led = self.agreed.on_leader(id, life, number, keeps);
+            let led = self.agreed.on_leader(id, incarnation, number, keeps);
             led.unwrap_or_else(|wrong| self.fail(wrong));
         }
         let role = if number > 0 { Role::Leader } else { Role::Follower };
@@ -411,7 +411,7 @@ impl<'a, C: Core> World<'a, C> {
             return self.fail(wrong);
         }
         if let Some(command) = value
-            && (leads || self.clients.ask_all() || self.host(id).requested.contains(&command))
+            && (leads || self.clients.send_to_all() || self.host(id).requested.contains(&command))
         {
             self.respond(id, command);
         }

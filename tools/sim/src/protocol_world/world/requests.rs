@@ -26,7 +26,7 @@ impl<C: Core> World<'_, C> {
         Time(self.now.0 + 1000 * self.scenario.settings.network.base_us)
     }
 
-    pub(super) fn ask(&mut self, client: u64, request: Option<Request>) {
+    pub(super) fn send_request(&mut self, client: u64, request: Option<Request>) {
         let Some(Request { command, to, again_at }) = request else { return };
         let arrives_at = self.one_way();
         for node in to {
@@ -79,7 +79,7 @@ impl<C: Core> World<'_, C> {
         );
         if self.agreed.result(command, Position::MAX) != Some(ended.reply) {
             let words = format!("the client of {} gets a wrong response", name(Some(command)));
-            return self.fail((Invariant::TrueAnswers, words));
+            return self.fail((Invariant::TrueResponses, words));
         }
         if position <= ended.after {
             let words = format!(

@@ -16,7 +16,7 @@ const HIDING_ONE_OF: u64 = 2;
 
 impl Pbft {
     /// Votes for whatever the sender of a message has voted for, whatever the own view is.
-    pub(super) fn answer_falsely(&mut self, input: &Input<Message>, out: &mut Effects<Self>) {
+    pub(super) fn respond_falsely(&mut self, input: &Input<Message>, out: &mut Effects<Self>) {
         let Input::Message { from, message } = input else { return };
         let vote = match message {
             Message::PrePrepare(proposal) => proposal.said.vote(),

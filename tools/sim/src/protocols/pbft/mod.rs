@@ -93,8 +93,8 @@ pub struct Pbft {
     reports: BTreeMap<Position, BTreeMap<NodeId, Value>>,
     /// When to give up the primary, if requests wait or a view change is in progress. The request is the one that this
     /// member waits for. Others do not count as progress: a primary could ignore one client forever.
-    patience: Option<(Time, Option<Command>)>,
-    /// The number of view changes since the last progress. Each one doubles the patience.
+    timeout: Option<(Time, Option<Command>)>,
+    /// The number of view changes since the last progress. Each one doubles the timeout.
     failures: u32,
     next_beat: Time,
 }
@@ -123,7 +123,7 @@ impl Core for Pbft {
             changes: BTreeMap::new(),
             new_view: None,
             reports: BTreeMap::new(),
-            patience: None,
+            timeout: None,
             failures: 0,
             next_beat: now,
         };
@@ -154,7 +154,7 @@ impl Core for Pbft {
     fn step(&mut self, now: Time, input: Input<Message>, out: &mut Effects<Self>) {
         self.now = self.now.max(now);
         if self.config.lies {
-            self.answer_falsely(&input, out);
+            self.respond_falsely(&input, out);
         }
         let honest = out.len();
         match input {
@@ -170,7 +170,7 @@ impl Core for Pbft {
     }
 
     fn next_deadline(&self) -> Time {
-        self.patience.map_or(self.next_beat, |(until, _)| until.min(self.next_beat))
+        self.timeout.map_or(self.next_beat, |(until, _)| until.min(self.next_beat))
     }
 
     /// The first view is 1 here, because 0 means none.
@@ -396,14 +396,14 @@ impl Pbft {
             if let Some(command) = value {
                 self.waiting.remove(&command);
             }
-            if value.is_some() && self.patience.is_some_and(|(_, awaited)| awaited == value) {
-                (self.failures, self.patience) = (0, None);
+            if value.is_some() && self.timeout.is_some_and(|(_, awaited)| awaited == value) {
+                (self.failures, self.timeout) = (0, None);
             }
             let records = if is_stored { Vec::new() } else { vec![Record::Executed(value)] };
             self.note_executed(number, records, out);
         }
         match (self.has_started, self.waiting.is_empty()) {
-            (true, true) => self.patience = None,
+            (true, true) => self.timeout = None,
             (true, false) => self.be_patient(),
             (false, _) => {}
         }

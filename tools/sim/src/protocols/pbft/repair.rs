@@ -6,7 +6,7 @@ use quorate_types::NodeId;
 
 impl Pbft {
     pub(super) fn on_tick(&mut self, out: &mut Effects<Self>) {
-        if self.patience.is_some_and(|(until, _)| until <= self.now) {
+        if self.timeout.is_some_and(|(until, _)| until <= self.now) {
             self.failures += 1;
             self.change_view(self.view + 1, out);
         }
@@ -56,10 +56,10 @@ impl Pbft {
 
     /// Starts to wait for the primary, unless this member is waiting already.
     pub(super) fn be_patient(&mut self) {
-        if self.patience.is_none() {
+        if self.timeout.is_none() {
             let doubled = 1 << self.failures.min(6);
             let until = self.now + 2 * doubled * self.config.timeout(&mut self.rng);
-            self.patience = Some((until, self.waiting.first().copied()));
+            self.timeout = Some((until, self.waiting.first().copied()));
         }
     }
 }

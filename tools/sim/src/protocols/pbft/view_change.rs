@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl Pbft {
     /// Stops taking part in the current view, and votes for this one.
     pub(super) fn change_view(&mut self, view: u64, out: &mut Effects<Self>) {
-        (self.view, self.has_started, self.patience) = (view, false, None);
+        (self.view, self.has_started, self.timeout) = (view, false, None);
         let prepared = self.slots.values().filter_map(|slot| slot.prepared.clone()).collect();
         let change = self.signer.sign(ViewChange { view, stable: self.stable.clone(), prepared });
         self.write_and_send(Record::View(view, false), &Message::ViewChange(change), out);
@@ -119,7 +119,7 @@ impl Pbft {
     }
 
     fn enter_view(&mut self, start: NewView, out: &mut Effects<Self>) {
-        (self.view, self.has_started, self.patience) = (start.view, true, None);
+        (self.view, self.has_started, self.timeout) = (start.view, true, None);
         if self.config.has(Bug::PreparedForgotten) {
             self.slots.values_mut().for_each(|slot| slot.prepared = None);
         }

@@ -23,7 +23,7 @@ pub struct Leadership {
     /// The accepted epochs of those that follow, before there is a new one.
     accepted: BTreeMap<NodeId, u64>,
     /// The members that have promised to follow in the new epoch, with their histories.
-    promises: BTreeMap<NodeId, (u64, Vec<Proposal>)>,
+    invariants: BTreeMap<NodeId, (u64, Vec<Proposal>)>,
     /// The members that have accepted the epoch and must get the history.
     joined: BTreeSet<NodeId>,
     /// The members that were sent the history. They get all later proposals.
@@ -48,7 +48,7 @@ impl Zab {
             Message::AcceptEpoch { epoch, promised, current_epoch, history } if epoch == leadership.epoch => {
                 leadership.joined.insert(from);
                 if promised {
-                    leadership.promises.insert(from, (current_epoch, history));
+                    leadership.invariants.insert(from, (current_epoch, history));
                 }
                 self.synchronize(out);
             }
@@ -98,7 +98,7 @@ impl Zab {
         let Some(leadership) = &mut self.leadership else { return };
         let epoch = leadership.epoch;
         if leadership.phase == Phase::Discovery {
-            if leadership.promises.len() < self.config.majority() {
+            if leadership.invariants.len() < self.config.majority() {
                 return;
             }
             leadership.phase = Phase::Synchronization;
@@ -106,8 +106,8 @@ impl Zab {
                 let last = history.last().map_or(Zxid::default(), |(zxid, _)| *zxid);
                 (if by_zxid { 0 } else { *current_epoch }, last)
             };
-            let promises = std::mem::take(&mut leadership.promises).into_values();
-            let newest = promises.max_by_key(age).map(|(_, history)| history).unwrap_or_default();
+            let invariants = std::mem::take(&mut leadership.invariants).into_values();
+            let newest = invariants.max_by_key(age).map(|(_, history)| history).unwrap_or_default();
             self.adopt(epoch, newest, out);
         }
         let Some(leadership) = &mut self.leadership else { return };
@@ -186,10 +186,10 @@ impl Leadership {
 
     /// Whether too few members were heard lately, or it takes too long to begin with phase 3.
     pub(super) fn has_lost_its_quorum(&self, now: Time, config: &Config) -> bool {
-        let patience = 2 * config.timeout_max;
-        let is_near = |heard: &&Time| now.since(**heard) < patience;
+        let timeout = 2 * config.timeout_max;
+        let is_near = |heard: &&Time| now.since(**heard) < timeout;
         let is_alone = self.heard.values().filter(is_near).count() < config.majority();
         let age = now.since(self.since);
-        (is_alone && age >= patience) || (self.phase != Phase::Broadcast && age >= 2 * patience)
+        (is_alone && age >= timeout) || (self.phase != Phase::Broadcast && age >= 2 * timeout)
     }
 }

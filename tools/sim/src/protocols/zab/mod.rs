@@ -57,7 +57,7 @@ pub struct Zab {
     /// When to repeat votes or pings.
     next_beat: Time,
     /// When to give up the leader.
-    patience: Time,
+    timeout: Time,
 }
 
 impl Core for Zab {
@@ -80,7 +80,7 @@ impl Core for Zab {
             is_synchronized: false,
             votes: BTreeMap::new(),
             next_beat: now,
-            patience: now,
+            timeout: now,
         };
         for record in records {
             match record {
@@ -116,7 +116,7 @@ impl Core for Zab {
     }
 
     fn next_deadline(&self) -> Time {
-        if self.leader.is_some() && self.leadership.is_none() { self.patience } else { self.next_beat }
+        if self.leader.is_some() && self.leadership.is_none() { self.timeout } else { self.next_beat }
     }
 
     fn leadership(&self) -> u64 {
@@ -222,8 +222,8 @@ impl Zab {
     /// Votes for the member with the newest history among those that respond. Once in a heartbeat, so that there is
     /// time to hear of better candidates.
     fn count_votes(&mut self, out: &mut Effects<Self>) {
-        let (now, patience) = (self.now, self.config.timeout_min);
-        self.votes.retain(|_, (_, _, at)| now.since(*at) < patience);
+        let (now, timeout) = (self.now, self.config.timeout_min);
+        self.votes.retain(|_, (_, _, at)| now.since(*at) < timeout);
         let candidates = self.votes.values().map(|(candidate, _, _)| *candidate);
         let best = candidates.fold(self.candidate(), Candidate::max).id;
         let agreeing = self.votes.values().filter(|(_, leader, _)| *leader == best).count() + 1;
@@ -236,7 +236,7 @@ impl Zab {
     /// Follows a member in a new epoch, or leads.
     fn follow(&mut self, leader: NodeId, out: &mut Effects<Self>) {
         (self.leader, self.is_synchronized) = (Some(leader), false);
-        self.patience = self.now + 2 * self.config.timeout(&mut self.rng);
+        self.timeout = self.now + 2 * self.config.timeout(&mut self.rng);
         if leader == self.config.id {
             self.leadership = Some(Leadership::new(self.now));
             self.config.broadcast(&Message::Leads, out);
@@ -249,7 +249,7 @@ impl Zab {
     // The follower. A leader is its own follower.
 
     fn on_leader(&mut self, from: NodeId, message: Message, out: &mut Effects<Self>) {
-        self.patience = self.now + self.config.timeout(&mut self.rng);
+        self.timeout = self.now + self.config.timeout(&mut self.rng);
         match message {
             Message::NewEpoch { epoch } => self.on_new_epoch(from, epoch, out),
             Message::NewLeader { epoch, history } if epoch == self.accepted_epoch => {

@@ -112,7 +112,7 @@ fn serving() -> Scenario {
         max_staleness_ms: Some(20),
         leader_region: Some(1),
         maxmemory: None,
-        parts: None,
+        shards: None,
         replicas: None,
         skews_ms: vec![0, -3, 5],
     };
@@ -176,7 +176,7 @@ disk_stall_ms = 600
 apply_max_us = 500
 clocks = []
 first_index = 0
-snapshot_piece_bytes = 65536
+snapshot_chunk_bytes = 65536
 watch_window_bytes = 1048576
 sessions_max = 10000
 

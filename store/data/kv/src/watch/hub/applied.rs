@@ -5,8 +5,8 @@
 //! only once, however many watchers get it.
 
 use super::WatchHub;
+use crate::coverage_points;
 use crate::event::Event;
-use crate::marks;
 use crate::watch::batch::{EventBatch, Filter, Selector, event_len_bytes};
 use crate::watch::message::{StreamId, WatchMessage};
 use crate::watch::slab::{GroupSlot, WatcherSlot};
@@ -60,7 +60,7 @@ impl WatchHub {
         }
         self.unread.end(shared);
         for (slot, next) in stalled {
-            marks::WATCH_WINDOW_FULL.reach();
+            coverage_points::WATCH_WINDOW_FULL.reach();
             self.leave(slot);
             self.lag(slot, next);
         }
@@ -83,7 +83,7 @@ impl WatchHub {
         for member in 0..self.matcher.members(group).len() {
             let slot = self.matcher.members(group)[member];
             let watcher = &self.watchers[slot];
-            if !self.has_room(watcher.stream) {
+            if !self.has_capacity(watcher.stream) {
                 stalled.push((slot, watcher.next.max(first_revision)));
                 continue;
             }

@@ -114,7 +114,7 @@ impl WatchHub {
         let run = self.unread.begin(events);
         for slot in std::iter::once(target).chain(riders) {
             let watcher = &self.watchers[slot];
-            if !self.has_room(watcher.stream) {
+            if !self.has_capacity(watcher.stream) {
                 continue;
             }
             let batch = pass.select(&watcher.range, watcher.filter);

@@ -1,7 +1,7 @@
 //! Sends messages: events only while the window is open, responses always.
 
 use super::WatchHub;
-use crate::marks;
+use crate::coverage_points;
 use crate::watch::batch::{EventBatch, EventList};
 use crate::watch::message::{StreamId, WatchMessage};
 use crate::watch::slab::{StreamSlot, WatcherSlot};
@@ -42,7 +42,7 @@ impl WatchHub {
         let (stream_slot, id) = (watcher.stream, watcher.id);
         assert!(self.streams[stream_slot].window.is_open(), "events are sent only if the window is open");
         while events.len_bytes() > limit && events.len() > 1 {
-            marks::WATCH_FRAGMENT.reach();
+            coverage_points::WATCH_FRAGMENT.reach();
             let events = events.split_front(limit);
             self.send(
                 stream_slot,
@@ -71,21 +71,21 @@ impl WatchHub {
     }
 
     /// Sends a message that does not wait for room: a response to a request, or the last message to a watcher.
-    pub(super) fn answer(
+    pub(super) fn respond(
         &mut self,
         slot: StreamSlot,
         message: WatchMessage,
         out: &mut Vec<(StreamId, WatchMessage)>,
     ) {
         let stream = &mut self.streams[slot];
-        stream.window.take_answer(message.len_bytes());
+        stream.window.take_response(message.len_bytes());
         stream.held.send(message.len_bytes(), None, &mut self.unread);
         out.push((stream.id, message));
         self.requeue(slot);
     }
 
     /// Whether a stream gets events now.
-    pub(super) fn has_room(&self, slot: StreamSlot) -> bool {
+    pub(super) fn has_capacity(&self, slot: StreamSlot) -> bool {
         let stream = &self.streams[slot];
         stream.window.is_open()
             && match self.unread.admission() {

@@ -5,7 +5,7 @@
 //! stream.
 
 use super::WatchHub;
-use crate::marks;
+use crate::coverage_points;
 use crate::watch::slab::WatcherSlot;
 use crate::watch::watcher::{Phase, Watcher};
 use quorate_types::Revision;
@@ -78,7 +78,7 @@ impl WatchHub {
             watcher.next = next;
             self.lagging.insert((next, slot));
         } else {
-            marks::WATCH_CAUGHT_UP.reach();
+            coverage_points::WATCH_CAUGHT_UP.reach();
             self.leave(slot);
             self.watchers[slot].next = next;
             self.sync(slot);

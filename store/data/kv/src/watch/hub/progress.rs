@@ -4,7 +4,7 @@
 //! would soon be compacted. A report is sent in the stream itself, after all events up to its revision.
 
 use super::WatchHub;
-use crate::marks;
+use crate::coverage_points;
 use crate::watch::message::{StreamId, WatchMessage};
 use crate::watch::slab::WatcherSlot;
 use crate::watch::watcher::{Phase, ProgressTimer};
@@ -47,7 +47,7 @@ impl WatchHub {
     }
 
     /// Answers the waiting progress requests of streams that may have become synced in this step.
-    pub(super) fn answer_progress(&mut self, out: &mut Vec<(StreamId, WatchMessage)>) {
+    pub(super) fn report_progress(&mut self, out: &mut Vec<(StreamId, WatchMessage)>) {
         for slot in std::mem::take(&mut self.settled) {
             let stream = &mut self.streams[slot];
             if !stream.progress_wanted {
@@ -59,7 +59,7 @@ impl WatchHub {
                 stream.progress_wanted = false;
                 self.send(slot, WatchMessage::Progress { id: None, revision: self.revision }, None, out);
             } else {
-                marks::WATCH_PROGRESS_WAITS.reach();
+                coverage_points::WATCH_PROGRESS_WAITS.reach();
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Handles requests: creates and ends watchers.
 
 use super::WatchHub;
+use crate::coverage_points;
 use crate::event::History;
-use crate::marks;
 use crate::request::KeyRange;
 use crate::watch::batch::Filter;
 use crate::watch::message::{StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
@@ -33,7 +33,7 @@ impl WatchHub {
             WatchRequest::Create(spec) => self.on_create(view, stream, spec, out),
             WatchRequest::Refuse(reason) => {
                 let revision = self.revision;
-                self.answer(stream, WatchMessage::Refused { reason, revision }, out);
+                self.respond(stream, WatchMessage::Refused { reason, revision }, out);
             }
             WatchRequest::Cancel { id } => self.on_cancel(stream, id, out),
             WatchRequest::Progress => {
@@ -56,20 +56,20 @@ impl WatchHub {
         let revision = self.revision;
         let id = match self.admit(stream, &spec) {
             Ok(id) => id,
-            Err(reason) => return self.answer(stream, WatchMessage::Refused { reason, revision }, out),
+            Err(reason) => return self.respond(stream, WatchMessage::Refused { reason, revision }, out),
         };
-        self.answer(stream, WatchMessage::Created { id, revision }, out);
+        self.respond(stream, WatchMessage::Created { id, revision }, out);
         let start = Revision(spec.start_revision);
         if start > Revision(0) && start <= revision && start < view.compacted() {
-            marks::WATCH_COMPACTED.reach();
+            coverage_points::WATCH_COMPACTED.reach();
             let compact_revision = view.compacted();
-            return self.answer(stream, WatchMessage::Compacted { id, compact_revision }, out);
+            return self.respond(stream, WatchMessage::Compacted { id, compact_revision }, out);
         }
         let slot = self.insert(stream, id, spec);
         if start == Revision(0) {
             self.sync(slot);
         } else if start > revision {
-            marks::WATCH_STARTS_AHEAD.reach();
+            coverage_points::WATCH_STARTS_AHEAD.reach();
             self.park(slot);
         } else {
             self.lag(slot, start);
@@ -124,6 +124,6 @@ impl WatchHub {
     fn on_cancel(&mut self, stream: StreamSlot, id: i64, out: &mut Vec<(StreamId, WatchMessage)>) {
         let Some(slot) = self.streams[stream].watchers.get(&id).copied() else { return };
         self.end(slot);
-        self.answer(stream, WatchMessage::Canceled { id, revision: self.revision }, out);
+        self.respond(stream, WatchMessage::Canceled { id, revision: self.revision }, out);
     }
 }

@@ -5,7 +5,7 @@ use super::script::changes;
 use crate::event::{Event, History};
 use crate::request::KeyRange;
 use crate::watch::{
-    HubInput, HubOptions, STREAM_ANSWERS_LEN_BYTES, STREAM_WATCHERS_MAX, STREAM_WINDOW_LEN_BYTES,
+    HubInput, HubOptions, STREAM_RESPONSES_LEN_BYTES, STREAM_WATCHERS_MAX, STREAM_WINDOW_LEN_BYTES,
     STREAMS_MAX, StreamEnd, StreamId, WatchHub, WatchMessage, WatchRefusal, WatchRequest, WatchSpec,
 };
 use quorate_types::{Bytes, Revision, Rng, Time};
@@ -146,8 +146,8 @@ fn a_tick_reports_the_progress_of_four_thousand_watchers() {
 fn a_client_that_sends_requests_without_reading_is_disconnected() {
     let mut bench = Bench::new();
     bench.open(1);
-    let answers = (STREAM_WINDOW_LEN_BYTES + STREAM_ANSWERS_LEN_BYTES) / 128;
-    for _ in 0..answers {
+    let responses = (STREAM_WINDOW_LEN_BYTES + STREAM_RESPONSES_LEN_BYTES) / 128;
+    for _ in 0..responses {
         assert_eq!(bench.create(1, -1), bench.refused(WatchRefusal::Compacted));
     }
     assert_eq!(bench.create(1, -1), WatchMessage::Ended { reason: StreamEnd::Overrun });

@@ -94,7 +94,7 @@ impl Model {
         self.streams.remove(&stream);
     }
 
-    pub(super) fn ask(&mut self, stream: StreamId, spec: WatchSpec) {
+    pub(super) fn send_request(&mut self, stream: StreamId, spec: WatchSpec) {
         self.stream(stream).asked.push_back(spec);
     }
 
@@ -120,7 +120,7 @@ impl Model {
         let window_len_bytes = self.window_len_bytes;
         let mut seen = std::mem::take(&mut self.seen);
         let stream = self.stream(to);
-        let has_room = stream.unread.iter().sum::<usize>() < window_len_bytes;
+        let has_capacity = stream.unread.iter().sum::<usize>() < window_len_bytes;
         stream.unread.push_back(message.len_bytes());
         let mid_fragment = stream.clients.iter().find(|(_, client)| client.in_fragment).map(|(id, _)| *id);
         match message {
@@ -130,7 +130,7 @@ impl Model {
                 seen.refused += 1;
             }
             WatchMessage::Events { id, revision, events, fragment } => {
-                assert!(mid_fragment.is_some() || has_room, "events are sent only within the window");
+                assert!(mid_fragment.is_some() || has_capacity, "events are sent only within the window");
                 assert!(
                     mid_fragment.is_none_or(|other| other == *id),
                     "fragments of two watchers are never mixed"
@@ -156,7 +156,7 @@ impl Model {
             }
             WatchMessage::Canceled { id, .. } => assert!(stream.clients.remove(id).is_some()),
             WatchMessage::Progress { id, revision } => {
-                assert!(has_room, "progress is sent only within the window");
+                assert!(has_capacity, "progress is sent only within the window");
                 for (_, client) in
                     stream.clients.iter_mut().filter(|(other, _)| id.is_none_or(|id| id == **other))
                 {

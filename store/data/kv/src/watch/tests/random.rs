@@ -112,7 +112,7 @@ impl Run {
             progress_notify: rng.chance(1, 2),
             fragment: rng.chance(1, 2),
         };
-        self.model.ask(stream, spec.clone());
+        self.model.send_request(stream, spec.clone());
         self.step(HubInput::Request { stream, request: WatchRequest::Create(spec) });
     }
 

@@ -10,7 +10,7 @@ use crate::commands::sorted_set;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_score;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use cell::Position;
@@ -38,9 +38,9 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, Failure> {
 const PRINT_STEPS: usize = 100;
 
 /// The length of a unit in meters.
-fn unit(word: &Bytes) -> Result<Number, Failure> {
+fn unit(arg: &Bytes) -> Result<Number, Failure> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    let known = units.into_iter().find(|(name, _)| is(word, name)).map(|(_, meters)| meters);
+    let known = units.into_iter().find(|(name, _)| is(arg, name)).map(|(_, meters)| meters);
     known.ok_or(Failure::fixed("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
@@ -64,10 +64,10 @@ fn position_reply(position: Position) -> Reply {
     Reply::Array([position.longitude, position.latitude].map(coordinate_reply).to_vec())
 }
 
-pub(crate) fn geoadd(edit: &mut Edit<'_>) -> Answer {
-    let is_option = |word: &&Bytes| ["nx", "xx", "ch"].iter().any(|option| is(word, option));
+pub(crate) fn geoadd(edit: &mut Edit<'_>) -> CommandResult {
+    let is_option = |arg: &&Bytes| ["nx", "xx", "ch"].iter().any(|option| is(arg, option));
     let options = edit.arguments[2..].iter().take_while(is_option).count();
-    let has = |name: &str| edit.arguments[2..2 + options].iter().any(|word| is(word, name));
+    let has = |name: &str| edit.arguments[2..2 + options].iter().any(|arg| is(arg, name));
     let (items, rest) = edit.arguments[2 + options..].as_chunks::<3>();
     if !rest.is_empty() || (has("nx") && has("xx")) {
         return Err(Failure::SYNTAX);
@@ -82,10 +82,10 @@ pub(crate) fn geoadd(edit: &mut Edit<'_>) -> Answer {
     sorted_set::zadd(&mut Edit { dataset, database, now, seed, arguments: &arguments, effects })
 }
 
-pub(crate) fn geodist(view: &View<'_>) -> Answer {
+pub(crate) fn geodist(view: &View<'_>) -> CommandResult {
     let meters = match &view.arguments[4..] {
         [] => 1.0,
-        [word] => unit(word)?,
+        [arg] => unit(arg)?,
         _ => return Err(Failure::SYNTAX),
     };
     let Some(set) = view.sorted_set(view.argument(1))? else { return Ok(Reply::Null) };
@@ -95,7 +95,7 @@ pub(crate) fn geodist(view: &View<'_>) -> Answer {
 }
 
 /// What `reply` makes of each member's position.
-fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Reply) -> Answer {
+fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Reply) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     view.budget().allocate_elements(2 * view.count())?;
     view.budget().spend(view.count() * PRINT_STEPS)?;
@@ -106,10 +106,10 @@ fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Repl
     Ok(Reply::Array(view.arguments[2..].iter().map(one).collect()))
 }
 
-pub(crate) fn geopos(view: &View<'_>) -> Answer {
+pub(crate) fn geopos(view: &View<'_>) -> CommandResult {
     for_each_member(view, &Reply::NullArray, position_reply)
 }
 
-pub(crate) fn geohash(view: &View<'_>) -> Answer {
+pub(crate) fn geohash(view: &View<'_>) -> CommandResult {
     for_each_member(view, &Reply::Null, |position| Reply::Bulk(position.text().into()))
 }

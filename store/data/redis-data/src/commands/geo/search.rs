@@ -7,7 +7,7 @@ use crate::commands::sorted_set;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::request_budget::RequestBudget;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -59,23 +59,23 @@ impl<'a> Query<'a> {
         Query { set, meters: 1.0, ..Query::default() }
     }
 
-    fn circle(&mut self, radius: &Bytes, word: &Bytes) -> Result<(), Failure> {
+    fn circle(&mut self, radius: &Bytes, arg: &Bytes) -> Result<(), Failure> {
         let radius = number(radius, Failure::fixed("ERR need numeric radius"))?;
         if radius < 0.0 {
             return Err(Failure::fixed("ERR radius cannot be negative"));
         }
-        self.meters = unit(word)?;
+        self.meters = unit(arg)?;
         self.shape = Some(Shape::Circle { radius: radius * self.meters });
         Ok(())
     }
 
-    fn rectangle(&mut self, width: &Bytes, height: &Bytes, word: &Bytes) -> Result<(), Failure> {
+    fn rectangle(&mut self, width: &Bytes, height: &Bytes, arg: &Bytes) -> Result<(), Failure> {
         let width = number(width, Failure::fixed("ERR need numeric width"))?;
         let height = number(height, Failure::fixed("ERR need numeric height"))?;
         if width < 0.0 || height < 0.0 {
             return Err(Failure::fixed("ERR height or width cannot be negative"));
         }
-        self.meters = unit(word)?;
+        self.meters = unit(arg)?;
         self.shape = Some(Shape::Box { width: width * self.meters, height: height * self.meters });
         Ok(())
     }
@@ -88,13 +88,13 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn options(&mut self, mut words: &'a [Bytes], form: Form) -> Result<(), Failure> {
+    fn options(&mut self, mut args: &'a [Bytes], form: Form) -> Result<(), Failure> {
         let is_search = matches!(form, Form::Search { .. });
         let (mut is_at_member, mut is_at_position) = (false, false);
-        while let Some(name) = words.first() {
+        while let Some(name) = args.first() {
             let is_box = matches!(self.shape, Some(Shape::Box { .. }));
             let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
-            words = match words {
+            args = match args {
                 [_, count, rest @ ..] if is(name, "count") => {
                     let count = integer(count)?;
                     let count = usize::try_from(count).ok().filter(|count| *count > 0);
@@ -120,12 +120,12 @@ impl<'a> Query<'a> {
                     is_at_position = true;
                     rest
                 }
-                [_, radius, word, rest @ ..] if is_search && !is_box && is(name, "byradius") => {
-                    self.circle(radius, word)?;
+                [_, radius, arg, rest @ ..] if is_search && !is_box && is(name, "byradius") => {
+                    self.circle(radius, arg)?;
                     rest
                 }
-                [_, width, height, word, rest @ ..] if is_search && !is_circle && is(name, "bybox") => {
-                    self.rectangle(width, height, word)?;
+                [_, width, height, arg, rest @ ..] if is_search && !is_circle && is(name, "bybox") => {
+                    self.rectangle(width, height, arg)?;
                     rest
                 }
                 [_, rest @ ..] => {
@@ -214,7 +214,7 @@ impl<'a> Query<'a> {
         Ok(found)
     }
 
-    fn reply(&self, budget: &RequestBudget) -> Answer {
+    fn reply(&self, budget: &RequestBudget) -> CommandResult {
         let (found, has_parts) =
             (self.found(budget)?, self.has_distance || self.has_hash || self.has_position);
         if has_parts {
@@ -276,16 +276,16 @@ fn radius<'a>(view: &View<'a>, by_member: bool, may_store: bool) -> Result<Query
     Ok(query)
 }
 
-pub(crate) fn geosearch(view: &View<'_>) -> Answer {
+pub(crate) fn geosearch(view: &View<'_>) -> CommandResult {
     search(view, 1, false)?.reply(view.budget())
 }
 
-pub(crate) fn geosearchstore(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn geosearchstore(edit: &mut Edit<'_>) -> CommandResult {
     let scores = search(&edit.view(), 2, true)?.scores(edit.budget())?;
     sorted_set::store(edit, edit.argument(1), scores).map(Reply::count)
 }
 
-pub(crate) fn radius_with_store(edit: &mut Edit<'_>, by_member: bool) -> Answer {
+pub(crate) fn radius_with_store(edit: &mut Edit<'_>, by_member: bool) -> CommandResult {
     let view = edit.view();
     let query = radius(&view, by_member, true)?;
     let Some(key) = query.store.cloned() else { return query.reply(view.budget()) };
@@ -293,6 +293,6 @@ pub(crate) fn radius_with_store(edit: &mut Edit<'_>, by_member: bool) -> Answer 
     sorted_set::store(edit, &key, scores).map(Reply::count)
 }
 
-pub(crate) fn radius_ro(view: &View<'_>, by_member: bool) -> Answer {
+pub(crate) fn radius_ro(view: &View<'_>, by_member: bool) -> CommandResult {
     radius(view, by_member, false)?.reply(view.budget())
 }

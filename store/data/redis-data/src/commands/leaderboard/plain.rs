@@ -6,26 +6,30 @@ use super::standing::{rules, scores_key};
 use super::update::give;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::spec::{Answer, Spec};
+use crate::spec::{CommandResult, Spec};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
 use std::ptr;
 
 /// Executes a read that found another type than a sorted set.
-pub(crate) fn read(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> Answer) -> Answer {
+pub(crate) fn read(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> CommandResult) -> CommandResult {
     let arguments = on_season(view, spec)?;
     read(&View { arguments: &arguments, ..*view })
 }
 
 /// Executes a write that found another type than a sorted set, before it changed anything.
-pub(crate) fn evaluate(edit: &mut Edit<'_>, spec: &Spec, write: fn(&mut Edit<'_>) -> Answer) -> Answer {
+pub(crate) fn evaluate(
+    edit: &mut Edit<'_>,
+    spec: &Spec,
+    write: fn(&mut Edit<'_>) -> CommandResult,
+) -> CommandResult {
     let rules = match spec.name {
         "zadd" | "zincrby" => rules(&edit.view(), edit.argument(1))?,
         _ => None,
     };
     match rules {
-        Some(rules) if rules.parts.is_some() => Err(spread::refusal(&rules)),
+        Some(rules) if rules.shards.is_some() => Err(spread::refusal(&rules)),
         Some(_) if spec.name == "zadd" => add(edit),
         Some(Rules { merge: Merge::Sum, .. }) => {
             Ok(give(edit, 2)?.scores.pop().map_or(Reply::Null, |score| Reply::Double(score.get())))
@@ -43,7 +47,7 @@ pub(crate) fn evaluate(edit: &mut Edit<'_>, spec: &Spec, write: fn(&mut Edit<'_>
 }
 
 /// `ZADD`. Returns the number of new players.
-fn add(edit: &mut Edit<'_>) -> Answer {
+fn add(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() % 2 == 1 {
         return Err(Failure::fixed(
             "ERR this leaderboard has its own rules for new scores: use ZADD without options",
@@ -57,7 +61,7 @@ fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
     let mut seasons = BTreeMap::new();
     for name in spec.keys(view.arguments) {
         let Some(rules) = rules(view, name)? else { continue };
-        if rules.parts.is_some() {
+        if rules.shards.is_some() {
             return Err(spread::refusal(&rules));
         }
         if rules.ties == Ties::Time {

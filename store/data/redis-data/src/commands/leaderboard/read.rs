@@ -5,7 +5,7 @@ use crate::argument::{at_least, integer, is};
 use crate::context::View;
 use crate::failure::Failure;
 use crate::number::parse_score;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::{Double, Reply};
@@ -23,9 +23,9 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes], takes_from: bool) -> Result<Options, Failure> {
+    fn parse(args: &[Bytes], takes_from: bool) -> Result<Options, Failure> {
         let mut options = Options { skipped: 0, back: 0 };
-        for pair in words.chunks(2) {
+        for pair in args.chunks(2) {
             match pair {
                 [name, rank] if takes_from && is(name, "from") => {
                     let refusal = Failure::fixed("ERR FROM must be a rank, starting with 1");
@@ -63,7 +63,7 @@ fn score(text: &Bytes) -> Result<Score, Failure> {
 }
 
 /// `LB.RANK`: rank, score, number of players, and the percentage of players behind.
-pub(crate) fn rank(view: &View<'_>) -> Answer {
+pub(crate) fn rank(view: &View<'_>) -> CommandResult {
     let standing = open(view, 3)?;
     let player = view.argument(2);
     let (Some(score), Some(ahead)) = (standing.score(player), standing.ahead_of(player)) else {
@@ -80,7 +80,7 @@ pub(crate) fn rank(view: &View<'_>) -> Answer {
 }
 
 /// `LB.TOP`: the best players.
-pub(crate) fn top(view: &View<'_>) -> Answer {
+pub(crate) fn top(view: &View<'_>) -> CommandResult {
     let options = Options::parse(&view.arguments[3..], true)?;
     let count = rows_wanted(view.argument(2))?;
     let standing = Standing::open(view, view.argument(1), options.back)?;
@@ -88,7 +88,7 @@ pub(crate) fn top(view: &View<'_>) -> Answer {
 }
 
 /// `LB.AROUND`: a player with the players before and after it.
-pub(crate) fn around(view: &View<'_>) -> Answer {
+pub(crate) fn around(view: &View<'_>) -> CommandResult {
     let count = rows_wanted(view.argument(3))?;
     let standing = open(view, 4)?;
     let Some(ahead) = standing.ahead_of(view.argument(2)) else { return Ok(Reply::NullArray) };
@@ -97,7 +97,7 @@ pub(crate) fn around(view: &View<'_>) -> Answer {
 }
 
 /// `LB.AHEAD`: how many players would be ahead of a new player with this score, and the number of players.
-pub(crate) fn ahead(view: &View<'_>) -> Answer {
+pub(crate) fn ahead(view: &View<'_>) -> CommandResult {
     let score = score(view.argument(2))?;
     let standing = open(view, 4)?;
     let ahead = standing.ahead_of_new(score, view.argument(3));
@@ -106,7 +106,7 @@ pub(crate) fn ahead(view: &View<'_>) -> Answer {
 
 /// `LB.ESTIMATE`: the rank of a score, its maximum error, the number of players, and the age of this information in
 /// milliseconds. It is exact for a leaderboard in a single database.
-pub(crate) fn estimate(view: &View<'_>) -> Answer {
+pub(crate) fn estimate(view: &View<'_>) -> CommandResult {
     let score = score(view.argument(2))?;
     let standing = open(view, 3)?;
     let (rank, players) = (standing.better(score) + 1, standing.players());
@@ -114,7 +114,7 @@ pub(crate) fn estimate(view: &View<'_>) -> Answer {
 }
 
 /// `LB.STEPS`: the number of players, and the scores at evenly spaced ranks, from the best one on.
-pub(crate) fn steps(view: &View<'_>) -> Answer {
+pub(crate) fn steps(view: &View<'_>) -> CommandResult {
     let count = rows_wanted(view.argument(2))?;
     let standing = open(view, 3)?;
     let players = standing.players();
@@ -130,7 +130,7 @@ pub(crate) fn steps(view: &View<'_>) -> Answer {
 }
 
 /// `LB.INFO`: the rules, and the season.
-pub(crate) fn info(view: &View<'_>) -> Answer {
+pub(crate) fn info(view: &View<'_>) -> CommandResult {
     let standing = open(view, 2)?;
     let (rules, season) = (&standing.rules, standing.season);
     let text = |text: String| Reply::Bulk(text.into());

@@ -11,8 +11,8 @@ use std::fmt::{self, Display, Formatter};
 /// The maximum number of past seasons.
 const KEEP_MAX: u16 = 1000;
 const KEEP_DEFAULT: u16 = 4;
-/// The number of parts of a leaderboard, unless `PARTS` says otherwise. Each rank needs an answer from all of them.
-const PARTS_DEFAULT: u16 = 16;
+/// The number of shards of a leaderboard, unless `SHARDS` says otherwise. Each rank needs an answer from all of them.
+const SHARDS_DEFAULT: u16 = 16;
 
 const NOT_A_NUMBER: Failure = Failure::fixed("ERR resulting score is not a number (NaN)");
 
@@ -55,8 +55,8 @@ pub(super) struct Rules {
     pub(super) period: Period,
     /// The number of past seasons that are kept.
     pub(super) keep: u16,
-    /// Among how many parts the players are distributed. `None`: all are under the name of the leaderboard.
-    pub(super) parts: Option<u16>,
+    /// Among how many shards the players are distributed. `None`: all are under the name of the leaderboard.
+    pub(super) shards: Option<u16>,
 }
 
 /// Finds a value by its name.
@@ -100,12 +100,12 @@ impl Ties {
 
 impl Rules {
     /// Parses options with their values.
-    pub(super) fn parse<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<Rules, Failure> {
+    pub(super) fn parse<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Result<Rules, Failure> {
         let (merge, ties, period) = (Merge::Last, Ties::Member, Period::Ever);
-        let mut rules = Rules { merge, best: Best::Highest, ties, period, keep: KEEP_DEFAULT, parts: None };
+        let mut rules = Rules { merge, best: Best::Highest, ties, period, keep: KEEP_DEFAULT, shards: None };
         let mut best = None;
-        while let Some(option) = words.next() {
-            let value = words.next().ok_or(Failure::SYNTAX)?;
+        while let Some(option) = args.next() {
+            let value = args.next().ok_or(Failure::SYNTAX)?;
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             match () {
                 () if is("merge") => {
@@ -119,16 +119,17 @@ impl Rules {
                     let refusal = Failure::fixed("ERR KEEP must be a number of seasons from 0 to 1000");
                     rules.keep = keep.filter(|keep| *keep <= KEEP_MAX).ok_or(refusal)?;
                 }
-                () if is("parts") => {
-                    let parts = parse_integer(value).and_then(|parts| u16::try_from(parts).ok());
-                    let refusal = Failure::fixed("ERR PARTS must be a number from 2 to 128");
-                    rules.parts = Some(parts.filter(|parts| (2..=PLACES).contains(parts)).ok_or(refusal)?);
+                () if is("shards") => {
+                    let shards = parse_integer(value).and_then(|shards| u16::try_from(shards).ok());
+                    let refusal = Failure::fixed("ERR SHARDS must be a number from 2 to 128");
+                    rules.shards =
+                        Some(shards.filter(|shards| (2..=PLACES).contains(shards)).ok_or(refusal)?);
                 }
                 () => return Err(Failure::SYNTAX),
             }
         }
-        if rules.parts.is_some() && rules.ties == Ties::Time {
-            return Err(Failure::fixed("ERR a leaderboard with PARTS must have TIES member"));
+        if rules.shards.is_some() && rules.ties == Ties::Time {
+            return Err(Failure::fixed("ERR a leaderboard with SHARDS must have TIES member"));
         }
         if rules.period == Period::Ever {
             rules.keep = 0;
@@ -137,21 +138,21 @@ impl Rules {
         Ok(rules)
     }
 
-    /// The rules in `LB.CREATE name`. `may_scatter`: the keyspace has parts, and keys that begin with this name can be
+    /// The rules in `LB.CREATE name`. `may_scatter`: the keyspace has shards, and keys that begin with this name can be
     /// in any of them.
     pub(super) fn declared(name: &[u8], options: &[Bytes], may_scatter: bool) -> Result<Rules, Failure> {
-        let rules = Rules::parse(options.iter().map(|word| &word[..]))?;
-        match (rules.parts, may_scatter) {
+        let rules = Rules::parse(options.iter().map(|arg| &arg[..]))?;
+        match (rules.shards, may_scatter) {
             (None, true) if rules.ties == Ties::Member && !name.contains(&b'{') => {
-                Ok(Rules { parts: Some(PARTS_DEFAULT), ..rules })
+                Ok(Rules { shards: Some(SHARDS_DEFAULT), ..rules })
             }
             (None, true) => Err(Failure::made(format!(
-                "ERR this keyspace has parts, and with TIES time or braces in its name, a leaderboard must be in one of \
+                "ERR this keyspace has shards, and with TIES time or braces in its name, a leaderboard must be in one of \
                  them: call it '{{{}}}'",
                 String::from_utf8_lossy(name).replace(['{', '}'], "")
             ))),
             (Some(_), _) if name.contains(&b'{') => {
-                Err(Failure::fixed("ERR a leaderboard with PARTS needs a name without {"))
+                Err(Failure::fixed("ERR a leaderboard with SHARDS needs a name without {"))
             }
             _ => Ok(rules),
         }
@@ -166,7 +167,7 @@ impl Display for Rules {
         if self.period != Period::Ever {
             write!(f, " SEASON {} KEEP {}", self.period.text(), self.keep)?;
         }
-        self.parts.map_or(Ok(()), |count| write!(f, " PARTS {count}"))
+        self.shards.map_or(Ok(()), |count| write!(f, " SHARDS {count}"))
     }
 }
 
@@ -175,7 +176,7 @@ mod tests {
     use super::Rules;
 
     fn parse(text: &str) -> Result<Rules, super::Failure> {
-        Rules::parse(text.split(' ').filter(|word| !word.is_empty()).map(str::as_bytes))
+        Rules::parse(text.split(' ').filter(|arg| !arg.is_empty()).map(str::as_bytes))
     }
 
     #[test]
@@ -190,7 +191,7 @@ mod tests {
         check("BEST highest MERGE min", "MERGE min BEST highest TIES member");
         check("SEASON week TIES time MERGE max", "MERGE max BEST highest TIES time SEASON week KEEP 4");
         check("KEEP 3", "MERGE last BEST highest TIES member");
-        check("PARTS 128", "MERGE last BEST highest TIES member PARTS 128");
+        check("SHARDS 128", "MERGE last BEST highest TIES member SHARDS 128");
     }
 
     #[test]
@@ -204,9 +205,9 @@ mod tests {
             "KEEP 1001",
             "KEEP -1",
             "OVER 1,2",
-            "PARTS 1",
-            "PARTS 129",
-            "PARTS 2 TIES time",
+            "SHARDS 1",
+            "SHARDS 129",
+            "SHARDS 2 TIES time",
             "COLOUR red",
         ] {
             assert!(parse(text).is_err(), "{text}");

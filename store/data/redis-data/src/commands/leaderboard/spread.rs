@@ -1,7 +1,7 @@
-//! Leaderboards whose players are in several parts of a keyspace.
+//! Leaderboards whose players are in several shards of a keyspace.
 //!
-//! The key of such a leaderboard has only its rules. The players are in other leaderboards, one in each part. They have
-//! the names `weekly@{7}`, `weekly@{12}` and so on.
+//! The key of such a leaderboard has only its rules. The players are in other leaderboards, one in each shard. They
+//! have the names `weekly@{7}`, `weekly@{12}` and so on.
 
 use super::rules::{Best, Rules};
 use crate::failure::Failure;
@@ -14,43 +14,43 @@ const CODE: &[u8] = b"SPREAD ";
 const HIGHEST: &str = "highest";
 const LOWEST: &str = "lowest";
 
-/// The parts of a leaderboard, and the order of its players.
+/// The shards of a leaderboard, and the order of its players.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spread {
-    /// The key of each part.
-    pub parts: Vec<Bytes>,
+    /// The key of each shard.
+    pub shards: Vec<Bytes>,
     /// Whether the lowest score is the best.
     pub is_lowest_best: bool,
 }
 
 impl Spread {
-    /// Parses a reply about the leaderboard `name`; `None` if it has no parts.
+    /// Parses a reply about the leaderboard `name`; `None` if it has no shards.
     #[must_use]
     pub fn of(reply: &Reply, name: &Bytes) -> Option<Spread> {
         let Reply::Error(text) = reply else { return None };
-        let mut words = text.strip_prefix(CODE)?.split(|byte| [b' ', b':'].contains(byte));
-        let (order, count) = (words.next()?, u16::try_from(parse_integer(words.next()?)?).ok()?);
+        let mut args = text.strip_prefix(CODE)?.split(|byte| [b' ', b':'].contains(byte));
+        let (order, count) = (args.next()?, u16::try_from(parse_integer(args.next()?)?).ok()?);
         Some(Spread::new(name, count, order == LOWEST.as_bytes()))
     }
 
-    /// The parts that `LB.CREATE name` creates with these options, if they are valid. `has_parts`: the keyspace has
-    /// parts, each with a leader.
+    /// The shards that `LB.CREATE name` creates with these options, if they are valid. `has_shards`: the keyspace has
+    /// shards, each with a leader.
     #[must_use]
-    pub fn declared(name: &Bytes, options: &[Bytes], has_parts: bool) -> Option<Spread> {
-        let rules = Rules::declared(name, options, has_parts && !has_tag(name)).ok()?;
-        Some(Spread::new(name, rules.parts?, rules.best == Best::Lowest))
+    pub fn declared(name: &Bytes, options: &[Bytes], has_shards: bool) -> Option<Spread> {
+        let rules = Rules::declared(name, options, has_shards && !has_tag(name)).ok()?;
+        Some(Spread::new(name, rules.shards?, rules.best == Best::Lowest))
     }
 
     fn new(name: &Bytes, count: u16, is_lowest_best: bool) -> Spread {
-        Spread { parts: spread_names(&[name, &b"@"[..]].concat(), count).collect(), is_lowest_best }
+        Spread { shards: spread_names(&[name, &b"@"[..]].concat(), count).collect(), is_lowest_best }
     }
 }
 
 /// The reply for the key that has only the rules.
 pub(super) fn refusal(rules: &Rules) -> Failure {
     let (order, count) =
-        (if rules.best == Best::Lowest { LOWEST } else { HIGHEST }, rules.parts.unwrap_or(1));
-    let text = "the players of this leaderboard are in several parts: use LB commands, outside of MULTI";
+        (if rules.best == Best::Lowest { LOWEST } else { HIGHEST }, rules.shards.unwrap_or(1));
+    let text = "the players of this leaderboard are in several shards: use LB commands, outside of MULTI";
     Failure::made([CODE, format!("{order} {count}: {text}").as_bytes()].concat())
 }
 
@@ -64,34 +64,38 @@ mod tests {
     const NAME: Bytes = Bytes::from_static(b"weekly");
 
     #[test]
-    fn a_reply_names_the_parts() {
+    fn a_reply_names_the_shards() {
         let spread = |options: &str| {
             let rules = Rules::parse(options.split(' ').map(str::as_bytes)).expect("rules");
             Spread::of(&Reply::from(refusal(&rules)), &NAME)
         };
-        let parts = vec!["weekly@{14}".into(), "weekly@{171}".into()];
-        assert_eq!(spread("MERGE min PARTS 2"), Some(Spread { parts: parts.clone(), is_lowest_best: true }));
-        assert_eq!(spread("PARTS 2"), Some(Spread { parts, is_lowest_best: false }));
+        let shards = vec!["weekly@{14}".into(), "weekly@{171}".into()];
+        assert_eq!(
+            spread("MERGE min SHARDS 2"),
+            Some(Spread { shards: shards.clone(), is_lowest_best: true })
+        );
+        assert_eq!(spread("SHARDS 2"), Some(Spread { shards, is_lowest_best: false }));
         for reply in [Reply::error("ERR no such leaderboard"), Reply::OK] {
             assert_eq!(Spread::of(&reply, &NAME), None);
         }
     }
 
-    /// However many parts a keyspace has, and however many nodes lead them in turn, none has much more than the others.
+    /// However many shards a keyspace has, and however many nodes lead them in turn, none has much more than the
+    /// others.
     #[test]
     fn the_keys_of_a_leaderboard_are_distributed_evenly() {
-        let spread = Spread::declared(&NAME, &[], true).expect("it has parts");
-        let load = |parts: usize, nodes: usize| {
-            let part = |name: &Bytes| usize::from(slot(name)) * parts / 16384;
+        let spread = Spread::declared(&NAME, &[], true).expect("it has shards");
+        let load = |shards: usize, nodes: usize| {
+            let shard = |name: &Bytes| usize::from(slot(name)) * shards / 16384;
             let mut loads = vec![0; nodes];
-            spread.parts.iter().for_each(|key| loads[part(key) % nodes] += 1);
+            spread.shards.iter().for_each(|key| loads[shard(key) % nodes] += 1);
             *loads.iter().max().expect("there are nodes")
         };
-        assert_eq!(spread.parts.iter().collect::<BTreeSet<_>>().len(), 16);
-        for parts in [16, 32, 64, 128, 256] {
+        assert_eq!(spread.shards.iter().collect::<BTreeSet<_>>().len(), 16);
+        for shards in [16, 32, 64, 128, 256] {
             for nodes in 3..=12 {
                 let even = 16_usize.div_ceil(nodes);
-                assert!(load(parts, nodes) <= even + 2, "{parts} parts on {nodes} nodes");
+                assert!(load(shards, nodes) <= even + 2, "{shards} shards on {nodes} nodes");
             }
         }
         assert_eq!(Spread::declared(&"{weekly}".into(), &[], true), None);

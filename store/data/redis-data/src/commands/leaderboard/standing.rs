@@ -10,7 +10,7 @@ use crate::context::View;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{Hash, RankQuery, SortedSet, Value};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -34,9 +34,9 @@ pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failur
     check_name(key)?;
     view.budget().note_steps(text.len() as u64);
     let rules = Rules::parse(text.split(|byte| *byte == b' '))?;
-    if rules.parts.is_none() && view.dataset.scope().may_scatter(key) {
+    if rules.shards.is_none() && view.dataset.scope().may_scatter(key) {
         return Err(Failure::fixed(
-            "ERR this leaderboard comes from a keyspace without parts, and its scores are in other parts: read them \
+            "ERR this leaderboard comes from a keyspace without shards, and its scores are in other shards: read them \
              with ZRANGE from the keys that begin with its name and @, delete its name, and create it again",
         ));
     }
@@ -84,7 +84,7 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
             Failure::fixed("ERR no such leaderboard: create it with LB.CREATE")
         });
     };
-    if rules.parts.is_none() { Ok(rules) } else { Err(spread::refusal(&rules)) }
+    if rules.shards.is_none() { Ok(rules) } else { Err(spread::refusal(&rules)) }
 }
 
 /// The key of a season's scores.
@@ -167,7 +167,7 @@ impl<'a> Standing<'a> {
     }
 
     /// The same as [`Standing::rows`], with a cache for frequent requests.
-    pub(super) fn top(&self, skipped: usize, count: usize) -> Answer {
+    pub(super) fn top(&self, skipped: usize, count: usize) -> CommandResult {
         let Some(scores) = self.scores else { return Ok(Reply::Array(Vec::new())) };
         let (start, end) = (skipped.min(scores.len()), skipped.saturating_add(count).min(scores.len()));
         let from_end = self.rules.best == Best::Highest;

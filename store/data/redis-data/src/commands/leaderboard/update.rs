@@ -5,12 +5,12 @@ use super::season::Period;
 use super::spread;
 use super::standing::{RULES_FIELD, Standing, check_name, declared, moment, rules, scores_key, times_key};
 use crate::argument::is;
-use crate::commands::sorted_set::{FULL, has_room};
+use crate::commands::sorted_set::{FULL, has_capacity};
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::number::parse_score;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{Form, digest};
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -44,16 +44,16 @@ struct Turn {
 type Turns<'a> = IndexMap<&'a Bytes, Turn, FxBuildHasher>;
 
 /// `LB.CREATE`. Repeating it with the same rules has no effect. Only `KEEP` can be changed.
-pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
     let name = edit.argument(1).clone();
     check_name(&name)?;
     let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
     let found = rules(&edit.view(), &name)?;
     if let Some(found) = &found {
         let options = edit.arguments[2..].iter().step_by(2);
-        if !options.clone().any(|option| is(option, "parts")) {
-            // A leaderboard from a backup can have been created in a keyspace with parts, or without.
-            wanted.parts = found.parts;
+        if !options.clone().any(|option| is(option, "shards")) {
+            // A leaderboard from a backup can have been created in a keyspace with shards, or without.
+            wanted.shards = found.shards;
         }
         if (Rules { keep: wanted.keep, ..found.clone() }) != wanted {
             return Err(Failure::made(format!(
@@ -70,9 +70,9 @@ pub(crate) fn create(edit: &mut Edit<'_>) -> Answer {
         let pairs = vec![(Bytes::from_static(RULES_FIELD), wanted.to_string().into())];
         edit.make(Change::PutFields { key: name, pairs });
     }
-    // An earlier command may have created only some parts, so the front end creates them again.
-    let has_parts = found.is_some() && wanted.parts.is_some();
-    Ok(if has_parts { spread::refusal(&wanted).into() } else { Reply::OK })
+    // An earlier command may have created only some shards, so the front end creates them again.
+    let has_shards = found.is_some() && wanted.shards.is_some();
+    Ok(if has_shards { spread::refusal(&wanted).into() } else { Reply::OK })
 }
 
 /// Checks that the keys for the scores of a new leaderboard do not exist.
@@ -105,7 +105,7 @@ pub(crate) fn scores_of(view: &View<'_>, name: &[u8]) -> Vec<Bytes> {
 }
 
 /// `LB.DROP`: deletes the rules and all scores.
-pub(crate) fn drop(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn drop(edit: &mut Edit<'_>) -> CommandResult {
     let name = edit.argument(1).clone();
     if !edit.view().exists(&name) {
         return Ok(Reply::Integer(0));
@@ -124,7 +124,7 @@ fn delete(edit: &mut Edit<'_>, keys: Vec<Bytes>) {
 }
 
 /// `LB.REM`: removes players from the current season. Returns how many existed.
-pub(crate) fn rem(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn rem(edit: &mut Edit<'_>) -> CommandResult {
     let view = edit.view();
     let standing = Standing::open(&view, edit.argument(1), 0)?;
     let players = &edit.arguments[2..];
@@ -139,7 +139,7 @@ pub(crate) fn rem(edit: &mut Edit<'_>) -> Answer {
 }
 
 /// `LB.ADD`: returns the resulting scores.
-pub(crate) fn add(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn add(edit: &mut Edit<'_>) -> CommandResult {
     if is(edit.argument(2), "once") {
         return add_once(edit);
     }
@@ -152,24 +152,24 @@ pub(crate) fn add(edit: &mut Edit<'_>) -> Answer {
 
 /// `LB.ADD name ONCE id …`: a repetition changes nothing, and gets the first reply. The same log entry contains the
 /// scores and the record of them, which has a digest of the arguments and the resulting scores.
-fn add_once(edit: &mut Edit<'_>) -> Answer {
+fn add_once(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() < 6 || edit.count() % 2 == 1 {
         return Err(Failure::wrong_count("lb.add"));
     }
     let key = Bytes::from([edit.argument(1), &b"@once/"[..], edit.argument(3)].concat());
-    let digest = edit.arguments[4..].iter().fold(0, |sum, word| digest::under(sum, word));
+    let digest = edit.arguments[4..].iter().fold(0, |sum, arg| digest::under(sum, arg));
     let digest = format!("{digest:016x}");
     if let Some(record) = edit.view().text(&key)? {
-        let mut words = record.bytes().split(|byte| *byte == b' ');
-        let is_same = words.next() == Some(digest.as_bytes());
-        let scores = words.map(|word| parse_double(word).map(Reply::Double)).collect::<Option<_>>();
+        let mut args = record.bytes().split(|byte| *byte == b' ');
+        let is_same = args.next() == Some(digest.as_bytes());
+        let scores = args.map(|arg| parse_double(arg).map(Reply::Double)).collect::<Option<_>>();
         return scores.filter(|_| is_same).map(Reply::Array).ok_or(Failure::fixed(OTHER_SCORES));
     }
     let scores = give(edit, 4)?.scores.into_iter().map(Score::get);
-    let words = std::iter::once(digest).chain(scores.clone().map(double_text));
-    let value = words.collect::<Vec<_>>().join(" ").into();
+    let args = std::iter::once(digest).chain(scores.clone().map(double_text));
+    let value = args.collect::<Vec<_>>().join(" ").into();
     let expiry = Expiry::At(edit.now.0.saturating_add(ONCE_MS));
-    edit.make(Change::PutText { key, value, form: Form::Whole, expiry });
+    edit.make(Change::PutString { key, value, form: Form::Whole, expiry });
     Ok(Reply::Array(scores.map(Reply::Double).collect()))
 }
 
@@ -191,7 +191,7 @@ pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<Given, Failure> 
     }
     turns.retain(|_, turn| turn.before != Some(turn.after));
     let new = turns.iter().filter(|(_, turn)| turn.before.is_none()).map(|(player, _)| *player);
-    if !has_room(standing.scores, new.clone()) {
+    if !has_capacity(standing.scores, new.clone()) {
         return Err(FULL);
     }
     let new = new.count();

@@ -7,7 +7,7 @@ use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_score;
 use crate::request_budget::RequestBudget;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{Set, SortedSet, Value};
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -131,22 +131,22 @@ impl<'a> Combination<'a> {
         let (budget, limit) = (view.budget(), usize::MAX);
         let mut found = Combination { budget, sources, aggregate: Aggregate::Sum, with_scores: false, limit };
         let takes_weights = operation != Operation::Diff && usage != Use::Count;
-        while let [word, behind @ ..] = rest {
+        while let [arg, behind @ ..] = rest {
             rest = match behind {
-                _ if takes_weights && behind.len() >= number && is(word, "weights") => {
+                _ if takes_weights && behind.len() >= number && is(arg, "weights") => {
                     let (weights, behind) = behind.split_at(number);
                     found.weigh(weights)?;
                     behind
                 }
-                [kind, behind @ ..] if takes_weights && is(word, "aggregate") => {
+                [kind, behind @ ..] if takes_weights && is(arg, "aggregate") => {
                     found.aggregate = aggregate(kind)?;
                     behind
                 }
-                _ if usage == Use::Read && is(word, "withscores") => {
+                _ if usage == Use::Read && is(arg, "withscores") => {
                     found.with_scores = true;
                     behind
                 }
-                [limit, behind @ ..] if usage == Use::Count && is(word, "limit") => {
+                [limit, behind @ ..] if usage == Use::Count && is(arg, "limit") => {
                     let limit = at_least(limit, 0, Failure::fixed("ERR LIMIT can't be negative"))?;
                     found.limit = if limit == 0 { usize::MAX } else { limit };
                     behind
@@ -220,27 +220,27 @@ impl<'a> Combination<'a> {
     }
 }
 
-fn aggregate(word: &Bytes) -> Result<Aggregate, Failure> {
+fn aggregate(arg: &Bytes) -> Result<Aggregate, Failure> {
     match () {
-        () if is(word, "sum") => Ok(Aggregate::Sum),
-        () if is(word, "min") => Ok(Aggregate::Min),
-        () if is(word, "max") => Ok(Aggregate::Max),
+        () if is(arg, "sum") => Ok(Aggregate::Sum),
+        () if is(arg, "min") => Ok(Aggregate::Min),
+        () if is(arg, "max") => Ok(Aggregate::Max),
         () => Err(Failure::SYNTAX),
     }
 }
 
-pub(crate) fn read(view: &View<'_>, operation: Operation) -> Answer {
+pub(crate) fn read(view: &View<'_>, operation: Operation) -> CommandResult {
     let found = Combination::parse(view, &view.arguments[1..], operation, Use::Read)?;
     Ok(listed(found.members(operation)?.into_iter(), found.with_scores))
 }
 
-pub(crate) fn keep(edit: &mut Edit<'_>, operation: Operation) -> Answer {
+pub(crate) fn keep(edit: &mut Edit<'_>, operation: Operation) -> CommandResult {
     let found = Combination::parse(&edit.view(), &edit.arguments[2..], operation, Use::Store)?;
     let members = found.members(operation)?;
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 
-pub(crate) fn zintercard(view: &View<'_>) -> Answer {
+pub(crate) fn zintercard(view: &View<'_>) -> CommandResult {
     let found = Combination::parse(view, &view.arguments[1..], Operation::Inter, Use::Count)?;
     let count = found.common().take(found.limit).count();
     view.budget().check().map(|()| Reply::count(count))

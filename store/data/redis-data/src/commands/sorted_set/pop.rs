@@ -5,7 +5,7 @@ use crate::argument::count;
 use crate::commands::pop::{Several, several, timeout, tried};
 use crate::context::Edit;
 use crate::failure::Failure;
-use crate::spec::{Answer, Tried};
+use crate::spec::{CommandResult, Tried};
 use crate::value::End;
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -32,7 +32,7 @@ fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<
     Ok(taken)
 }
 
-pub(crate) fn pop(edit: &mut Edit<'_>, end: End) -> Answer {
+pub(crate) fn pop(edit: &mut Edit<'_>, end: End) -> CommandResult {
     if edit.count() > 3 {
         return Err(Failure::SYNTAX);
     }
@@ -65,7 +65,7 @@ fn pop_several(edit: &mut Edit<'_>, wanted: &Several<'_>) -> Result<Option<Reply
     Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), pairs])))
 }
 
-pub(crate) fn zmpop(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn zmpop(edit: &mut Edit<'_>) -> CommandResult {
     let wanted = several(&edit.arguments[1..], ENDS)?;
     Ok(pop_several(edit, &wanted)?.unwrap_or(Reply::NullArray))
 }

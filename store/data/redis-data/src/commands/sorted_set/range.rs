@@ -7,7 +7,7 @@ use crate::argument::{integer, is, range as places};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_bound;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{Cut, RankQuery, SortedSet};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -110,16 +110,16 @@ impl<'a> Wanted<'a> {
         let (mut by, mut from_end, mut with_scores) = (given.by, given.from_end, false);
         let (mut offset, mut limit) = (0, -1);
         let mut at = 2;
-        while let Some(word) = arguments.get(at) {
+        while let Some(arg) = arguments.get(at) {
             match () {
-                () if is(word, "withscores") && !given.stores => with_scores = true,
-                () if is(word, "limit") && at + 2 < arguments.len() => {
+                () if is(arg, "withscores") && !given.stores => with_scores = true,
+                () if is(arg, "limit") && at + 2 < arguments.len() => {
                     (offset, limit) = (integer(&arguments[at + 1])?, integer(&arguments[at + 2])?);
                     at += 2;
                 }
-                () if is(word, "rev") && from_end.is_none() => from_end = Some(true),
-                () if is(word, "bylex") && by.is_none() => by = Some(By::Lex),
-                () if is(word, "byscore") && by.is_none() => by = Some(By::Score),
+                () if is(arg, "rev") && from_end.is_none() => from_end = Some(true),
+                () if is(arg, "bylex") && by.is_none() => by = Some(By::Lex),
+                () if is(arg, "byscore") && by.is_none() => by = Some(By::Score),
                 () => return Err(Failure::SYNTAX),
             }
             at += 1;
@@ -161,7 +161,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> Answer {
+pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> CommandResult {
     let wanted = Wanted::parse(&view.arguments[2..], Given { by, from_end, stores: false })?;
     let set = view.sorted_set(view.argument(1))?;
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
@@ -180,7 +180,7 @@ pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> A
     }
 }
 
-pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> CommandResult {
     let wanted = Wanted::parse(&edit.arguments[3..], Given { by: None, from_end: None, stores: true })?;
     let set = edit.view().sorted_set(edit.argument(2))?;
     let members = set.map(|set| copied(edit.budget(), set.range(wanted.ranks(set))).map(Vec::from_iter));
@@ -188,12 +188,12 @@ pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> Answer {
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 
-pub(crate) fn count(view: &View<'_>, by: By) -> Answer {
+pub(crate) fn count(view: &View<'_>, by: By) -> CommandResult {
     let ends = Ends::parse(by, view.argument(2), view.argument(3))?;
     Ok(Reply::count(ends.all(view.sorted_set(view.argument(1))?).len()))
 }
 
-pub(crate) fn remove(edit: &mut Edit<'_>, by: By) -> Answer {
+pub(crate) fn remove(edit: &mut Edit<'_>, by: By) -> CommandResult {
     let (key, ends) = (edit.argument(1), Ends::parse(by, edit.argument(2), edit.argument(3))?);
     let ranks = ends.all(edit.view().sorted_set(key)?);
     super::remove(edit, key, ranks.clone())?;

@@ -5,38 +5,38 @@ use crate::argument::{is, negatable};
 use crate::commands::draw::places;
 use crate::context::View;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::SortedSet;
 use quorate_resp::Reply;
 
-pub(crate) fn zcard(view: &View<'_>) -> Answer {
+pub(crate) fn zcard(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.sorted_set(view.argument(1))?.map_or(0, SortedSet::len)))
 }
 
-pub(crate) fn zscore(view: &View<'_>) -> Answer {
+pub(crate) fn zscore(view: &View<'_>) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     Ok(set.and_then(|set| set.score(view.argument(2))).map_or(Reply::Null, score_reply))
 }
 
-pub(crate) fn zmscore(view: &View<'_>) -> Answer {
+pub(crate) fn zmscore(view: &View<'_>) -> CommandResult {
     let members: Vec<&[u8]> = view.arguments[2..].iter().map(|member| &member[..]).collect();
     let set = view.sorted_set(view.argument(1))?;
     let scores = set.map_or(vec![None; members.len()], |set| set.scores(&members));
     Ok(Reply::Array(scores.into_iter().map(|score| score.map_or(Reply::Null, score_reply)).collect()))
 }
 
-pub(crate) fn zrank(view: &View<'_>) -> Answer {
+pub(crate) fn zrank(view: &View<'_>) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     Ok(set.and_then(|set| set.rank(view.argument(2))).map_or(Reply::Null, Reply::count))
 }
 
-pub(crate) fn zrevrank(view: &View<'_>) -> Answer {
+pub(crate) fn zrevrank(view: &View<'_>) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     let rank = set.and_then(|set| Some(set.len() - 1 - set.rank(view.argument(2))?));
     Ok(rank.map_or(Reply::Null, Reply::count))
 }
 
-pub(crate) fn zrandmember(view: &View<'_>) -> Answer {
+pub(crate) fn zrandmember(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     if view.count() == 2 {
         let Some(set) = view.sorted_set(key)? else { return Ok(Reply::Null) };

@@ -6,7 +6,7 @@ use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::parse_score;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -31,16 +31,16 @@ impl Options {
     /// Parses the options before the scores. Also returns their number.
     fn parse(arguments: &[Bytes]) -> (Options, usize) {
         let mut options = Options::default();
-        for (at, word) in arguments.iter().enumerate() {
+        for (at, arg) in arguments.iter().enumerate() {
             match () {
                 // Most commands have no options, so the first argument starts with a digit.
-                () if !word.first().is_some_and(u8::is_ascii_alphabetic) => return (options, at),
-                () if is(word, "nx") => options.if_absent = true,
-                () if is(word, "xx") => options.if_present = true,
-                () if is(word, "ch") => options.counts_changes = true,
-                () if is(word, "incr") => options.increments = true,
-                () if is(word, "gt") => options.if_greater = true,
-                () if is(word, "lt") => options.if_less = true,
+                () if !arg.first().is_some_and(u8::is_ascii_alphabetic) => return (options, at),
+                () if is(arg, "nx") => options.if_absent = true,
+                () if is(arg, "xx") => options.if_present = true,
+                () if is(arg, "ch") => options.counts_changes = true,
+                () if is(arg, "incr") => options.increments = true,
+                () if is(arg, "gt") => options.if_greater = true,
+                () if is(arg, "lt") => options.if_less = true,
                 () => return (options, at),
             }
         }
@@ -79,7 +79,7 @@ impl Options {
 }
 
 /// Sets one member's score. Returns the resulting score, and whether the member is new or changed.
-fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) -> Answer {
+fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) -> CommandResult {
     let key = edit.argument(1);
     let set = edit.view().sorted_set(key)?;
     // Without conditions, the change finds the member itself.
@@ -87,7 +87,7 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
     let Some(score) = options.next(current, given)? else {
         return Ok(if options.increments { Reply::Null } else { Reply::Integer(0) });
     };
-    if !has_room(set, std::iter::once(member)) && set.and_then(|set| set.score(member)).is_none() {
+    if !has_capacity(set, std::iter::once(member)) && set.and_then(|set| set.score(member)).is_none() {
         return Err(FULL);
     }
     let applied = edit.make(Change::PutScore { key: key.clone(), member: member.clone(), score });
@@ -99,22 +99,22 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
 }
 
 /// Whether a sorted set, or a new one, has room for these members.
-pub(crate) fn has_room<'a>(set: Option<&SortedSet>, members: impl Iterator<Item = &'a Bytes>) -> bool {
+pub(crate) fn has_capacity<'a>(set: Option<&SortedSet>, members: impl Iterator<Item = &'a Bytes>) -> bool {
     let lens = members.map(Bytes::len);
     match set {
-        Some(set) => set.has_room_for(lens),
-        None => SortedSet::new().has_room_for(lens),
+        Some(set) => set.has_capacity_for(lens),
+        None => SortedSet::new().has_capacity_for(lens),
     }
 }
 
 /// Sets the scores of several members. If a member occurs twice, its second score is combined with the first.
-fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)]) -> Answer {
+fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)]) -> CommandResult {
     let key = edit.argument(1);
     let set = edit.view().sorted_set(key)?;
     let members: Vec<&[u8]> = given.iter().map(|(member, _)| &member[..]).collect();
     let before = set.map_or(vec![None; given.len()], |set| set.scores(&members));
     let new = given.iter().zip(&before).filter(|(_, before)| before.is_none());
-    if !has_room(set, new.map(|((member, _), _)| *member)) {
+    if !has_capacity(set, new.map(|((member, _), _)| *member)) {
         return Err(FULL);
     }
     let mut latest: IndexMap<&Bytes, Score, FxBuildHasher> = IndexMap::default();
@@ -135,7 +135,7 @@ fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)])
     Ok(Reply::count(if options.counts_changes { added + updated } else { added }))
 }
 
-pub(crate) fn zadd(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn zadd(edit: &mut Edit<'_>) -> CommandResult {
     let (options, count) = Options::parse(&edit.arguments[2..]);
     let pairs = &edit.arguments[2 + count..];
     if pairs.is_empty() || pairs.len() % 2 == 1 {
@@ -151,13 +151,13 @@ pub(crate) fn zadd(edit: &mut Edit<'_>) -> Answer {
     put_several(edit, options, &given)
 }
 
-pub(crate) fn zincrby(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn zincrby(edit: &mut Edit<'_>) -> CommandResult {
     let amount = parse_score(edit.argument(2)).ok_or(Failure::NOT_FLOAT)?;
     let options = Options { increments: true, ..Options::default() };
     put_one(edit, options, amount, edit.argument(3))
 }
 
-pub(crate) fn zrem(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn zrem(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     edit.view().sorted_set(&key)?;
     let members = edit.arguments[2..].to_vec();

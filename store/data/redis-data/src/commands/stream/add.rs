@@ -6,7 +6,7 @@ use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{Stream, StreamChange, StreamCounters, StreamId, Trim, TrimTo};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -34,35 +34,35 @@ impl Options {
     fn parse(arguments: &[Bytes], adds: bool) -> Result<Options, Failure> {
         let mut options = Options { trim: None, must_exist: false, id: None };
         let (mut at, mut limit) = (2, None);
-        while let Some(word) = arguments.get(at) {
+        while let Some(arg) = arguments.get(at) {
             let more = &arguments[at + 1..];
             match more {
-                _ if adds && word == "*" => {
+                _ if adds && arg == "*" => {
                     options.id = Some((at, NewId::Auto));
                     break;
                 }
-                [..] if !more.is_empty() && (is(word, "maxlen") || is(word, "minid")) => {
+                [..] if !more.is_empty() && (is(arg, "maxlen") || is(arg, "minid")) => {
                     if options.trim.is_some() {
                         return Err(TWO_LIMITS);
                     }
-                    let has_mark = more.len() >= 2 && (more[0] == "~" || more[0] == "=");
-                    let text = &more[usize::from(has_mark)];
-                    let to = if is(word, "maxlen") {
+                    let has_savepoint = more.len() >= 2 && (more[0] == "~" || more[0] == "=");
+                    let text = &more[usize::from(has_savepoint)];
+                    let to = if is(arg, "maxlen") {
                         TrimTo::Len(positive(text, "MAXLEN")?)
                     } else {
                         TrimTo::Id(id(text, 0)?)
                     };
-                    let whole_blocks = (has_mark && more[0] == "~").then_some(TRIMMED_AT_ONCE);
+                    let whole_blocks = (has_savepoint && more[0] == "~").then_some(TRIMMED_AT_ONCE);
                     options.trim = Some(Trim { to, whole_blocks });
-                    at += 1 + usize::from(has_mark);
+                    at += 1 + usize::from(has_savepoint);
                 }
-                [text, ..] if is(word, "limit") => {
+                [text, ..] if is(arg, "limit") => {
                     limit = Some(positive(text, "LIMIT")?);
                     at += 1;
                 }
-                _ if adds && is(word, "nomkstream") => options.must_exist = true,
+                _ if adds && is(arg, "nomkstream") => options.must_exist = true,
                 _ if adds => {
-                    options.id = Some((at, new_id(word)?));
+                    options.id = Some((at, new_id(arg)?));
                     break;
                 }
                 _ => return Err(Failure::SYNTAX),
@@ -109,7 +109,7 @@ fn next_id(last: StreamId, id: NewId, now_ms: u64) -> Option<StreamId> {
     }
 }
 
-pub(crate) fn xadd(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, true)?;
     let (at, id) = options.id.unwrap_or((edit.count(), NewId::Auto));
     let pairs = edit.arguments.get(at + 1..).unwrap_or_default();
@@ -147,13 +147,13 @@ fn cut(edit: &mut Edit<'_>, key: &Bytes, trim: &Trim) -> Result<usize, Failure> 
     Ok(upto.map_or(0, |upto| edit.make(change(upto)).count))
 }
 
-pub(crate) fn xtrim(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xtrim(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, false)?;
     let trim = options.trim.ok_or(Failure::SYNTAX)?;
     Ok(Reply::count(cut(edit, &edit.argument(1).clone(), &trim)?))
 }
 
-pub(crate) fn xdel(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xdel(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     if edit.view().stream(&key)?.is_none() {
         return Ok(Reply::Integer(0));
@@ -163,23 +163,23 @@ pub(crate) fn xdel(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::count(edit.make(Change::Stream { key, change: StreamChange::Delete { ids } }).count))
 }
 
-pub(crate) fn xlen(view: &View<'_>) -> Answer {
+pub(crate) fn xlen(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.stream(view.argument(1))?.map_or(0, Stream::len)))
 }
 
 /// Sets what a stream remembers about its entries.
-pub(crate) fn xsetid(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
     let last = id(edit.argument(2), 0)?;
     let (mut added, mut last_deleted) = (None, StreamId::MIN);
-    let mut words = edit.arguments[3..].iter();
-    while let Some(word) = words.next() {
-        let value = words.next().ok_or(Failure::SYNTAX)?;
+    let mut args = edit.arguments[3..].iter();
+    while let Some(arg) = args.next() {
+        let value = args.next().ok_or(Failure::SYNTAX)?;
         match () {
-            () if is(word, "entriesadded") => {
+            () if is(arg, "entriesadded") => {
                 let negative = Failure::fixed("ERR entries_added must be positive");
                 added = Some(u64::try_from(integer(value)?).map_err(|_| negative)?);
             }
-            () if is(word, "maxdeletedid") => {
+            () if is(arg, "maxdeletedid") => {
                 last_deleted = id(value, 0)?;
                 if last < last_deleted {
                     return Err(Failure::fixed(

@@ -6,7 +6,7 @@ use crate::argument::{at_least, integer, is};
 use crate::context::Edit;
 use crate::failure::Failure;
 use crate::request_budget::RequestBudget;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
@@ -81,7 +81,7 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes], now_ms: i64, ahead_ms: i64) -> Result<Options, Failure> {
+    fn parse(args: &[Bytes], now_ms: i64, ahead_ms: i64) -> Result<Options, Failure> {
         let mut options = Options {
             delivered_ms: None,
             deliveries: None,
@@ -94,28 +94,28 @@ impl Options {
             parse_integer(text).ok_or_else(invalid)
         };
         let mut at = 0;
-        while let Some(word) = words.get(at) {
+        while let Some(arg) = args.get(at) {
             at += 1;
-            match words.get(at) {
-                _ if is(word, "force") => options.creates = true,
-                _ if is(word, "justid") => options.only_ids = true,
-                Some(value) if is(word, "idle") => {
+            match args.get(at) {
+                _ if is(arg, "force") => options.creates = true,
+                _ if is(arg, "justid") => options.only_ids = true,
+                Some(value) if is(arg, "idle") => {
                     options.delivered_ms = Some(now_ms.wrapping_sub(number(value, "IDLE")?));
                     at += 1;
                 }
-                Some(value) if is(word, "time") => {
+                Some(value) if is(arg, "time") => {
                     options.delivered_ms = Some(number(value, "TIME")?.saturating_sub(ahead_ms));
                     at += 1;
                 }
-                Some(value) if is(word, "retrycount") => {
+                Some(value) if is(arg, "retrycount") => {
                     options.deliveries = u64::try_from(number(value, "RETRYCOUNT")?).ok();
                     at += 1;
                 }
-                Some(value) if is(word, "lastid") => {
+                Some(value) if is(arg, "lastid") => {
                     options.last = id(value, 0)?;
                     at += 1;
                 }
-                _ => return Err(naming(["ERR Unrecognized XCLAIM option '", "'", ""], [word, b""])),
+                _ => return Err(naming(["ERR Unrecognized XCLAIM option '", "'", ""], [arg, b""])),
             }
         }
         // A time in the future, or before 1970, counts as now.
@@ -136,7 +136,7 @@ fn idle_ms(text: &Bytes, command: &str) -> Result<i64, Failure> {
     Ok(parse_integer(text).ok_or_else(invalid)?.max(0))
 }
 
-pub(crate) fn xclaim(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
     let (stream, group) = found(edit)?;
     let least_ms = idle_ms(edit.argument(4), "XCLAIM")?;
     let ids: Vec<StreamId> = edit.arguments[5..].iter().map_while(|text| id(text, 0).ok()).collect();
@@ -176,15 +176,15 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> Answer {
     Ok(Reply::Array(replies))
 }
 
-pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xautoclaim(edit: &mut Edit<'_>) -> CommandResult {
     let least_ms = idle_ms(edit.argument(4), "XAUTOCLAIM")?;
     let first = start(edit.argument(5))?;
     let (mut count, mut only_ids) = (COUNT_DEFAULT, false);
-    let mut words = edit.arguments[6..].iter();
-    while let Some(word) = words.next() {
-        if is(word, "justid") {
+    let mut args = edit.arguments[6..].iter();
+    while let Some(arg) = args.next() {
+        if is(arg, "justid") {
             only_ids = true;
-        } else if let Some(value) = words.next().filter(|_| is(word, "count")) {
+        } else if let Some(value) = args.next().filter(|_| is(arg, "count")) {
             let invalid = Failure::fixed("ERR COUNT must be > 0");
             integer(value).ok().filter(|count| *count <= COUNT_MAX).ok_or(invalid.clone())?;
             count = at_least(value, 1, invalid)?;

@@ -8,7 +8,7 @@ use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::STEP_LEN_BYTES;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{GroupChange, GroupPosition, Stream, StreamChange, StreamCounters, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -35,10 +35,10 @@ pub(super) fn subcommand(
     arguments: &[Bytes],
     all: &[(&'static str, usize, usize)],
 ) -> Result<&'static str, Failure> {
-    let (container, word) = (&arguments[0], &arguments[1]);
+    let (container, arg) = (&arguments[0], &arguments[1]);
     let container = String::from_utf8_lossy(container).to_lowercase();
-    let Some((name, least, most)) = all.iter().find(|(name, ..)| is(word, name)) else {
-        let shown = printed(word, REPEATED_LEN_MAX_BYTES);
+    let Some((name, least, most)) = all.iter().find(|(name, ..)| is(arg, name)) else {
+        let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         let end = format!("'. Try {} HELP.", container.to_uppercase());
         return Err(Failure::made([b"ERR unknown subcommand '", shown, end.as_bytes()].concat()));
     };
@@ -65,11 +65,11 @@ struct Options {
 impl Options {
     fn parse(arguments: &[Bytes], creates: bool) -> Result<Options, Failure> {
         let mut options = Options { creates_stream: false, read: None };
-        let mut words = arguments[5..].iter();
-        while let Some(word) = words.next() {
-            if creates && is(word, "mkstream") {
+        let mut args = arguments[5..].iter();
+        while let Some(arg) = args.next() {
+            if creates && is(arg, "mkstream") {
                 options.creates_stream = true;
-            } else if let Some(value) = words.next().filter(|_| is(word, "entriesread")) {
+            } else if let Some(value) = args.next().filter(|_| is(arg, "entriesread")) {
                 options.read =
                     match integer(value)? {
                         -1 => None,
@@ -85,7 +85,7 @@ impl Options {
     }
 }
 
-pub(crate) fn xgroup(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     let name = subcommand(edit.arguments, &SUBCOMMANDS)?;
     if name == "help" {
         return Ok(Reply::Array(HELP.iter().map(|line| Reply::Status((*line).into())).collect()));
@@ -153,7 +153,7 @@ pub(super) fn see(
     change_group(edit, key, group, GroupChange::Deliver { consumer, now_ms, position, entries: Vec::new() });
 }
 
-fn create(edit: &mut Edit<'_>, key: &Bytes, group: &Bytes, options: &Options) -> Answer {
+fn create(edit: &mut Edit<'_>, key: &Bytes, group: &Bytes, options: &Options) -> CommandResult {
     let stream = edit.view().stream(key)?;
     let last = match edit.argument(4) {
         text if text == LAST => stream.map_or(StreamId::MIN, |stream| stream.counters().last),

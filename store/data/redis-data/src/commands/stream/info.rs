@@ -5,7 +5,7 @@ use super::{all_shown, naming, pending_from, shown, shown_id};
 use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{PendingEntry, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -27,7 +27,7 @@ fn number(value: Option<i64>) -> Reply {
     value.map_or(Reply::Null, Reply::Integer)
 }
 
-pub(crate) fn xinfo(view: &View<'_>) -> Answer {
+pub(crate) fn xinfo(view: &View<'_>) -> CommandResult {
     let name = subcommand(view.arguments, &SUBCOMMANDS)?;
     if name == "help" {
         return Ok(Reply::Array(HELP.iter().map(|line| Reply::Status((*line).into())).collect()));
@@ -42,8 +42,8 @@ pub(crate) fn xinfo(view: &View<'_>) -> Answer {
         }
         _ => match &view.arguments[3..] {
             [] => about(view, stream),
-            [word] if is(word, "full") => everything(view, stream, COUNT_DEFAULT),
-            [word, option, count] if is(word, "full") && is(option, "count") => {
+            [arg] if is(arg, "full") => everything(view, stream, COUNT_DEFAULT),
+            [arg, option, count] if is(arg, "full") && is(option, "count") => {
                 let count = integer(count)?;
                 let count = usize::try_from(count).unwrap_or(COUNT_DEFAULT);
                 everything(view, stream, if count == 0 { usize::MAX } else { count })
@@ -53,7 +53,7 @@ pub(crate) fn xinfo(view: &View<'_>) -> Answer {
     }
 }
 
-fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> Answer {
+fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> CommandResult {
     let name = view.argument(3);
     let group = stream.group(name);
     let group = group
@@ -99,7 +99,7 @@ fn head(stream: &Stream) -> Vec<(Reply, Reply)> {
     fields
 }
 
-fn about(view: &View<'_>, stream: &Stream) -> Answer {
+fn about(view: &View<'_>, stream: &Stream) -> CommandResult {
     let mut fields = head(stream);
     fields.push((Reply::text("groups"), Reply::count(stream.groups().len())));
     for (name, entry) in [("first-entry", stream.first()), ("last-entry", stream.last())] {
@@ -109,7 +109,7 @@ fn about(view: &View<'_>, stream: &Stream) -> Answer {
 }
 
 /// Up to `count` entries, and as many pending ones of each group and each consumer.
-fn everything(view: &View<'_>, stream: &Stream, count: usize) -> Answer {
+fn everything(view: &View<'_>, stream: &Stream, count: usize) -> CommandResult {
     let mut fields = head(stream);
     let entries = all_shown(view.budget(), stream.iter_from(StreamId::MIN).take(count))?;
     let groups = stream.groups().map(|group| all_of_group(view, stream, group, count));
@@ -124,7 +124,7 @@ fn all_of_group(
     stream: &Stream,
     (name, group): (&Bytes, &StreamGroup),
     count: usize,
-) -> Answer {
+) -> CommandResult {
     let (pending, consumers) = (group.pending_len(), group.consumers().len());
     let shown = pending.min(count.saturating_mul(1 + consumers));
     view.budget()

@@ -22,7 +22,7 @@ use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, STEP_LEN_BYTES};
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{GroupChange, PendingEntry, StreamChange, StreamEntry, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -37,7 +37,7 @@ fn shown_id(id: StreamId) -> Reply {
 }
 
 /// An entry's id and its fields.
-fn shown(budget: &RequestBudget, entry: StreamEntry<'_>) -> Answer {
+fn shown(budget: &RequestBudget, entry: StreamEntry<'_>) -> CommandResult {
     let len_bytes = entry.pairs().map(|(name, value)| 2 * ELEMENT_LEN_BYTES + name.len() + value.len());
     budget.allocate(4 * ELEMENT_LEN_BYTES + len_bytes.sum::<usize>())?;
     budget.spend(ENTRY_STEPS)?;

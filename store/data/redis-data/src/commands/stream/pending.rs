@@ -5,11 +5,11 @@ use super::{change_group, no_group, pending_from, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::spec::Answer;
+use crate::spec::CommandResult;
 use crate::value::{GroupChange, PendingEntry, StreamGroup, StreamId};
 use quorate_resp::Reply;
 
-pub(crate) fn xack(edit: &mut Edit<'_>) -> Answer {
+pub(crate) fn xack(edit: &mut Edit<'_>) -> CommandResult {
     let (key, group) = (edit.argument(1).clone(), edit.argument(2).clone());
     if edit.view().stream(&key)?.and_then(|stream| stream.group(&group)).is_none() {
         return Ok(Reply::Integer(0));
@@ -32,7 +32,7 @@ fn summary(group: &StreamGroup) -> Reply {
     Reply::Array(vec![Reply::count(group.pending_len()), shown_id(first.id), shown_id(last.id), consumers])
 }
 
-pub(crate) fn xpending(view: &View<'_>) -> Answer {
+pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
     if view.count() != 3 && !(6..=9).contains(&view.count()) {
         return Err(Failure::SYNTAX);
     }

@@ -6,7 +6,7 @@ use super::{all_shown, change_group, charge_delivery, naming, pending_from, show
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::spec::{Answer, Tried};
+use crate::spec::{CommandResult, Tried};
 use crate::value::{GroupChange, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -15,14 +15,14 @@ fn range(view: &View<'_>, from: usize, to: usize) -> Result<Option<(StreamId, St
     let (first, last) = (start(view.argument(from))?, end(view.argument(to))?);
     let mut count = None;
     let mut options = view.arguments[4..].iter();
-    while let Some(word) = options.next() {
-        let value = options.next().filter(|_| is(word, "count")).ok_or(Failure::SYNTAX)?;
+    while let Some(arg) = options.next() {
+        let value = options.next().filter(|_| is(arg, "count")).ok_or(Failure::SYNTAX)?;
         count = Some(usize::try_from(integer(value)?).unwrap_or(0));
     }
     Ok((count != Some(0)).then_some((first, last, count.unwrap_or(usize::MAX))))
 }
 
-pub(crate) fn xrange(view: &View<'_>) -> Answer {
+pub(crate) fn xrange(view: &View<'_>) -> CommandResult {
     let range = range(view, 2, 3)?;
     let Some(stream) = view.stream(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let Some((first, last, count)) = range else { return Ok(Reply::NullArray) };
@@ -30,7 +30,7 @@ pub(crate) fn xrange(view: &View<'_>) -> Answer {
     all_shown(view.budget(), entries).map(Reply::Array)
 }
 
-pub(crate) fn xrevrange(view: &View<'_>) -> Answer {
+pub(crate) fn xrevrange(view: &View<'_>) -> CommandResult {
     let range = range(view, 3, 2)?;
     let Some(stream) = view.stream(view.argument(1))? else { return Ok(Reply::Array(Vec::new())) };
     let Some((first, last, count)) = range else { return Ok(Reply::NullArray) };
@@ -170,7 +170,7 @@ fn read_pending(
     consumer: &Bytes,
     after: StreamId,
     count: Option<usize>,
-) -> Answer {
+) -> CommandResult {
     let (view, now_ms) = (edit.view(), edit.now.0);
     let stream = view.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let known = stream.group(group).ok_or(Failure::NO_SUCH_KEY)?;

@@ -42,14 +42,14 @@ impl<'a> ReadArguments<'a> {
         let is_group = is(&arguments[0], "xreadgroup");
         let (mut block, mut count, mut group, mut acknowledges) = (None, None, None, false);
         let mut at = 1;
-        while let Some(word) = arguments.get(at) {
+        while let Some(arg) = arguments.get(at) {
             match &arguments[at + 1..] {
-                [value, ..] if is(word, "block") => (block, at) = (Some(timeout(value)?), at + 1),
-                [value, ..] if is(word, "count") => {
+                [value, ..] if is(arg, "block") => (block, at) = (Some(timeout(value)?), at + 1),
+                [value, ..] if is(arg, "count") => {
                     count = usize::try_from(integer(value)?).ok().filter(|count| *count > 0);
                     at += 1;
                 }
-                rest @ [_, ..] if is(word, "streams") => {
+                rest @ [_, ..] if is(arg, "streams") => {
                     if rest.len() % 2 == 1 {
                         return Err(Failure::fixed(
                             "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be \
@@ -62,10 +62,10 @@ impl<'a> ReadArguments<'a> {
                     let (keys, ids) = rest.split_at(rest.len() / 2);
                     return Ok(ReadArguments { block, count, group, acknowledges, keys, ids });
                 }
-                [_, _, ..] if is(word, "group") && !is_group => return Err(only_for_groups("GROUP")),
-                [name, consumer, ..] if is(word, "group") => (group, at) = (Some([name, consumer]), at + 2),
-                _ if is(word, "noack") && !is_group => return Err(only_for_groups("NOACK")),
-                _ if is(word, "noack") => acknowledges = true,
+                [_, _, ..] if is(arg, "group") && !is_group => return Err(only_for_groups("GROUP")),
+                [name, consumer, ..] if is(arg, "group") => (group, at) = (Some([name, consumer]), at + 2),
+                _ if is(arg, "noack") && !is_group => return Err(only_for_groups("NOACK")),
+                _ if is(arg, "noack") => acknowledges = true,
                 _ => return Err(Failure::SYNTAX),
             }
             at += 1;
@@ -81,6 +81,6 @@ pub(crate) fn only_stream(arguments: &[Bytes], key: &Bytes) -> Vec<Bytes> {
     let (keys, ids) = rest.split_at(rest.len() / 2);
     let id = keys.iter().position(|other| other == key).map_or(&ids[0], |at| &ids[at]);
     // An option that the client gave comes later, so it counts.
-    let count = ["COUNT", COUNT_AFTER_BLOCKING].map(|word| Bytes::from_static(word.as_bytes()));
+    let count = ["COUNT", COUNT_AFTER_BLOCKING].map(|arg| Bytes::from_static(arg.as_bytes()));
     [&options[..1], &count, &options[1..], &[key.clone(), id.clone()]].concat()
 }

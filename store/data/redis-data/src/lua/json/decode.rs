@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
         self.begin = self.at;
         let rest = &self.text[self.at..];
         let Some(first) = rest.first() else { return Token::End };
-        let words = [
+        let args = [
             (&b"true"[..], Token::Boolean(true)),
             (b"false", Token::Boolean(false)),
             (b"null", Token::Null),
@@ -162,9 +162,9 @@ impl<'a> Parser<'a> {
         match first {
             b'"' => self.text(),
             0 => Token::End,
-            _ => match words.into_iter().find(|(word, _)| rest.starts_with(word)) {
-                Some((word, token)) => {
-                    self.at += word.len();
+            _ => match args.into_iter().find(|(arg, _)| rest.starts_with(arg)) {
+                Some((arg, token)) => {
+                    self.at += arg.len();
                     token
                 }
                 None => self.number(),
@@ -178,7 +178,7 @@ impl<'a> Parser<'a> {
         let sign = usize::from(matches!(rest.first(), Some(b'-' | b'+')));
         let digits = &rest[sign..];
         let has_prefix =
-            |word: &[u8]| digits.len() >= word.len() && digits[..word.len()].eq_ignore_ascii_case(word);
+            |arg: &[u8]| digits.len() >= arg.len() && digits[..arg.len()].eq_ignore_ascii_case(arg);
         let is_invalid = has_prefix(b"0x")
             || rest.first() == Some(&b'+')
             || (digits.first() == Some(&b'0') && digits.get(1).is_some_and(u8::is_ascii_digit))
@@ -194,10 +194,8 @@ impl<'a> Parser<'a> {
         let (len, value) = if has_prefix(b"0x") {
             let (len, value) = hexadecimal(&digits[2..]);
             (len + 2, Some(value).filter(|_| len > 0))
-        } else if let Some(word) =
-            [&b"infinity"[..], b"inf", b"nan"].into_iter().find(|word| has_prefix(word))
-        {
-            (word.len(), parse_double(word))
+        } else if let Some(arg) = [&b"infinity"[..], b"inf", b"nan"].into_iter().find(|arg| has_prefix(arg)) {
+            (arg.len(), parse_double(arg))
         } else {
             let len = decimal_len(digits);
             (len, parse_double(&digits[..len]))

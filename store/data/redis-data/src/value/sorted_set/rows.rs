@@ -67,8 +67,8 @@ impl Parts for SortedSet {
         self.ranked().ranking.left()
     }
 
-    fn carry(&mut self, generation: u64, room: &mut usize) {
-        self.ranked_mut().ranking.carry(generation, room);
+    fn carry(&mut self, generation: u64, capacity: &mut usize) {
+        self.ranked_mut().ranking.carry(generation, capacity);
     }
 
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {

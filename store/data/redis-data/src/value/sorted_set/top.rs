@@ -22,7 +22,7 @@ pub(crate) struct RankQuery {
     pub(crate) form: u8,
 }
 
-struct Answer {
+struct CachedReply {
     query: RankQuery,
     /// The score of the last member; `None` if there were fewer than requested, so that any change may add one.
     last: Option<Score>,
@@ -30,26 +30,30 @@ struct Answer {
 }
 
 #[derive(Default)]
-pub(super) struct Top(Cell<Option<Box<Answer>>>);
+pub(super) struct Top(Cell<Option<Box<CachedReply>>>);
 
 impl Top {
     /// The cached reply, if the request is the same and nothing has changed.
     pub(super) fn find(&self, query: RankQuery) -> Option<Reply> {
-        let answer = self.0.take();
-        let reply = answer.as_ref().filter(|answer| answer.query == query).map(|answer| answer.reply.clone());
-        self.0.set(answer);
+        let response = self.0.take();
+        let reply = response
+            .as_ref()
+            .filter(|response| response.query == query)
+            .map(|response| response.reply.clone());
+        self.0.set(response);
         reply
     }
 
     pub(super) fn keep(&self, query: RankQuery, last: Option<Score>, reply: Reply) {
-        self.0.set(Some(Box::new(Answer { query, last, reply })));
+        self.0.set(Some(Box::new(CachedReply { query, last, reply })));
     }
 
     /// A member with this old or new score has changed.
     pub(super) fn change(&mut self, score: Score) {
-        let Some(answer) = self.0.get_mut() else { return };
-        let is_apart =
-            answer.last.is_some_and(|last| if answer.query.from_end { score < last } else { score > last });
+        let Some(response) = self.0.get_mut() else { return };
+        let is_apart = response
+            .last
+            .is_some_and(|last| if response.query.from_end { score < last } else { score > last });
         if !is_apart {
             self.forget();
         }

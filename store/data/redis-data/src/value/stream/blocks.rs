@@ -71,22 +71,22 @@ impl RowState {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Named<B> {
+pub(super) struct NameTable<B> {
     pub first: StreamId,
     pub block: B,
     row: RowState,
 }
 
-impl<B> Named<B> {
-    pub fn new(first: StreamId, block: B) -> Named<B> {
-        Named { first, block, row: RowState::NEW }
+impl<B> NameTable<B> {
+    pub fn new(first: StreamId, block: B) -> NameTable<B> {
+        NameTable { first, block, row: RowState::NEW }
     }
 }
 
 /// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct Blocks<B> {
-    all: VecDeque<Named<B>>,
+    all: VecDeque<NameTable<B>>,
     /// Removed blocks that may have rows.
     gone: Vec<StreamId>,
 }
@@ -136,12 +136,12 @@ impl<B: Block> Blocks<B> {
         &mut self.all[at].block
     }
 
-    pub fn insert(&mut self, at: usize, mut named: Named<B>) {
+    pub fn insert(&mut self, at: usize, mut named: NameTable<B>) {
         named.row.touch();
         self.all.insert(at, named);
     }
 
-    pub fn remove(&mut self, at: usize) -> Named<B> {
+    pub fn remove(&mut self, at: usize) -> NameTable<B> {
         let named = self.all.remove(at).expect("there is a block at this position");
         self.gone.extend(named.row.is_stored.then_some(named.first));
         named
@@ -163,12 +163,12 @@ impl<B: Block> Blocks<B> {
     }
 
     /// See `Parts::carry`.
-    pub fn carry(&mut self, room: &mut usize) {
+    pub fn carry(&mut self, capacity: &mut usize) {
         for named in self.all.iter_mut().filter(|named| named.row.is_left) {
-            if *room == 0 {
+            if *capacity == 0 {
                 return;
             }
-            *room = room.saturating_sub(named.block.weight().max(1));
+            *capacity = capacity.saturating_sub(named.block.weight().max(1));
             named.row.touch();
         }
     }
@@ -197,7 +197,7 @@ impl<B: Block> Blocks<B> {
             let mut input = Reader::new(row.clone());
             let block = B::read(first, &mut input)?;
             input.finish()?;
-            self.all.insert(at, Named::new(first, block));
+            self.all.insert(at, NameTable::new(first, block));
         }
         Ok(())
     }

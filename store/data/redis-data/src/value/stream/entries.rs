@@ -12,7 +12,7 @@
 use super::StreamId;
 use super::blocks::Block;
 use super::packed_len::{self, TOGETHER_MAX_BYTES};
-use crate::reads::note_read;
+use crate::read_counter::note_read;
 use crate::value::digest;
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};
@@ -138,7 +138,7 @@ impl Entries {
     }
 
     /// Whether another entry belongs here. Redis would decide the same.
-    pub fn has_room(&self, pairs: &[Bytes]) -> bool {
+    pub fn has_capacity(&self, pairs: &[Bytes]) -> bool {
         let len_bytes: usize = pairs.iter().map(Bytes::len).sum();
         self.len + self.removed < ENTRIES_MAX && self.packed_len_bytes + len_bytes < TOGETHER_MAX_BYTES
     }

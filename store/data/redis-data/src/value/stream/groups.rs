@@ -232,13 +232,13 @@ impl Groups {
         self.all.values().map(|group| usize::from(group.row.is_left()) + group.pending.blocks.left()).sum()
     }
 
-    pub fn carry(&mut self, room: &mut usize) {
+    pub fn carry(&mut self, capacity: &mut usize) {
         for group in self.all.values_mut() {
-            if group.row.is_left() && *room > 0 {
-                *room = room.saturating_sub(1 + group.consumers().len());
+            if group.row.is_left() && *capacity > 0 {
+                *capacity = capacity.saturating_sub(1 + group.consumers().len());
                 group.row.touch();
             }
-            group.pending.blocks.carry(room);
+            group.pending.blocks.carry(capacity);
         }
     }
 

@@ -25,7 +25,7 @@ pub(crate) use trim::{Trim, TrimTo};
 
 use super::digest;
 use crate::incarnation::Incarnation;
-use blocks::{Blocks, Named};
+use blocks::{Blocks, NameTable};
 use bytes::Bytes;
 use entries::{Cut, Entries, Size};
 use groups::Groups;
@@ -70,7 +70,7 @@ struct Totals {
 struct Removed {
     at: usize,
     cut: Cut,
-    block: Option<Named<Entries>>,
+    block: Option<NameTable<Entries>>,
 }
 
 /// The data that a change replaced.
@@ -181,11 +181,11 @@ impl Stream {
     /// Adds an entry, whose id is higher than all before. `pairs` are names and values in turn.
     fn add(&mut self, id: StreamId, pairs: &[Bytes]) -> BeforeParts {
         let last = self.entries.len().checked_sub(1);
-        let last = last.filter(|last| self.entries.at(*last).has_room(pairs));
+        let last = last.filter(|last| self.entries.at(*last).has_capacity(pairs));
         let before = last.map(|last| self.entries.at(last).size());
         match last {
             Some(last) => self.entries.at_mut(last).add(id, pairs),
-            None => self.entries.insert(self.entries.len(), Named::new(id, Entries::new(id, pairs))),
+            None => self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs))),
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
         (counters.last, counters.added) = (id, counters.added + 1);

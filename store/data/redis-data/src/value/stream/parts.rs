@@ -69,10 +69,10 @@ impl Parts for Stream {
         self.entries.left() + self.groups.left()
     }
 
-    fn carry(&mut self, generation: u64, room: &mut usize) {
+    fn carry(&mut self, generation: u64, capacity: &mut usize) {
         self.turn(generation);
-        self.entries.carry(room);
-        self.groups.carry(room);
+        self.entries.carry(capacity);
+        self.groups.carry(capacity);
     }
 
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {

@@ -7,8 +7,8 @@
 //! ```
 
 use super::StreamId;
-use super::blocks::{Block, Blocks, Named};
-use crate::reads::note_read;
+use super::blocks::{Block, Blocks, NameTable};
+use crate::read_counter::note_read;
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
@@ -113,19 +113,19 @@ impl PendingEntries {
         self.len += 1;
         let is_full = self.blocks.len() == 0 || self.blocks.at(at).0.len() >= BLOCK_LEN_MAX;
         if is_full && at + 1 >= self.blocks.len() && (self.blocks.len() == 0 || place == BLOCK_LEN_MAX) {
-            self.blocks.insert(self.blocks.len(), Named::new(id, PendingBlock(vec![entry])));
+            self.blocks.insert(self.blocks.len(), NameTable::new(id, PendingBlock(vec![entry])));
             return None;
         }
         if at == 0 && place == 0 {
             // The name of a block is not higher than the ids in it.
             let block = self.blocks.remove(0).block;
-            self.blocks.insert(0, Named::new(id, block));
+            self.blocks.insert(0, NameTable::new(id, block));
         }
         let block = self.blocks.at_mut(at);
         block.0.insert(place, entry);
         if block.0.len() > BLOCK_LEN_MAX {
             let upper = PendingBlock(block.0.split_off(BLOCK_LEN_MAX / 2));
-            self.blocks.insert(at + 1, Named::new(upper.0[0].id, upper));
+            self.blocks.insert(at + 1, NameTable::new(upper.0[0].id, upper));
         }
         None
     }

@@ -28,20 +28,20 @@ const EFFECT_LEN_BYTES: usize = 48;
 pub(crate) enum EntryKind {
     #[default]
     Plain,
-    /// It contains a step of a transaction across parts, which other parts rely on.
+    /// It contains a step of a transaction across shards, which other shards rely on.
     Synced,
     /// Each replica keeps its rows as they are after this entry, for the backup with this number.
-    Cut(u64),
+    Barrier(u64),
     /// Each replica drops the rows of this backup.
-    EndCut(u64),
+    EndBarrier(u64),
 }
 
 layout! {
     enum EntryKind: "entry's kind" {
         3 = Plain,
         4 = Synced,
-        5 = Cut(backup),
-        6 = EndCut(backup),
+        5 = Barrier(backup),
+        6 = EndBarrier(backup),
     }
 }
 
@@ -135,7 +135,8 @@ mod tests {
         let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
         let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, effects };
-        let kinds = [EntryKind::Plain, EntryKind::Synced, EntryKind::Cut(300), EntryKind::EndCut(300)];
+        let kinds =
+            [EntryKind::Plain, EntryKind::Synced, EntryKind::Barrier(300), EntryKind::EndBarrier(300)];
         for (kind, first) in kinds.into_iter().zip(3..) {
             let bytes = encode(kind, entry.at, at, &entry.effects);
             assert!(bytes[0] == first && RedisEntry::is_one(&bytes));

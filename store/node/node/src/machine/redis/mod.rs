@@ -8,7 +8,7 @@
 //! | `entry` | encodes the effects for the log |
 //! | `outcomes` | tells members what became of their requests, if the leader was lost |
 //! | `rows` | writes the data to tables about once a second; the log contains everything since then |
-//! | `backups` | keeps the rows of a part for a backup |
+//! | `backups` | keeps the rows of a shard for a backup |
 //! | `restored` | writes data from a backup to the tables of a new cluster |
 //! | `replicated_clock` | the time that commands are executed with |
 //!
@@ -20,8 +20,8 @@ mod entry;
 mod local_reads;
 mod outcomes;
 mod replicated_clock;
+mod reply_limit;
 mod restored;
-mod room;
 mod rows;
 mod script_supervisor;
 mod sole_leader;
@@ -34,8 +34,8 @@ pub(crate) use entry::without_effects;
 pub use entry::{EntrySequence, RedisEntry};
 pub use local_reads::LocalReads;
 pub(crate) use outcomes::take_senders;
+pub(crate) use reply_limit::PASSED_ON_LEN_MAX_BYTES;
 pub use restored::{RestoredRedis, RestoredRedisError};
-pub(crate) use room::PASSED_ON_LEN_MAX_BYTES;
 pub use rows::{is_deleted, wall_clock_ahead_ms};
 pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor, WhileBusy};
 pub use sole_leader::SoleLeader;
@@ -50,7 +50,7 @@ use crate::redis_messages::ToMachine;
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
-use quorate_redis_data::pubsub::Audience;
+use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{DatabaseSize, Eviction, MemoryMeter};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};
@@ -66,9 +66,9 @@ pub struct RedisOptions {
     pub databases: u16,
     /// The limit for the size of the data.
     pub eviction: Option<Eviction>,
-    /// Its position among the groups of its keyspace, if these are the parts of one.
-    pub part: Option<(usize, Arc<[GroupId]>)>,
-    /// Whether only some nodes keep this part.
+    /// Its position among the groups of its keyspace, if these are the shards of one.
+    pub shard: Option<(usize, Arc<[GroupId]>)>,
+    /// Whether only some nodes keep this shard.
     pub is_placed: bool,
     pub durability: Durability,
     pub local_reads: LocalReads,
@@ -106,8 +106,8 @@ impl RedisMachine {
 
     /// Sets the receivers of published messages, and what measures the memory for large data. Without these, nothing is
     /// published, and the memory is not limited.
-    pub fn set_up(&mut self, audience: Arc<dyn Audience>, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.replica.set_up(audience, meter);
+    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.replica.set_up(interest, meter);
     }
 
     /// Sets who watches scripts. Without a supervisor, only their instructions are limited.
@@ -224,13 +224,15 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Option<u64> {
         let mut last = entries.peek().map(|entry| (entry.index, entry.term))?;
-        let (group, mut checkpoints, mut cut) = (self.group, Vec::new(), None);
+        let (group, mut checkpoints, mut barrier) = (self.group, Vec::new(), None);
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
                 Payload::Command(command) => match self.replica.on_entry(now, (index, term), command, out) {
-                    Ok(Some(EntryKind::Cut(backup))) if self.replica.may_stage() => cut = Some(backup),
-                    Ok(Some(EntryKind::EndCut(backup))) => self.backups.end(backup),
+                    Ok(Some(EntryKind::Barrier(backup))) if self.replica.may_stage() => {
+                        barrier = Some(backup);
+                    }
+                    Ok(Some(EntryKind::EndBarrier(backup))) => self.backups.end(backup),
                     Ok(_) => {}
                     Err(source) => out.push(MachineEffect::Skipped { index, source }),
                 },
@@ -244,7 +246,7 @@ impl RedisMachine {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if cut.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
+            if barrier.is_some() || self.replica.has_long_rows() && self.replica.may_stage() {
                 break;
             }
         }
@@ -252,7 +254,7 @@ impl RedisMachine {
         let applied = Input::Applied { group, index, term, answered: Vec::new(), clock_offset_ns: 0 };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
-        cut
+        barrier
     }
 
     /// Writes rows if it is time. Returns true if there were responses to send first. In this case, the next step

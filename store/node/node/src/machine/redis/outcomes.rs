@@ -174,9 +174,9 @@ mod tests {
 
     const LIBRARIES: u16 = 16;
 
-    fn answered(origin: Origin, words: &[&'static [u8]], reply: Reply) -> (RedisRequest, Response) {
-        let words = words.iter().map(|word| Bytes::from_static(word)).collect();
-        let body = Request::Commands(vec![Command::parse(words, 0).unwrap()]);
+    fn answered(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, Response) {
+        let args = args.iter().map(|arg| Bytes::from_static(arg)).collect();
+        let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
         (
             RedisRequest {
                 origin,

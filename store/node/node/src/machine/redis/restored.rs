@@ -41,21 +41,21 @@ impl RestoredRedis {
 
     /// Executes a command, unless an earlier one has failed. Nodes that execute the same commands get equal data. No
     /// key expires before a node serves it.
-    pub fn execute(&mut self, database: u64, words: Vec<Bytes>) {
+    pub fn execute(&mut self, database: u64, args: Vec<Bytes>) {
         if self.failure.is_none() {
-            self.failure = self.try_execute(database, words).err();
+            self.failure = self.try_execute(database, args).err();
         }
     }
 
-    fn try_execute(&mut self, database: u64, words: Vec<Bytes>) -> Result<(), RestoredRedisError> {
-        let name = words.first().cloned().unwrap_or_default();
+    fn try_execute(&mut self, database: u64, args: Vec<Bytes>) -> Result<(), RestoredRedisError> {
+        let name = args.first().cloned().unwrap_or_default();
         let rejected = |reason: &[u8]| RestoredRedisError::Rejected {
             command: String::from_utf8_lossy(&name).into_owned(),
             reason: String::from_utf8_lossy(reason).into_owned(),
         };
         let database = u16::try_from(database).ok().filter(|number| *number < SELECT_END);
         let database = database.ok_or_else(|| rejected(b"its database number is too high"))?;
-        let command = Command::parse(words, database);
+        let command = Command::parse(args, database);
         let outcome = command.map(|command| self.dataset.evaluate(UnixMs(0), 0, &command).outcome);
         if let Ok(Outcome::Reply(Reply::Error(reason))) | Err(Reply::Error(reason)) = outcome {
             return Err(rejected(&reason));

@@ -5,7 +5,7 @@
 
 use super::entry::{EntryKind, EntrySequence};
 use super::replicated_clock::Moment;
-use crate::kept::{keep, kept_configuration};
+use crate::stored_configuration::{keep, kept_configuration};
 use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Dataset, UnixMs};
 use quorate_table::{Batch, Read, TableError, TableId};
@@ -35,7 +35,7 @@ pub(super) struct Rows {
     /// See [`Position::is_deleted`].
     is_deleted: bool,
     /// The last valid entry that was applied, if it is the cut of a backup.
-    cut: Option<LogIndex>,
+    barrier: Option<LogIndex>,
 }
 
 impl Rows {
@@ -47,13 +47,13 @@ impl Rows {
         self.is_deleted
     }
 
-    pub fn cut(&self) -> Option<LogIndex> {
-        self.cut
+    pub fn barrier(&self) -> Option<LogIndex> {
+        self.barrier
     }
 
     /// A valid entry is applied.
     pub fn on_entry(&mut self, index: LogIndex, kind: EntryKind) {
-        self.cut = matches!(kind, EntryKind::Cut(_)).then_some(index);
+        self.barrier = matches!(kind, EntryKind::Barrier(_)).then_some(index);
     }
 
     /// Counts effects that were applied.

@@ -55,7 +55,7 @@ impl WhileBusy {
                 let kills = |command: &quorate_redis_data::Command| {
                     let is_known = ["script", "function"].contains(&command.spec().name);
                     is_known
-                        && command.arguments()[1..].iter().map(|word| word.to_ascii_lowercase()).eq([b"kill"])
+                        && command.arguments()[1..].iter().map(|arg| arg.to_ascii_lowercase()).eq([b"kill"])
                 };
                 let reply = |command| if kills(command) { Reply::OK } else { busy() };
                 let response = Response::Replies(commands.iter().map(reply).collect());
@@ -71,9 +71,9 @@ impl WhileBusy {
             Request::PutBack { .. }
             | Request::Session { .. }
             | Request::ReadRows { .. }
-            | Request::Across(_)
-            | Request::Part(_)
-            | Request::Cut(_)
+            | Request::CrossShard(_)
+            | Request::Shard(_)
+            | Request::Barrier(_)
             | Request::Shrink(_) => WhileBusy::Wait,
         }
     }
@@ -89,10 +89,9 @@ mod tests {
     #[test]
     fn only_who_can_wait_or_kills_the_script_gets_no_error() {
         let check = |lines: &[&'static str], expect: &str| {
-            let words = |line: &'static str| {
-                line.split(' ').map(|word| Bytes::from_static(word.as_bytes())).collect()
-            };
-            let commands = lines.iter().map(|line| Command::parse(words(line), 0).unwrap()).collect();
+            let args =
+                |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+            let commands = lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect();
             let replies = |response| {
                 let Response::Replies(replies) = response else { panic!("{response:?}") };
                 replies.iter().map(|reply| if *reply == Reply::OK { '+' } else { '-' }).collect::<String>()

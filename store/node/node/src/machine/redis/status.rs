@@ -13,9 +13,9 @@ pub struct RedisStatus {
     pub held: usize,
     /// Clients of blocking commands that wait for elements.
     pub waiting: usize,
-    /// Requests that wait until a transaction across parts unlocks their keys. They count as `queued`, too.
+    /// Requests that wait until a transaction across shards unlocks their keys. They count as `queued`, too.
     pub locked_out: usize,
-    /// Transactions across parts that this node has committed as their coordinator.
+    /// Transactions across shards that this node has committed as their coordinator.
     pub transactions: u64,
     /// How often one of them had to begin again, because a key was locked.
     pub conflicts: u64,
@@ -31,14 +31,14 @@ pub struct RedisStatus {
     pub evicted: u64,
     /// About how much memory the data needs.
     pub memory_bytes: u64,
-    /// Only for a single part of a keyspace that evicts keys.
+    /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
     /// reads itself. Updated while there are reads.
     pub up_to_date_at: Option<Time>,
 }
 
-/// The state of two parts of a keyspace.
+/// The state of two shards of a keyspace.
 impl Add for RedisStatus {
     type Output = RedisStatus;
 

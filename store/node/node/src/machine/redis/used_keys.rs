@@ -62,8 +62,8 @@ impl UsedKeys {
         let all: Vec<(u16, Bytes)> = std::mem::take(self).keys.into_iter().collect();
         let touch = |keys: &[(u16, Bytes)]| {
             let name = std::iter::once(Bytes::from_static(b"TOUCH"));
-            let words = name.chain(keys.iter().map(|(_, key)| key.clone())).collect();
-            Command::parse(words, keys[0].0).expect("TOUCH takes any number of keys")
+            let args = name.chain(keys.iter().map(|(_, key)| key.clone())).collect();
+            Command::parse(args, keys[0].0).expect("TOUCH takes any number of keys")
         };
         let commands = all.chunk_by(|one, next| one.0 == next.0).map(touch).collect();
         let (origin, deadline) = (Origin::Here(UNANSWERED), now + INTERVAL);

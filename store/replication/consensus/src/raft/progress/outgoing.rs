@@ -13,7 +13,7 @@ pub(in crate::raft) struct OutgoingSnapshot {
     /// The piece that is being read or is unacknowledged.
     sequence: u64,
     /// That piece, once it was read.
-    piece: Option<(Bytes, bool)>,
+    chunk: Option<(Bytes, bool)>,
 }
 
 impl OutgoingSnapshot {
@@ -30,17 +30,17 @@ impl OutgoingSnapshot {
     /// Whether this piece of the snapshot `meta` must be sent next.
     pub(in crate::raft) fn wants(&self, meta: &SnapshotMeta, sequence: u64) -> bool {
         let is_same = self.meta.as_ref().is_none_or(|known| known == meta);
-        is_same && sequence == self.sequence && self.piece.is_none()
+        is_same && sequence == self.sequence && self.chunk.is_none()
     }
 
     /// Keeps a piece that is being sent.
     pub(in crate::raft) fn keep(&mut self, meta: SnapshotMeta, data: Bytes, last: bool) {
-        (self.meta, self.piece) = (Some(meta), Some((data, last)));
+        (self.meta, self.chunk) = (Some(meta), Some((data, last)));
     }
 
     /// The piece that was sent last, with its number, if it is unacknowledged.
     pub(in crate::raft) fn unacknowledged(&self) -> Option<(SnapshotMeta, (u64, Bytes, bool))> {
-        let (data, last) = self.piece.clone()?;
+        let (data, last) = self.chunk.clone()?;
         Some((self.meta.clone()?, (self.sequence, data, last)))
     }
 
@@ -48,7 +48,7 @@ impl OutgoingSnapshot {
     /// current piece is a repeated one. The timer handles lost pieces.
     pub(in crate::raft) fn advance(&mut self, index: LogIndex, next: u64) -> Option<usize> {
         let is_new = self.index() == Some(index) && next != self.sequence;
-        let (data, _) = self.piece.take_if(|_| is_new)?;
+        let (data, _) = self.chunk.take_if(|_| is_new)?;
         self.sequence = next;
         Some(data.len())
     }

@@ -50,7 +50,7 @@ impl ReadQueue {
 
     /// Puts all queued reads into a batch, and returns the id to ask with. `None` if there are no reads, or too many
     /// unanswered batches.
-    pub(super) fn ask(&mut self, now: Time) -> Option<ReadId> {
+    pub(super) fn send_request(&mut self, now: Time) -> Option<ReadId> {
         if self.queued.is_empty() || self.in_flight.len() >= MAX_SENT_BATCHES {
             return None;
         }
@@ -61,7 +61,7 @@ impl ReadQueue {
     }
 
     /// The batches that have had no response for this time. They are sent again now.
-    pub(super) fn ask_again(&mut self, now: Time, after: Duration) -> Vec<ReadId> {
+    pub(super) fn request_again(&mut self, now: Time, after: Duration) -> Vec<ReadId> {
         let overdue = self.in_flight.iter_mut().filter(|batch| now >= batch.sent_at + after);
         let ids = overdue.map(|batch| {
             batch.sent_at = now;
@@ -71,7 +71,7 @@ impl ReadQueue {
     }
 
     /// When the first batch has had no response for this time.
-    pub(super) fn ask_again_at(&self, after: Duration) -> Option<Time> {
+    pub(super) fn request_again_at(&self, after: Duration) -> Option<Time> {
         self.in_flight.iter().map(|batch| batch.sent_at + after).min()
     }
 
@@ -117,15 +117,15 @@ mod tests {
     #[test]
     fn reads_are_asked_in_batches_and_confirmed_once() {
         let mut reads = ReadQueue::new(&mut Rng::new(1));
-        assert_eq!(reads.ask(Time(0)), None);
+        assert_eq!(reads.send_request(Time(0)), None);
         reads.push([ReadId(1), ReadId(2)]);
-        let first = reads.ask(Time(10)).unwrap();
+        let first = reads.send_request(Time(10)).unwrap();
         reads.push([ReadId(3)]);
-        let second = reads.ask(Time(15)).unwrap();
+        let second = reads.send_request(Time(15)).unwrap();
         let after = Duration::from_nanos(10);
-        assert_eq!(reads.ask_again_at(after), Some(Time(20)));
-        assert_eq!(reads.ask_again(Time(20), after), [first]);
-        assert_eq!(reads.ask_again(Time(25), after), [second]);
+        assert_eq!(reads.request_again_at(after), Some(Time(20)));
+        assert_eq!(reads.request_again(Time(20), after), [first]);
+        assert_eq!(reads.request_again(Time(25), after), [second]);
         assert_eq!(reads.take_batch(first), Some(vec![ReadId(1), ReadId(2)]));
         assert_eq!(reads.take_batch(first), None, "a repeated response confirms nothing");
         reads.confirm(ReadId(1), LogIndex(7));
@@ -140,7 +140,7 @@ mod tests {
         let mut reads = ReadQueue::new(&mut Rng::new(1));
         for read in 0..=MAX_SENT_BATCHES as u64 {
             reads.push([ReadId(read)]);
-            assert_eq!(reads.ask(Time(0)).is_some(), read < MAX_SENT_BATCHES as u64);
+            assert_eq!(reads.send_request(Time(0)).is_some(), read < MAX_SENT_BATCHES as u64);
         }
         assert_eq!(reads.len(), MAX_SENT_BATCHES + 1);
     }

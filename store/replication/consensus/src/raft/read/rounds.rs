@@ -9,7 +9,7 @@
 //! time.
 
 use super::Waiter;
-use crate::raft::marks;
+use crate::raft::coverage_points;
 use quorate_types::{LogIndex, Time};
 use std::collections::VecDeque;
 
@@ -85,7 +85,7 @@ impl ReadRounds {
         let mut reads = Vec::new();
         for round in self.open.drain(..done) {
             if round.number < confirmed {
-                marks::READ_CONFIRMED_LATER.reach();
+                coverage_points::READ_CONFIRMED_LATER.reach();
             }
             reads.extend(round.reads.into_iter().map(|read| (read, round.index)));
         }

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** each piece is stored once, and in order. From the last piece on, the installation cannot be aborted.
 
-use crate::raft::marks;
+use crate::raft::coverage_points;
 use crate::raft::message::SnapshotMeta;
 use quorate_types::{LogIndex, NodeId, Term};
 
@@ -56,7 +56,7 @@ impl IncomingSnapshot {
     }
 
     /// A piece has arrived from the leader of `term`.
-    pub(super) fn on_piece(
+    pub(super) fn on_chunk(
         &mut self,
         meta: &SnapshotMeta,
         term: Term,
@@ -73,7 +73,7 @@ impl IncomingSnapshot {
             _ => return Received::Wanted(0),
         };
         if sequence != incoming.next {
-            marks::SNAPSHOT_PIECE_MISSED.reach();
+            coverage_points::SNAPSHOT_CHUNK_MISSED.reach();
             return Received::Wanted(incoming.next);
         }
         if incoming.is_storing {
@@ -104,7 +104,7 @@ mod tests {
     use crate::raft::progress::OutgoingSnapshot;
     use quorate_types::{Bytes, LogIndex, Rng, Term};
 
-    const PIECES: u64 = 5;
+    const CHUNKS: u64 = 5;
 
     fn meta(index: u64) -> SnapshotMeta {
         SnapshotMeta { index: LogIndex(index), ..SnapshotMeta::default() }
@@ -118,12 +118,12 @@ mod tests {
         loop {
             let sequence = sender.sequence();
             if sender.wants(&meta(9), sequence) {
-                sender.keep(meta(9), Bytes::new(), sequence + 1 == PIECES);
+                sender.keep(meta(9), Bytes::new(), sequence + 1 == CHUNKS);
             }
             let (sent, (sequence, _, last)) = sender.unacknowledged().unwrap();
             let mut wanted = None;
             if rng.chance(1, 2) {
-                match receiver.on_piece(&sent, Term(1), sequence, last) {
+                match receiver.on_chunk(&sent, Term(1), sequence, last) {
                     Received::Store => is_storing = true,
                     Received::Repeated => assert!(is_storing),
                     Received::Wanted(next) => wanted = Some(next),
@@ -146,17 +146,17 @@ mod tests {
     #[test]
     fn each_piece_is_stored_once_although_messages_are_lost() {
         for seed in 0..50 {
-            assert_eq!(transfer(seed), (0..PIECES).collect::<Vec<_>>(), "{seed}");
+            assert_eq!(transfer(seed), (0..CHUNKS).collect::<Vec<_>>(), "{seed}");
         }
     }
 
     #[test]
     fn another_leader_starts_again() {
         let mut receiver = IncomingSnapshot::default();
-        assert_eq!(receiver.on_piece(&meta(9), Term(1), 0, false), Received::Store);
+        assert_eq!(receiver.on_chunk(&meta(9), Term(1), 0, false), Received::Store);
         assert_eq!(receiver.on_stored(LogIndex(9), 0), Some(Stored::Wanted(1)));
-        assert_eq!(receiver.on_piece(&meta(9), Term(2), 1, true), Received::Wanted(0));
-        assert_eq!(receiver.on_piece(&meta(9), Term(2), 0, true), Received::Store);
+        assert_eq!(receiver.on_chunk(&meta(9), Term(2), 1, true), Received::Wanted(0));
+        assert_eq!(receiver.on_chunk(&meta(9), Term(2), 0, true), Received::Store);
         assert!(receiver.is_installing());
         assert_eq!(receiver.on_stored(LogIndex(8), 0), None, "another snapshot");
         assert_eq!(receiver.on_stored(LogIndex(9), 0), Some(Stored::Complete(meta(9))));

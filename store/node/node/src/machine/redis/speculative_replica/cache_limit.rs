@@ -5,9 +5,9 @@
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
+use crate::coverage_points;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
-use crate::marks;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Eviction, Request};
 use quorate_types::{LogIndex, Time, UNANSWERED};
@@ -95,7 +95,7 @@ impl SpeculativeReplica {
         let Some(cache) = &mut self.cache else { return true };
         if self.dataset.must_evict() {
             let evicted = self.dataset.evict(batch.at, self.rng.next_u64(), EVICTED_PER_ENTRY_MAX);
-            marks::KEYS_EVICTED.reach();
+            coverage_points::KEYS_EVICTED.reach();
             self.counted.evicted += evicted.len() as u64;
             let has_more = evicted.len() >= EVICTED_PER_ENTRY_MAX && self.dataset.must_evict();
             batch.effects.extend(evicted);

@@ -3,12 +3,14 @@
 use super::SpeculativeReplica;
 use super::execution::{Batch, Execution};
 use super::held_responses::{Condition, HeldResponse};
+use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
-use crate::marks;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
-use quorate_redis_data::{Change, ENTRY_LEN_MAX_BYTES, Effect, Mark, Request, Response, TOGETHER, UnixMs};
+use quorate_redis_data::{
+    Change, ENTRY_LEN_MAX_BYTES, Effect, Request, Response, Savepoint, TOGETHER, UnixMs,
+};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time};
 use std::time::Duration;
@@ -51,9 +53,9 @@ impl SpeculativeReplica {
             // Else, the script would delay these responses.
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
-        if !self.dataset.has_promises() {
+        if !self.dataset.has_prepared() {
             // They were undone.
-            self.queue.put_first(self.across.lock_queue.take_all());
+            self.queue.put_first(self.cross_shard.lock_queue.take_all());
         }
         // Blocking commands that time out are executed a last time, without blocking.
         self.queue.extend(self.waiters.take_late(now));
@@ -76,7 +78,7 @@ impl SpeculativeReplica {
     /// When there is work even if no input arrives.
     pub fn next_deadline(&self) -> Option<Time> {
         let expiry = self.leadership.evaluating().and_then(|_| self.dataset.next_removal());
-        let expiry = expiry.filter(|_| self.held.has_room());
+        let expiry = expiry.filter(|_| self.held.has_capacity());
         let expiry = expiry.map(|at| {
             let due_at = self.clock.when_after(at).min(self.timers.proposed_at + TIME_INTERVAL);
             due_at.max(self.queue.paused_until().unwrap_or_default())
@@ -94,17 +96,17 @@ impl SpeculativeReplica {
 
     fn may_evaluate(&self, now: Time) -> bool {
         // Rows can be written only while no entry is in flight. If they are due, new entries wait.
-        let has_room = self.in_flight.has_room()
-            && self.held.has_room()
+        let has_capacity = self.in_flight.has_capacity()
+            && self.held.has_capacity()
             && (self.may_stage() || !self.must_stage(now))
             && (!self.queue.must_be_alone() || self.is_alone());
         let has_work = !self.queue.is_empty()
             || self.is_expiry_due(now)
             || self.is_time_due(now)
-            || self.across.must_forget()
+            || self.cross_shard.must_forget()
             // Locked keys cannot be evicted. Each entry tries it nevertheless.
             || self.dataset.must_evict() && !self.dataset.has_locks();
-        has_room && self.queue.paused_until().is_none() && has_work
+        has_capacity && self.queue.paused_until().is_none() && has_work
     }
 
     fn is_time_due(&self, now: Time) -> bool {
@@ -117,7 +119,7 @@ impl SpeculativeReplica {
 
     /// Executes waiting requests, and proposes one entry if they change anything.
     fn evaluate(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
-        let (at, before) = (self.clock.now(now), self.dataset.mark());
+        let (at, before) = (self.clock.now(now), self.dataset.savepoint());
         let mut batch = Batch::new(at, term.0, before, self.due(at));
         self.dataset.begin_entry();
         for effect in &batch.effects {
@@ -140,8 +142,8 @@ impl SpeculativeReplica {
             len_bytes += 1 + request.body.len_bytes();
             batch.taken += 1;
             if request.deadline <= now && (!request.may_wait() || request.is_canceled()) {
-                marks::EXPIRED_UNSENT.reach();
-                self.respond(request.origin, Err(RequestFailure::TimedOutUnsent), out);
+                coverage_points::EXPIRED_UNSENT.reach();
+                self.respond(request.origin, Err(RequestFailure::NotApplied), out);
             } else if let Some(request) = self.pass_locks(request, &mut batch, out)
                 && !self.execute_any(now, request, &mut batch, out)
             {
@@ -183,7 +185,7 @@ impl SpeculativeReplica {
             self.timers.proposed_at = now;
             let changed_keys = self.dataset.changed_keys(&batch.effects);
             self.propose(term, before, entry, changed_keys, out);
-            self.across.on_proposed(self.in_flight.newest());
+            self.cross_shard.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind);
             None
         } else if batch.responses.is_empty() || self.leadership.is_sole_in(term) {
@@ -216,9 +218,9 @@ impl SpeculativeReplica {
         let mut due = self.dataset.due(at, EXPIRED_PER_ENTRY_MAX);
         let mut len_bytes = 0;
         let fits = |effect: &&Effect| {
-            let has_room = len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES;
+            let has_capacity = len_bytes < REQUESTS_PER_ENTRY_LEN_BYTES;
             len_bytes += if let Change::Expire { key } = &effect.change { key.len() } else { 0 };
-            has_room
+            has_capacity
         };
         let count = due.iter().take_while(fits).count();
         due.truncate(count);
@@ -236,7 +238,7 @@ impl SpeculativeReplica {
     fn propose(
         &mut self,
         term: Term,
-        before: Mark,
+        before: Savepoint,
         entry: Bytes,
         changed_keys: Vec<Option<Bytes>>,
         out: &mut Vec<MachineEffect>,
@@ -249,9 +251,9 @@ impl SpeculativeReplica {
     /// The effects of a batch are too large for one entry. Undoes them, and gives each request an entry of its own. A
     /// request that is too large by itself is rejected. Blocking commands that the batch served wait again.
     fn split(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
-        marks::ENTRY_TOO_LONG.reach();
+        coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
-        self.across.on_too_long(batch.taken == 1);
+        self.cross_shard.on_too_long(batch.taken == 1);
         let mut responses = batch.responses;
         if batch.taken == 1
             // The responses to the blocking commands that it served are before its own.
@@ -281,13 +283,13 @@ impl SpeculativeReplica {
         if request.body.runs_scripts() {
             return self.execute_scripts(now, request, batch, out);
         }
-        if let Some(reply) = self.execute_cut(&request.body, batch) {
+        if let Some(reply) = self.execute_barrier(&request.body, batch) {
             batch.responses.push((request, Response::Replies(vec![reply])));
             // The entry has only one kind.
             return false;
         }
-        if matches!(request.body, Request::Across(_) | Request::Part(_)) {
-            self.execute_across(now, request, batch, out);
+        if matches!(request.body, Request::CrossShard(_) | Request::Shard(_)) {
+            self.execute_cross_shard(now, request, batch, out);
         } else {
             self.execute(now, request, batch, out);
         }
@@ -304,7 +306,7 @@ impl SpeculativeReplica {
     ) {
         let SpeculativeReplica { dataset, waiters, rng, .. } = self;
         if let Err(origin) = (Execution { dataset, waiters, rng, batch }).execute(now, request) {
-            marks::REFUSED_OVERLOADED.reach();
+            coverage_points::REFUSED_OVERLOADED.reach();
             self.respond(origin, Err(RequestFailure::Overloaded), out);
         }
     }
@@ -345,23 +347,22 @@ impl SpeculativeReplica {
             };
             let mut late = Vec::new();
             self.queue.retain(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::TimedOutUnsent)));
+                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
                 !is_late(request)
             });
             self.held.retain(|request| {
                 let is_undone = request.body.can_repeat();
-                let failure =
-                    if is_undone { RequestFailure::TimedOutUnsent } else { RequestFailure::TimedOut };
+                let failure = if is_undone { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
                 late.extend(is_late(request).then_some((request.origin, failure)));
                 !is_late(request)
             });
-            let others = self.across.lock_queue.drop_unless(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::TimedOutUnsent)));
+            let others = self.cross_shard.lock_queue.drop_unless(|request| {
+                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
                 !is_late(request)
             });
             self.queue.put_first(others);
             self.fresh_reads.retain(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::TimedOutUnsent)));
+                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
                 !is_late(request)
             });
             late.into_iter().for_each(|(origin, failure)| self.respond(origin, Err(failure), out));
@@ -369,7 +370,7 @@ impl SpeculativeReplica {
             self.timers.sweep_at = None;
         }
         let is_idle = self.queue.is_empty() && self.held.is_empty() && self.fresh_reads.len() == 0;
-        let is_idle = is_idle && self.across.lock_queue.is_empty() && !self.has_transactions();
+        let is_idle = is_idle && self.cross_shard.lock_queue.is_empty() && !self.has_transactions();
         if self.timers.sweep_at.is_none() && !is_idle {
             self.timers.sweep_at = Some(now + SWEEP_INTERVAL);
         }
@@ -383,10 +384,10 @@ mod tests {
     use crate::machine::redis::speculative_replica::CacheLimit;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::redis_messages::{Origin, ToMachine};
-    use quorate_redis_data::pubsub::{Audience, Message, Notifications};
+    use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
     use quorate_redis_data::{
-        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, PartRequest, ProcessMemory, Request,
-        Response, STEPS_MAX, Supervisor, TransactionId,
+        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, Request, Response,
+        STEPS_MAX, ShardRequest, Supervisor, TransactionId,
     };
     use quorate_resp::Reply;
     use quorate_table::MemoryTables;
@@ -395,8 +396,8 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
-    fn command(words: &[&[u8]]) -> Command {
-        Command::parse(words.iter().map(|word| Bytes::copy_from_slice(word)).collect(), 0).unwrap()
+    fn command(args: &[&[u8]]) -> Command {
+        Command::parse(args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(), 0).unwrap()
     }
 
     /// The only voter, whose entries are committed immediately.
@@ -427,12 +428,12 @@ mod tests {
             self.send(now, Origin::Here(1), Request::Commands(numbers.map(set).collect()));
         }
 
-        fn request(&mut self, now: Time, client: u64, words: &[&[u8]]) -> Vec<(u64, Reply)> {
-            self.request_all(now, Origin::Here(client), &[words])
+        fn request(&mut self, now: Time, client: u64, args: &[&[u8]]) -> Vec<(u64, Reply)> {
+            self.request_all(now, Origin::Here(client), &[args])
         }
 
         fn request_all(&mut self, now: Time, origin: Origin, commands: &[&[&[u8]]]) -> Vec<(u64, Reply)> {
-            let body = Request::Commands(commands.iter().map(|words| command(words)).collect());
+            let body = Request::Commands(commands.iter().map(|args| command(args)).collect());
             self.send(now, origin, body);
             self.work(now)
         }
@@ -507,15 +508,15 @@ mod tests {
         let prepare = |leader: &mut Leader, number, key| {
             let commands = vec![command(&[b"SET", key, b"1"])];
             let prepare =
-                PartRequest::Prepare { id: id(number), waits: false, watched: Vec::new(), commands };
-            leader.send(now, other, Request::Part(prepare));
+                ShardRequest::Prepare { id: id(number), waits: false, watched: Vec::new(), commands };
+            leader.send(now, other, Request::Shard(prepare));
             leader.work(now)
         };
         assert_eq!(prepare(&mut leader, 1, b"a"), [(9, Reply::Array(vec![Reply::OK]))]);
         assert_eq!(leader.request(now, 1, &[b"DBSIZE"]), []);
         assert_eq!(leader.request(now, 2, &[b"SET", b"b", b"1"]), [(2, Reply::OK)]);
         assert_eq!(prepare(&mut leader, 2, b"c"), [(9, Reply::Null)]);
-        leader.send(now, other, Request::Part(PartRequest::Finish { id: id(1), commits: true }));
+        leader.send(now, other, Request::Shard(ShardRequest::Finish { id: id(1), commits: true }));
         assert_eq!(leader.work(now), [(9, Reply::OK), (1, Reply::Integer(2))]);
     }
 
@@ -552,7 +553,7 @@ mod tests {
     #[derive(Debug)]
     struct Everybody;
 
-    impl Audience for Everybody {
+    impl SubscriberInterest for Everybody {
         fn count(&self, _message: &Message) -> usize {
             1
         }
@@ -565,7 +566,7 @@ mod tests {
     #[test]
     fn messages_leave_once_their_command_is_committed() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
-        leader.replica.dataset.set_audience(Some(Arc::new(Everybody)));
+        leader.replica.dataset.set_interest(Some(Arc::new(Everybody)));
         let script = b"redis.call('SET', 'k', 'v', 'PX', 5) return redis.call('PUBLISH', 'news', 'x')";
         leader.send(now, Origin::Here(1), Request::Commands(vec![command(&[b"EVAL", script, b"0"])]));
         let mut effects = Vec::new();
@@ -651,8 +652,8 @@ mod tests {
         // Its first attempt serves the client that waits, which must be undone.
         let script = b"redis.call('RPUSH', 'l', 'x', 'y') return redis.call('INCR', 'a')";
         let requests: [&[&[u8]]; 3] = [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GET", b"a"]];
-        for (client, words) in (1..).zip(requests) {
-            leader.send(now, Origin::Here(client), Request::Commands(vec![command(words)]));
+        for (client, args) in (1..).zip(requests) {
+            leader.send(now, Origin::Here(client), Request::Commands(vec![command(args)]));
         }
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
@@ -699,13 +700,13 @@ mod tests {
         let (id, other) =
             (TransactionId { decider: 1, term: Term(1), number: 1 }, Origin::Member(NodeId(2), 7));
         let (watched, commands) = (Vec::new(), vec![command(&[b"INCR", b"a"])]);
-        let prepare = PartRequest::Prepare { id, waits: false, watched, commands };
-        leader.send(now, other, Request::Part(prepare));
+        let prepare = ShardRequest::Prepare { id, waits: false, watched, commands };
+        leader.send(now, other, Request::Shard(prepare));
         assert_eq!(leader.work(now), [(7, Reply::Array(vec![Reply::Integer(1)]))]);
         assert_eq!(leader.request(now, 1, &[b"GET", b"b"]), [(1, Reply::Null)]);
         assert_eq!(leader.request(now, 2, &[b"EVAL", b"return redis.call('GET', 'a')", b"0"]), []);
         assert_eq!(leader.request(now, 3, &[b"GET", b"b"]), []);
-        leader.send(now, other, Request::Part(PartRequest::Finish { id, commits: true }));
+        leader.send(now, other, Request::Shard(ShardRequest::Finish { id, commits: true }));
         let expect = [(7, Reply::OK), (2, Reply::Bulk("1".into())), (3, Reply::Null)];
         assert_eq!(leader.work(now), expect);
     }

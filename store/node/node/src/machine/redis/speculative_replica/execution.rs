@@ -1,20 +1,20 @@
 //! Executes requests on the leader's data.
 
+use crate::coverage_points;
 use crate::machine::redis::entry::EntryKind;
-use crate::machine::redis::room::Room;
+use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::waiters::Waiters;
-use crate::marks;
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, Mark, MissingKeys, OptimisticRequest, Outcome, Request, Response,
-    Shortage, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
+    Command, Dataset, Effect, Evaluated, MissingKeys, OptimisticRequest, Outcome, Request, ResourceLimit,
+    Response, Savepoint, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
 
 /// The maximum size of what a dry run would change, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
-const TOO_LARGE: &str = "ERR nothing was done: the keys are in several parts of this keyspace, and their values are too large (16 MiB in \
+const TOO_LARGE: &str = "ERR nothing was done: the keys are in several shards of this keyspace, and their values are too large (16 MiB in \
                          total). Put the same {tag} into the names of all keys";
 
 /// Requests that are executed together, and the effects that become one entry.
@@ -24,7 +24,7 @@ pub(super) struct Batch {
     /// Identifies the leadership, which counts the versions of keys.
     pub epoch: u64,
     /// The data before them.
-    pub before: Mark,
+    pub before: Savepoint,
     pub effects: Vec<Effect>,
     pub kind: EntryKind,
     /// How many requests were taken from the queue.
@@ -34,7 +34,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// A batch without requests.
-    pub fn new(at: UnixMs, epoch: u64, before: Mark, effects: Vec<Effect>) -> Batch {
+    pub fn new(at: UnixMs, epoch: u64, before: Savepoint, effects: Vec<Effect>) -> Batch {
         Batch { at, epoch, before, effects, kind: EntryKind::Plain, taken: 0, responses: Vec::new() }
     }
 }
@@ -53,20 +53,20 @@ impl Execution<'_> {
     /// # Errors
     /// The origin of a request that cannot wait, because too many clients do. It has changed nothing.
     pub fn execute(&mut self, now: Time, request: RedisRequest) -> Result<(), Origin> {
-        let mut room = Room::new(request.origin, self.dataset);
+        let mut reply_limit = ReplyLimit::new(request.origin, self.dataset);
         let response = match &request.body {
             Request::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for it.
                 let may_wait = request.may_wait() && request.deadline > now;
                 let mut replies = Vec::with_capacity(commands.len());
                 for (at, command) in commands.iter().enumerate() {
-                    if at > 0 && !room.is_left_for(command, self.dataset) {
+                    if at > 0 && !reply_limit.is_left_for(command, self.dataset) {
                         break;
                     }
                     if at > 0 && at % TOGETHER == 0 {
                         self.dataset.read_ahead(commands[at..].iter().take(TOGETHER));
                     }
-                    let Some(reply) = self.run(command, may_wait, &mut room) else {
+                    let Some(reply) = self.run(command, may_wait, &mut reply_limit) else {
                         return self.waiters.wait(self.dataset, request);
                     };
                     if MissingKeys::is(&reply) {
@@ -80,18 +80,18 @@ impl Execution<'_> {
             }
             Request::Watch(keys) => Response::Watching(self.watch(keys)),
             Request::Transaction { watched, commands } => {
-                Response::Replies(vec![self.run_transaction(None, watched, commands, &mut room)])
+                Response::Replies(vec![self.run_transaction(None, watched, commands, &mut reply_limit)])
             }
             Request::PutBack { command, reply } => {
-                marks::TAKEN_PUT_BACK.reach();
+                coverage_points::TAKEN_PUT_BACK.reach();
                 let evaluated = self.dataset.put_back(self.batch.at, command, reply);
                 let Outcome::Reply(reply) = self.take_effects(evaluated) else {
                     unreachable!("putting something back does not block")
                 };
                 Response::Replies(vec![reply])
             }
-            Request::Optimistic(request) => self.run_optimistic(request, &mut room),
-            Request::Across(_) | Request::Part(_) | Request::Cut(_) | Request::Shrink(_) => {
+            Request::Optimistic(request) => self.run_optimistic(request, &mut reply_limit),
+            Request::CrossShard(_) | Request::Shard(_) | Request::Barrier(_) | Request::Shrink(_) => {
                 unreachable!("other modules execute them")
             }
             Request::Session { .. } | Request::ReadRows { .. } => {
@@ -103,31 +103,31 @@ impl Execution<'_> {
     }
 
     /// The reply to a command. `None` if it blocks, and may.
-    fn run(&mut self, command: &Command, may_wait: bool, room: &mut Room) -> Option<Reply> {
+    fn run(&mut self, command: &Command, may_wait: bool, reply_limit: &mut ReplyLimit) -> Option<Reply> {
         let (at, seed) = (self.batch.at, self.rng.next_u64());
         if command.spec().is_read() {
             let reply = self.dataset.read(at, seed, command);
-            return Some(room.take(&reply, self.dataset).err().unwrap_or(reply));
+            return Some(reply_limit.take(&reply, self.dataset).err().unwrap_or(reply));
         }
         if command.spec().may_take_memory() && self.dataset.is_full() {
-            return Some(Shortage::Memory.refusal());
+            return Some(ResourceLimit::Memory.refusal());
         }
         if command.spec().may_wait() && !may_wait {
             // Commands of a transaction never block, so this one becomes a transaction.
             let commands = vec![command.clone()];
-            return match self.run_transaction(None, &[], &commands, room) {
+            return match self.run_transaction(None, &[], &commands, reply_limit) {
                 // After waiting, Redis always returns the null of arrays.
                 Reply::Array(only) if only == [Reply::Null] => Some(Reply::NullArray),
                 Reply::Array(mut only) => only.pop(),
                 refusal => Some(refusal),
             };
         }
-        let before = self.dataset.mark();
+        let before = self.dataset.savepoint();
         let evaluated = self.dataset.evaluate(at, seed, command);
         if let Outcome::Reply(reply) = &evaluated.outcome {
             // A script can also return this error by itself.
             let missing = MissingKeys::is(reply).then(MissingKeys::reply);
-            if let Some(refusal) = missing.or_else(|| room.take(reply, self.dataset).err()) {
+            if let Some(refusal) = missing.or_else(|| reply_limit.take(reply, self.dataset).err()) {
                 self.dataset.retract(before);
                 return Some(refusal);
             }
@@ -154,11 +154,11 @@ impl Execution<'_> {
     }
 
     /// Executes a step that changes nothing.
-    fn run_optimistic(&mut self, request: &OptimisticRequest, room: &mut Room) -> Response {
+    fn run_optimistic(&mut self, request: &OptimisticRequest, reply_limit: &mut ReplyLimit) -> Response {
         let refusal = match request {
             OptimisticRequest::Read { watched, keys, len_max_bytes } => {
                 match self.dataset.read_states(keys, *len_max_bytes) {
-                    Some(commands) => self.run_transaction(None, watched, &commands, room),
+                    Some(commands) => self.run_transaction(None, watched, &commands, reply_limit),
                     None => Reply::error(TOO_LARGE),
                 }
             }
@@ -187,10 +187,10 @@ impl Execution<'_> {
     /// The reply to a transaction. With an id, its effects are only promised.
     pub fn run_transaction(
         &mut self,
-        promised: Option<TransactionId>,
+        prepared: Option<TransactionId>,
         watched: &[Watched],
         commands: &[Command],
-        room: &mut Room,
+        reply_limit: &mut ReplyLimit,
     ) -> Reply {
         // Versions of another leader cannot be compared: the keys may have changed since.
         let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
@@ -199,19 +199,19 @@ impl Execution<'_> {
             return Reply::NullArray;
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
-            return Shortage::Memory.transaction_refusal();
+            return ResourceLimit::Memory.transaction_refusal();
         }
         let watched = watched.iter().map(|one| (one.database, one.key.clone(), one.version)).collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
-        let (before, seed) = (self.dataset.mark(), self.rng.next_u64());
-        let (at, len_max_bytes) = (self.batch.at, room.len_max_bytes());
-        let evaluated = match promised {
-            Some(id) => self.dataset.promise(at, seed, id, &transaction, len_max_bytes),
+        let (before, seed) = (self.dataset.savepoint(), self.rng.next_u64());
+        let (at, len_max_bytes) = (self.batch.at, reply_limit.len_max_bytes());
+        let evaluated = match prepared {
+            Some(id) => self.dataset.prepare(at, seed, id, &transaction, len_max_bytes),
             None => self.dataset.evaluate_short(at, seed, &transaction, len_max_bytes),
         };
         let Some(evaluated) = evaluated else {
             self.dataset.retract(before);
-            return room.refusal();
+            return reply_limit.refusal();
         };
         if matches!(&evaluated.outcome, Outcome::Reply(Reply::Array(all)) if all.iter().any(MissingKeys::is))
         {
@@ -219,7 +219,7 @@ impl Execution<'_> {
             return MissingKeys::reply();
         }
         if let Outcome::Reply(reply) = &evaluated.outcome
-            && let Err(refusal) = room.take(reply, self.dataset)
+            && let Err(refusal) = reply_limit.take(reply, self.dataset)
         {
             self.dataset.retract(before);
             return refusal;
@@ -240,16 +240,16 @@ mod tests {
     use quorate_types::{Bug, Bytes, Rng, Time};
 
     fn commands(lines: &[&'static str]) -> Vec<Command> {
-        let words =
-            |line: &'static str| line.split(' ').map(|word| Bytes::from_static(word.as_bytes())).collect();
-        lines.iter().map(|line| Command::parse(words(line), 0).unwrap()).collect()
+        let args =
+            |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect()
     }
 
     /// Executes these requests in one batch of the leadership `epoch`. Returns the responses, and the number of
     /// effects.
     fn run(dataset: &mut Dataset, epoch: u64, bodies: Vec<Request>) -> (Vec<(Origin, Response)>, usize) {
         dataset.record();
-        let (at, before) = (UnixMs(1_000), dataset.mark());
+        let (at, before) = (UnixMs(1_000), dataset.savepoint());
         let mut batch = Batch::new(at, epoch, before, Vec::new());
         let (mut waiters, mut rng) = (Waiters::new(), Rng::new(1));
         for (client, body) in (1..).zip(bodies) {

@@ -15,12 +15,12 @@
 
 use super::SpeculativeReplica;
 use super::evaluate::STEPS_PER_TURN;
+use crate::coverage_points;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::local_reads::LocalReads;
-use crate::machine::redis::room::Room;
+use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::used_keys::UsedKeys;
-use crate::marks;
 use crate::redis_messages::RedisResponse;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{Eviction, Request, Response, TOGETHER, UnixMs};
@@ -31,7 +31,7 @@ use std::time::Duration;
 /// How many reads can wait for a round. More go to the leader.
 const WAITING_MAX: usize = 65_536;
 /// How long a round can take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Round {
     number: u64,
@@ -76,7 +76,7 @@ impl FreshReads {
 
     /// When the oldest round has taken too long.
     pub fn next_deadline(&self) -> Option<Time> {
-        self.rounds.front().map(|round| round.at + PATIENCE)
+        self.rounds.front().map(|round| round.at + TIMEOUT)
     }
 
     /// Removes all reads.
@@ -103,7 +103,7 @@ impl FreshReads {
 
     /// Removes the reads whose round has taken too long.
     fn take_late(&mut self, now: Time) -> Vec<RedisRequest> {
-        let count = self.rounds.iter().take_while(|round| round.at + PATIENCE <= now).count();
+        let count = self.rounds.iter().take_while(|round| round.at + TIMEOUT <= now).count();
         self.is_behind |= count > 0;
         self.rounds.drain(..count).flat_map(|round| round.requests).collect()
     }
@@ -120,7 +120,7 @@ impl SpeculativeReplica {
         let has_copy = self.has_copy();
         let mut forwarded = self.fresh_reads.take_late(now);
         if !forwarded.is_empty() {
-            marks::FOLLOWER_BEHIND.reach();
+            coverage_points::FOLLOWER_BEHIND.reach();
         }
         // A deleted copy never catches up.
         let mut is_hopeless = !has_copy;
@@ -149,7 +149,7 @@ impl SpeculativeReplica {
             } else if matches!(request.origin, Origin::Member(..)) {
                 // The member that forwarded it will find the new leader.
                 self.decline(request, out);
-            } else if self.across.can_read(&request) {
+            } else if self.cross_shard.can_read(&request) {
                 self.begin_reading(request, 0, out);
             } else if is_read && may_wait {
                 waiting.push(request);
@@ -219,7 +219,7 @@ impl SpeculativeReplica {
         if requests.is_empty() {
             return requests;
         }
-        marks::READ_ON_FOLLOWER.reach();
+        coverage_points::READ_ON_FOLLOWER.reach();
         self.counted.local_reads += requests.len() as u64;
         // Only an entry removes an expired key, so a follower shows no key as expired before that.
         let at = self.dataset.next_expiry().map_or(UnixMs(i64::MAX), |at| at).min(self.clock.now(now));
@@ -236,13 +236,14 @@ impl SpeculativeReplica {
                 if let Some(used) = &mut self.fresh_reads.used_keys {
                     request.commands().iter().for_each(|command| used.note(now, command));
                 }
-                let (mut room, mut replies) = (Room::new(request.origin, &self.dataset), Vec::new());
+                let (mut reply_limit, mut replies) =
+                    (ReplyLimit::new(request.origin, &self.dataset), Vec::new());
                 for command in request.commands() {
-                    if !replies.is_empty() && !room.is_left_for(command, &self.dataset) {
+                    if !replies.is_empty() && !reply_limit.is_left_for(command, &self.dataset) {
                         break;
                     }
                     let reply = self.dataset.read(at, self.rng.next_u64(), command);
-                    replies.push(room.take(&reply, &self.dataset).err().unwrap_or(reply));
+                    replies.push(reply_limit.take(&reply, &self.dataset).err().unwrap_or(reply));
                 }
                 let body = Response::Replies(replies);
                 self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
@@ -260,7 +261,7 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{Input, MachineEffect, Origin, PATIENCE, RedisRequest, SpeculativeReplica};
+    use super::{Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT};
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
     use crate::machine::redis::rows::Position;
@@ -305,8 +306,8 @@ mod tests {
     }
 
     fn get(client: u64) -> Option<ToMachine> {
-        let words = [b"GET".as_slice(), b"a"].map(Bytes::from_static).to_vec();
-        let body = Request::Commands(vec![Command::parse(words, 0).unwrap()]);
+        let args = [b"GET".as_slice(), b"a"].map(Bytes::from_static).to_vec();
+        let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
         let request = RedisRequest {
             origin: Origin::Here(client),
             body,
@@ -389,7 +390,7 @@ mod tests {
         let is_forward =
             |effect: &MachineEffect| matches!(effect, MachineEffect::ToNode(Input::Redis { .. }));
         started_round(&step(&mut replica, now, get(1)));
-        now = now + PATIENCE;
+        now = now + TIMEOUT;
         assert!(matches!(&step(&mut replica, now, None)[..], [only] if is_forward(only)));
         // The next read goes to the leader, and starts a round that shows whether later ones can be served here.
         let effects = step(&mut replica, now, get(2));

@@ -4,7 +4,7 @@
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::pubsub::Message;
-use quorate_redis_data::{PartRequest, Request, Response};
+use quorate_redis_data::{Request, Response, ShardRequest};
 use quorate_types::{Term, bug};
 use std::collections::VecDeque;
 
@@ -64,7 +64,7 @@ impl HeldResponses {
         self.responses.is_empty()
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         let steps = self.responses.front().map_or(0, |oldest| self.steps - oldest.steps_before);
         self.responses.len() < COUNT_MAX && steps < STEPS_MAX
     }
@@ -101,8 +101,8 @@ impl HeldResponses {
         let held = self.responses.front()?;
         let mut may_leave = held.until.holds(committed, confirmed);
         bug!(
-            PromiseSentEarly,
-            may_leave |= matches!(held.request.body, Request::Part(PartRequest::Prepare { .. }))
+            VoteSentEarly,
+            may_leave |= matches!(held.request.body, Request::Shard(ShardRequest::Prepare { .. }))
         );
         if !may_leave {
             return None;

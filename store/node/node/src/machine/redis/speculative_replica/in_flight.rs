@@ -4,7 +4,7 @@
 //! too.
 
 use crate::machine::redis::entry::EntrySequence;
-use quorate_redis_data::Mark;
+use quorate_redis_data::Savepoint;
 use quorate_types::{Bytes, StateHash, Term};
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ pub(super) struct InFlightEntry {
     term: Term,
     len_bytes: usize,
     /// The data before it.
-    before: Mark,
+    before: Savepoint,
     /// The state hash after it.
     hash: StateHash,
     /// The keys that it changes, if clients cache any.
@@ -71,7 +71,7 @@ impl InFlight {
         self.entries.is_empty()
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.entries.len() < COUNT_MAX && self.len_bytes < LEN_MAX_BYTES
     }
 
@@ -96,7 +96,7 @@ impl InFlight {
     }
 
     /// The data before the oldest entry.
-    pub fn oldest_mark(&self) -> Option<Mark> {
+    pub fn oldest_savepoint(&self) -> Option<Savepoint> {
         self.entries.front().map(|entry| entry.before)
     }
 
@@ -115,7 +115,7 @@ impl InFlight {
         &mut self,
         term: Term,
         len_bytes: usize,
-        before: Mark,
+        before: Savepoint,
         hash: StateHash,
         changed_keys: Vec<Option<Bytes>>,
     ) -> u64 {
@@ -155,7 +155,7 @@ impl InFlight {
 
     /// An entry of `term` is applied, so earlier leaders' entries that are not committed yet never will be. Removes
     /// them. Returns the number of the first one, and the data before it.
-    pub fn take_lost(&mut self, term: Term) -> Option<(u64, Mark)> {
+    pub fn take_lost(&mut self, term: Term) -> Option<(u64, Savepoint)> {
         let is_lost = self.entries.front().is_some_and(|entry| entry.term < term);
         is_lost.then(|| self.take_from(0))
     }
@@ -163,13 +163,13 @@ impl InFlight {
     /// This entry was not appended to the log. Removes it and all later ones, and begins a new epoch: entries that are
     /// in the log after the lost one have the old epoch, and are void. Returns the data before the entry, unless it is
     /// not in flight.
-    pub fn take_rejected(&mut self, number: u64) -> Option<(u64, Mark)> {
+    pub fn take_rejected(&mut self, number: u64) -> Option<(u64, Savepoint)> {
         let at = self.entries.iter().position(|entry| entry.number == number)?;
         self.proposed = EntrySequence { epoch: self.proposed.epoch + 1, number: 0 };
         Some(self.take_from(at))
     }
 
-    fn take_from(&mut self, at: usize) -> (u64, Mark) {
+    fn take_from(&mut self, at: usize) -> (u64, Savepoint) {
         let InFlightEntry { number, before, .. } = self.entries[at];
         self.len_bytes -= self.entries.drain(at..).map(|entry| entry.len_bytes).sum::<usize>();
         (number, before)
@@ -199,7 +199,7 @@ mod tests {
     fn propose(in_flight: &mut InFlight, len_bytes: usize) -> (u64, EntrySequence) {
         let (sequence, mut data) = (in_flight.next_sequence(), Dataset::new(1));
         data.record();
-        (in_flight.push(Term(2), len_bytes, data.mark(), StateHash::default(), Vec::new()), sequence)
+        (in_flight.push(Term(2), len_bytes, data.savepoint(), StateHash::default(), Vec::new()), sequence)
     }
 
     #[test]
@@ -238,11 +238,11 @@ mod tests {
         let count = |len_bytes| {
             let mut in_flight = leader((0, 0));
             let proposed =
-                std::iter::from_fn(|| in_flight.has_room().then(|| propose(&mut in_flight, len_bytes)));
+                std::iter::from_fn(|| in_flight.has_capacity().then(|| propose(&mut in_flight, len_bytes)));
             let count = proposed.count();
             let first = EntrySequence { epoch: 1, number: 1 };
             assert!(matches!(in_flight.commit(first), Committed::Own(_)));
-            assert!(in_flight.has_room());
+            assert!(in_flight.has_capacity());
             count
         };
         assert_eq!(count(10), COUNT_MAX);

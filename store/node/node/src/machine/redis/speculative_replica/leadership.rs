@@ -61,7 +61,7 @@ impl Leadership {
     }
 
     /// To be called after each change.
-    pub fn look(&mut self) -> Evaluation {
+    pub fn poll(&mut self) -> Evaluation {
         let evaluating = self.evaluating();
         let before = std::mem::replace(&mut self.began, evaluating);
         match evaluating {
@@ -83,14 +83,14 @@ mod tests {
         assert!(leadership.set_term(Some(Term(3))) && !leadership.set_term(Some(Term(3))));
         let mut check = |index, term, expect: Evaluation| {
             leadership.apply((LogIndex(index), Term(term)));
-            assert_eq!(leadership.look(), expect, "{index}");
+            assert_eq!(leadership.poll(), expect, "{index}");
         };
         check(6, 2, Evaluation::None);
         check(7, 3, Evaluation::Begins);
         check(8, 3, Evaluation::Continues);
         leadership.set_term(None);
-        assert_eq!(leadership.look(), Evaluation::None);
+        assert_eq!(leadership.poll(), Evaluation::None);
         leadership.set_term(Some(Term(4)));
-        assert_eq!(leadership.look(), Evaluation::None, "others may have proposed entries");
+        assert_eq!(leadership.poll(), Evaluation::None, "others may have proposed entries");
     }
 }

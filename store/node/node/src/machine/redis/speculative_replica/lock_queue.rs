@@ -1,4 +1,4 @@
-//! Requests that wait until a transaction across parts is finished, because it has locked their keys.
+//! Requests that wait until a transaction across shards is finished, because it has locked their keys.
 //!
 //! **Invariant:** a later request for one of these keys waits behind them, so nobody waits forever.
 
@@ -16,7 +16,7 @@ pub(super) struct LockQueue {
     /// Whether one of them needs all keys.
     needs_all: bool,
     /// Whether one of them has a command such as `DBSIZE`, which waits until no promise writes.
-    needs_no_promises: bool,
+    needs_no_prepare: bool,
 }
 
 impl LockQueue {
@@ -34,8 +34,8 @@ impl LockQueue {
     }
 
     /// Whether new promises must wait, because a request would never get its turn otherwise.
-    pub fn holds_back_promises(&self) -> bool {
-        self.needs_no_promises
+    pub fn holds_back_prepares(&self) -> bool {
+        self.needs_no_prepare
     }
 
     /// Adds a request with its keys. Without any, it needs all, unless it only reads.
@@ -47,7 +47,7 @@ impl LockQueue {
             return Err(request.origin);
         }
         self.needs_all |= keys.is_empty() && !request.body.is_read();
-        self.needs_no_promises |= request.commands().iter().any(|command| command.keys().next().is_none());
+        self.needs_no_prepare |= request.commands().iter().any(|command| command.keys().next().is_none());
         self.keys.extend(keys);
         self.requests.push_back(request);
         Ok(())

@@ -8,11 +8,11 @@
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
+use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::script_supervisor::ScriptSupervisor;
-use crate::marks;
 use crate::redis_messages::RedisRequest;
-use quorate_redis_data::{Dataset, Mark};
+use quorate_redis_data::{Dataset, Savepoint};
 use quorate_types::Time;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,11 +78,11 @@ impl SpeculativeReplica {
         !runs_alone
     }
 
-    /// A script can use keys that it does not declare. If a transaction across parts has locked one of them, undoes the
-    /// script, which then waits.
+    /// A script can use keys that it does not declare. If a transaction across shards has locked one of them, undoes
+    /// the script, which then waits.
     fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
         if self.dataset.take_met_lock() {
-            marks::SCRIPT_MET_LOCK.reach();
+            coverage_points::SCRIPT_MET_LOCK.reach();
             let mut undone = before.undo(&mut self.dataset, batch);
             let script = undone.pop();
             self.requeue_served(undone);
@@ -93,14 +93,14 @@ impl SpeculativeReplica {
 
 /// The state before a script, or before another request that may have to be undone.
 pub(super) struct Point {
-    data: Mark,
+    data: Savepoint,
     effects: usize,
     responses: usize,
 }
 
 impl Point {
     pub fn of(dataset: &Dataset, batch: &Batch) -> Point {
-        Point { data: dataset.mark(), effects: batch.effects.len(), responses: batch.responses.len() }
+        Point { data: dataset.savepoint(), effects: batch.effects.len(), responses: batch.responses.len() }
     }
 
     /// Undoes everything since then, and returns the requests.

@@ -16,8 +16,8 @@
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
 //! | `fresh_reads` | executes reads on other replicas |
 //! | `long_scripts` | runs scripts that need long |
-//! | `across`, `lock_queue` | execute transactions across the parts of a keyspace, and let requests wait for them |
-//! | `cut` | finds one moment for a backup of all parts |
+//! | `across`, `lock_queue` | execute transactions across the shards of a keyspace, and let requests wait for them |
+//! | `cut` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
@@ -26,9 +26,9 @@
 //! An entry in flight is lost if the core rejects it, or if an entry of a later term is applied before it. In this
 //! case, no replica will ever apply it. So this replica undoes its effects and executes its requests again.
 
-mod across;
+mod barrier;
 mod cache_limit;
-mod cut;
+mod cross_shard;
 mod evaluate;
 mod execution;
 mod fresh_reads;
@@ -50,20 +50,20 @@ use super::rows::{Position, Rows};
 use super::script_supervisor::ScriptSupervisor;
 use super::status::RedisStatus;
 use super::waiters::Waiters;
+use crate::coverage_points;
 use crate::declaration::slots;
 use crate::machine::input::MachineEffect;
-use crate::marks;
 use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
-use across::{Across, PartPosition};
 use cache_limit::CacheLimit;
+use cross_shard::{CrossShard, ShardPosition};
 use evaluate::Timers;
 use fresh_reads::FreshReads;
 use held_responses::HeldResponses;
 use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
-use quorate_redis_data::pubsub::Audience;
+use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{
-    CutRequest, DatabaseSize, Dataset, Mark, MemoryMeter, Request, Response, Supervisor, UnixMs,
+    BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Request, Response, Savepoint, Supervisor, UnixMs,
 };
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -85,7 +85,7 @@ pub(crate) struct SpeculativeReplica {
     held: HeldResponses,
     rounds: Rounds,
     waiters: Waiters,
-    across: Across,
+    cross_shard: CrossShard,
     kept_responses: KeptResponses,
     rng: Rng,
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
@@ -105,10 +105,10 @@ impl SpeculativeReplica {
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
         let Position { at, last, moment, is_deleted } = position;
-        let RedisOptions { group, databases, eviction, part, local_reads, sole_leader, rng, .. } = options;
+        let RedisOptions { group, databases, eviction, shard, local_reads, sole_leader, rng, .. } = options;
         let mut dataset = Dataset::load(tables, databases)?;
         dataset.set_eviction(eviction);
-        dataset.set_slots(part.as_ref().map(|(position, groups)| slots(*position, groups.len())));
+        dataset.set_slots(shard.as_ref().map(|(position, groups)| slots(*position, groups.len())));
         Ok(SpeculativeReplica {
             group,
             fresh_reads: FreshReads::new(local_reads, eviction),
@@ -122,8 +122,8 @@ impl SpeculativeReplica {
             held: HeldResponses::default(),
             rounds: Rounds::default(),
             waiters: Waiters::new(),
-            across: Across::new(
-                part.map(|(position, groups)| PartPosition::new(position, groups)),
+            cross_shard: CrossShard::new(
+                shard.map(|(position, groups)| ShardPosition::new(position, groups)),
                 options.durability,
             ),
             kept_responses: KeptResponses::new(options.me, options.is_placed),
@@ -135,8 +135,8 @@ impl SpeculativeReplica {
     }
 
     /// Sets the receivers of published messages, and what measures the memory for large data.
-    pub fn set_up(&mut self, audience: Arc<dyn Audience>, meter: Option<Arc<dyn MemoryMeter>>) {
-        self.dataset.set_audience(Some(audience));
+    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.dataset.set_interest(Some(interest));
         self.dataset.set_memory_meter(meter);
     }
 
@@ -174,19 +174,19 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { requests } => {
                 for request in requests {
-                    if matches!(request.body, Request::Cut(CutRequest::Resume { .. })) {
+                    if matches!(request.body, Request::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume_with(request);
                     } else if let Request::Shrink(share) = request.body {
                         self.on_shrink(now, share);
                         let body = Response::Replies(Vec::new());
                         self.respond(request.origin, Ok(RedisResponse { body, seen: LogIndex(0) }), out);
                     } else if let Err(origin) = self.queue.push(request) {
-                        marks::REFUSED_OVERLOADED.reach();
+                        coverage_points::REFUSED_OVERLOADED.reach();
                         self.respond(origin, Err(RequestFailure::Overloaded), out);
                     }
                 }
             }
-            ToMachine::Responded { number, response } => self.on_part_response(now, number, response, out),
+            ToMachine::Responded { number, response } => self.on_shard_response(now, number, response, out),
             ToMachine::Rejected { number } => self.on_rejected(now, number),
             ToMachine::LeaderChanged { term } => self.clock.on_leader(term),
             ToMachine::ReadConfirmed { round } => self.rounds.confirm(round),
@@ -200,7 +200,7 @@ impl SpeculativeReplica {
             ToMachine::MemberLost { id } => {
                 let is_of_lost =
                     |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
-                let locked = self.across.lock_queue.take_all().into_iter();
+                let locked = self.cross_shard.lock_queue.take_all().into_iter();
                 let (lost, others): (Vec<_>, Vec<_>) =
                     locked.partition(|request| is_of_lost(request) && request.may_wait());
                 self.queue.put_first(others);
@@ -217,16 +217,16 @@ impl SpeculativeReplica {
             return true;
         }
         let count = |replica: &SpeculativeReplica| {
-            replica.queue.len() + replica.across.lock_queue.len() + replica.fresh_reads.len()
+            replica.queue.len() + replica.cross_shard.lock_queue.len() + replica.fresh_reads.len()
         };
         let before = count(self);
         self.queue.retain(|request| request.origin != origin);
-        let others = self.across.lock_queue.drop_unless(|request| request.origin != origin);
+        let others = self.cross_shard.lock_queue.drop_unless(|request| request.origin != origin);
         self.queue.put_first(others);
         self.fresh_reads.retain(|request| request.origin != origin);
         let has_waited = self.waiters.cancel(origin) || count(self) < before;
         if has_waited {
-            self.respond(origin, Err(RequestFailure::TimedOutUnsent), out);
+            self.respond(origin, Err(RequestFailure::NotApplied), out);
         }
         has_waited
     }
@@ -241,8 +241,8 @@ impl SpeculativeReplica {
         // changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.held.take_unconfirmed();
         let waiting = self.waiters.take_all().chain(self.fresh_reads.take_all());
-        let across = self.across.clear();
-        self.return_requests(unconfirmed.chain(waiting).chain(across), out);
+        let cross_shard = self.cross_shard.clear();
+        self.return_requests(unconfirmed.chain(waiting).chain(cross_shard), out);
     }
 
     /// An entry without Redis effects was applied.
@@ -266,14 +266,14 @@ impl SpeculativeReplica {
         match self.in_flight.commit(sequence) {
             Committed::Own(entry) => {
                 self.kept_responses.note_own();
-                let kept = self.in_flight.oldest_mark().unwrap_or_else(|| self.dataset.mark());
+                let kept = self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
                 self.dataset.report_changes(&entry.changed_keys);
                 self.rows.on_entry(index, kind);
                 return Ok(Some(kind));
             }
             Committed::Void => {
-                marks::VOID_ENTRY.reach();
+                coverage_points::VOID_ENTRY.reach();
                 return Ok(None);
             }
             Committed::Other => {}
@@ -296,7 +296,7 @@ impl SpeculativeReplica {
         self.leadership.apply((index, term));
         self.report_outcomes(out);
         if let Some(first) = self.in_flight.take_lost(term) {
-            marks::IN_FLIGHT_LOST.reach();
+            coverage_points::IN_FLIGHT_LOST.reach();
             let lost = self.undo(first);
             self.return_requests(lost, out);
         }
@@ -305,7 +305,7 @@ impl SpeculativeReplica {
 
     /// Starts an epoch if this node can now execute commands.
     fn begin(&mut self) {
-        match self.leadership.look() {
+        match self.leadership.poll() {
             Evaluation::Begins => {
                 self.in_flight.begin_leadership();
                 self.dataset.record();
@@ -319,7 +319,7 @@ impl SpeculativeReplica {
     /// others.
     fn on_rejected(&mut self, now: Time, number: u64) {
         let Some(first) = self.in_flight.take_rejected(number) else { return };
-        marks::ENTRY_REJECTED.reach();
+        coverage_points::ENTRY_REJECTED.reach();
         let lost = self.undo(first);
         self.requeue(lost);
         self.queue.pause(now);
@@ -340,12 +340,12 @@ impl SpeculativeReplica {
     }
 
     /// Undoes the entries from this one on, and returns their requests. What they have published is published again.
-    fn undo(&mut self, (number, before): (u64, Mark)) -> impl Iterator<Item = RedisRequest> + use<> {
+    fn undo(&mut self, (number, before): (u64, Savepoint)) -> impl Iterator<Item = RedisRequest> + use<> {
         bug!(LostEffectsKept, return self.held.take_from(number));
         self.dataset.retract(before);
-        self.across.undo_from(number);
+        self.cross_shard.undo_from(number);
         // The lock that they wait for may be gone.
-        self.queue.put_first(self.across.lock_queue.take_all());
+        self.queue.put_first(self.cross_shard.lock_queue.take_all());
         self.held.take_from(number)
     }
 
@@ -370,7 +370,7 @@ impl SpeculativeReplica {
     ) -> Result<(), TableError> {
         let Position { at, last, moment, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
-        let (databases, audience) = (self.dataset.databases(), self.dataset.audience().cloned());
+        let (databases, interest) = (self.dataset.databases(), self.dataset.interest().cloned());
         let (eviction, meter) = (self.dataset.eviction(), self.dataset.memory_meter().cloned());
         let slots = self.dataset.slots().cloned();
         // Frees the old data first: there may not be enough memory for both.
@@ -378,7 +378,7 @@ impl SpeculativeReplica {
         self.dataset = Dataset::load(tables, databases)?;
         self.dataset
             .set_supervisor(self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>));
-        self.dataset.set_audience(audience);
+        self.dataset.set_interest(interest);
         self.dataset.set_eviction(eviction);
         self.dataset.set_slots(slots);
         self.dataset.set_memory_meter(meter);
@@ -396,7 +396,7 @@ impl SpeculativeReplica {
             if request.body.can_repeat() {
                 self.queue.extend([request]);
             } else {
-                marks::GIVEN_UP_FOR_SNAPSHOT.reach();
+                coverage_points::GIVEN_UP_FOR_SNAPSHOT.reach();
                 self.respond(request.origin, Err(RequestFailure::TimedOut), out);
             }
         }
@@ -406,10 +406,10 @@ impl SpeculativeReplica {
     /// The status for operators.
     pub fn status(&self) -> RedisStatus {
         RedisStatus {
-            queued: self.queue.len() + self.across.lock_queue.len(),
+            queued: self.queue.len() + self.cross_shard.lock_queue.len(),
             held: self.held.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
-            locked_out: self.across.lock_queue.len(),
+            locked_out: self.cross_shard.lock_queue.len(),
             up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
@@ -445,7 +445,7 @@ impl SpeculativeReplica {
             group: GroupId(1),
             databases: 1,
             eviction: None,
-            part: None,
+            shard: None,
             is_placed: false,
             durability: crate::declaration::Durability::Disk,
             local_reads: super::LocalReads::new(declared.selected(0).unwrap()),

@@ -137,11 +137,11 @@ mod tests {
     use quorate_redis_data::{Command, Request};
     use quorate_types::{Bytes, LogIndex, Time};
 
-    fn request(client: u64, words: &[&'static str]) -> RedisRequest {
-        let words = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
+    fn request(client: u64, args: &[&'static str]) -> RedisRequest {
+        let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
         RedisRequest {
             origin: Origin::Here(client),
-            body: Request::Commands(vec![Command::parse(words, 0).unwrap()]),
+            body: Request::Commands(vec![Command::parse(args, 0).unwrap()]),
             deadline: Time(9),
             seen: LogIndex(0),
             max_staleness: None,
@@ -161,12 +161,12 @@ mod tests {
 
     #[test]
     fn only_a_script_can_need_to_be_alone() {
-        let check = |words: &[&'static str], expect| {
+        let check = |args: &[&'static str], expect| {
             let mut queue = RequestQueue::default();
-            queue.extend([request(1, words)]);
+            queue.extend([request(1, args)]);
             queue.set_alone();
             queue.end_entry();
-            assert_eq!(queue.must_be_alone(), expect, "{words:?}");
+            assert_eq!(queue.must_be_alone(), expect, "{args:?}");
         };
         check(&["EVAL", "return 1", "0"], true);
         // The client of the script has disconnected.

@@ -1,4 +1,4 @@
-//! Responds to the senders of requests: clients of this node, other members, and other parts of the keyspace.
+//! Responds to the senders of requests: clients of this node, other members, and other shards of the keyspace.
 
 use super::SpeculativeReplica;
 use crate::input::Input;
@@ -16,7 +16,7 @@ impl SpeculativeReplica {
     ) {
         out.push(match origin {
             Origin::Here(sequence) => MachineEffect::Respond { sequence, response },
-            Origin::Part(group, number) => {
+            Origin::Shard(group, number) => {
                 let message = ToGroup::Responded { number, response };
                 MachineEffect::ToNode(Input::FromMachine { group, message })
             }
@@ -38,7 +38,7 @@ impl SpeculativeReplica {
         let mut again = Vec::new();
         for request in requests {
             match request.origin {
-                Origin::Here(_) | Origin::Part(..) => again.push(request),
+                Origin::Here(_) | Origin::Shard(..) => again.push(request),
                 Origin::Member(..) => self.decline(request, out),
             }
         }

@@ -1,0 +1,67 @@
+//! Marks for rare situations that simulations must reach.
+//!
+//! A simulation without failures proves nothing if nothing unusual happened. So when a core handles a rare situation,
+//! it reaches a [`CoveragePoint`]. After the run, the caller can read which marks were reached. **Invariant:** no
+//! decision depends on marks. They are counted for each thread, because a simulation runs in one thread. On all other
+//! threads, a mark costs one branch.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// A rare situation with its description: `"raft: a leader stepped down for its slow disk"`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct CoveragePoint(pub &'static str);
+
+/// Declares a constant for each mark, and `COVERAGE_POINTS` with all of them.
+#[macro_export]
+macro_rules! coverage_points {
+    ($($name:ident, $about:literal;)*) => {
+        $(pub(crate) const $name: $crate::CoveragePoint = $crate::CoveragePoint($about);)*
+
+        /// All marks of this module.
+        pub const COVERAGE_POINTS: &[$crate::CoveragePoint] = &[$($name,)*];
+    };
+}
+
+thread_local! {
+    static IS_COUNTING: Cell<bool> = const { Cell::new(false) };
+    static REACHED: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+impl CoveragePoint {
+    /// Counts an occurrence, if this thread counts marks.
+    #[inline]
+    pub fn reach(self) {
+        if IS_COUNTING.get() {
+            self.count();
+        }
+    }
+
+    #[cold]
+    fn count(self) {
+        REACHED.with_borrow_mut(|reached| *reached.entry(self.0).or_default() += 1);
+    }
+}
+
+/// How often this thread has reached each mark since the last call, without those that were never reached. The first
+/// call starts counting.
+pub fn take_reached() -> BTreeMap<&'static str, u64> {
+    IS_COUNTING.set(true);
+    REACHED.take()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CoveragePoint, take_reached};
+
+    #[test]
+    fn marks_are_counted_until_they_are_taken() {
+        let mark = CoveragePoint("test: something rare");
+        mark.reach();
+        assert!(take_reached().is_empty(), "nothing was counted before");
+        mark.reach();
+        mark.reach();
+        assert_eq!(take_reached().get(mark.0), Some(&2));
+        assert!(take_reached().is_empty());
+    }
+}

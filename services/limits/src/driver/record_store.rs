@@ -1,0 +1,125 @@
+//! Rate limits whose rules and counters are in a record store.
+
+use crate::driver::api::{self, Target};
+use crate::driver::counts::{Counts, uncounted};
+use crate::driver::envoy;
+use crate::driver::limits::{KEYS, Limits, Uncounted, Verdict};
+use crate::{Entry, Rules};
+use http::StatusCode;
+use quorate_http::{Request, Response, json_error};
+use quorate_idempotency::api::failed;
+use quorate_proto::ratelimit as pb;
+use quorate_record_store::{RecordStore, RecordStoreError};
+use quorate_types::Lock;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// Changed rules apply after this time.
+const RULES_LIFETIME: Duration = Duration::from_secs(1);
+
+/// When the rules of a domain were read, and what they were.
+type Read = (Instant, Arc<Rules>);
+
+/// Rate limits for teams that have no Quorate cluster.
+pub struct RecordStoreLimits<L> {
+    counts: Counts<L>,
+    limits: Limits,
+    rules: Mutex<BTreeMap<String, Read>>,
+}
+
+impl<L: RecordStore> RecordStoreLimits<L> {
+    #[must_use]
+    pub fn new(record_store: Arc<L>) -> RecordStoreLimits<L> {
+        RecordStoreLimits {
+            counts: Counts::new(record_store),
+            limits: Limits::default(),
+            rules: Mutex::default(),
+        }
+    }
+
+    /// Answers a request whose path starts with [`api::PREFIX`].
+    pub async fn respond(&self, request: &Request) -> Response {
+        let (domain, entries, hits) = match api::parse(request.method(), request.uri()) {
+            Ok(Target::Count { domain, entries, hits }) => (domain, entries, hits),
+            Ok(Target::Rules { domain }) => {
+                return api::rules(self.counts.record_store(), &domain, request).await;
+            }
+            Err(response) => return response,
+        };
+        let checked = match self.rules(&domain).await {
+            Ok(Some(rules)) => self.check(&domain, &rules, &entries, hits).await,
+            Ok(None) => return api::no_rules(),
+            Err(error) => return failed(&error),
+        };
+        api::counted(checked).unwrap_or_else(|Uncounted { reason, is_unavailable }| {
+            let status =
+                if is_unavailable { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::BAD_REQUEST };
+            json_error(status, &reason)
+        })
+    }
+
+    /// Answers a request of Envoy.
+    ///
+    /// # Errors
+    /// [`Uncounted`], even if the request is invalid.
+    pub async fn respond_to_envoy(
+        &self,
+        request: pb::RateLimitRequest,
+    ) -> Result<pb::RateLimitResponse, Uncounted> {
+        let domain = request.domain.clone();
+        let refused = |reason| Uncounted { reason, is_unavailable: false };
+        let descriptors = envoy::descriptors(request).map_err(refused)?;
+        let rules = self.rules(&domain).await.map_err(|error| uncounted(&error))?;
+        let mut verdicts = Vec::with_capacity(descriptors.len());
+        for (entries, hits) in descriptors {
+            verdicts.push(match &rules {
+                Some(rules) => self.check(&domain, rules, &entries, hits).await?,
+                None => None,
+            });
+        }
+        Ok(envoy::response(&verdicts))
+    }
+
+    async fn check(
+        &self,
+        domain: &str,
+        rules: &Rules,
+        entries: &[Entry],
+        hits: u32,
+    ) -> Result<Option<Verdict>, Uncounted> {
+        // Nobody knows how many other processes there are.
+        self.limits.check(&mut &self.counts, domain, rules, entries, hits, 1).await
+    }
+
+    /// The rules of a domain. While the record store does not respond, the last ones apply.
+    async fn rules(&self, domain: &str) -> Result<Option<Arc<Rules>>, RecordStoreError> {
+        let known = self.rules.hold().get(domain).cloned();
+        if let Some((read, rules)) = &known
+            && read.elapsed() < RULES_LIFETIME
+        {
+            return Ok(Some(rules.clone()));
+        }
+        let rules = match (self.read(domain).await, known) {
+            (Ok(rules), _) => rules.map(Arc::new),
+            (Err(error), Some((_, rules))) => {
+                tracing::warn!(domain, %error, "cannot read limits; the last ones apply");
+                Some(rules)
+            }
+            (Err(error), None) => return Err(error),
+        };
+        match &rules {
+            Some(rules) => self.rules.hold().insert(domain.to_owned(), (Instant::now(), rules.clone())),
+            None => self.rules.hold().remove(domain),
+        };
+        Ok(rules)
+    }
+
+    async fn read(&self, domain: &str) -> Result<Option<Rules>, RecordStoreError> {
+        let Some(found) = self.counts.record_store().get(&format!("{KEYS}{domain}")).await? else {
+            return Ok(None);
+        };
+        let rules = Rules::parse(&String::from_utf8_lossy(&found.value));
+        rules.map(Some).map_err(|error| RecordStoreError::Refused(error.to_string()))
+    }
+}

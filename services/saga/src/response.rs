@@ -1,0 +1,173 @@
+//! What the response of a service means for the step that was called.
+//!
+//! | response | meaning |
+//! |---|---|
+//! | 2xx | done; the body is the step's result |
+//! | 202 | not done yet: ask again |
+//! | 4xx that the definition lists in `refusals` | refused: the saga is undone |
+//! | 409 | an earlier attempt is still in progress: ask again |
+//! | 408, 425, 429, 5xx, no response | unknown: ask again |
+//! | anything else | a bug in the service or the definition: an operator has to look, and meanwhile ask again |
+
+use crate::sizes::{is_longer, shortened};
+use quorate_resilience::Outcome;
+use quorate_types::bug;
+use serde_json::Value;
+use std::time::Duration;
+
+/// How a call ended.
+#[derive(Clone, PartialEq, Debug)]
+pub enum CallResult {
+    Response {
+        status: u16,
+        /// From the header `Retry-After`.
+        retry_after: Option<Duration>,
+        /// Null if it is not JSON.
+        body: Value,
+    },
+    /// The service certainly did not get the request. The text says why.
+    Unreached(String),
+    /// There was no complete response. The service may or may not have done its work.
+    Lost(String),
+}
+
+impl CallResult {
+    /// What it says about the state of the service.
+    pub(crate) fn outcome(&self) -> Outcome {
+        match self {
+            CallResult::Response { status: 429, .. } => Outcome::Rejected,
+            CallResult::Response { status: 503, retry_after: Some(_), .. } => Outcome::Rejected,
+            CallResult::Response { status: 500.., .. } => Outcome::Failed,
+            CallResult::Response { .. } => Outcome::Succeeded,
+            CallResult::Unreached(_) => Outcome::Unreached,
+            CallResult::Lost(_) => Outcome::TimedOut,
+        }
+    }
+}
+
+/// Why the service is to blame for this answer, if it is.
+pub(crate) fn failure(response: &CallResult) -> Option<String> {
+    match response {
+        CallResult::Response { status: status @ 500.., body, .. } => Some(describe(*status, body)),
+        CallResult::Response { .. } => None,
+        CallResult::Unreached(why) | CallResult::Lost(why) => Some(why.clone()),
+    }
+}
+
+#[derive(PartialEq, Debug)]
+pub(crate) enum Meaning {
+    Done(Value),
+    Refused(String),
+    /// The outcome is unknown: call again.
+    Unknown(Unknown),
+}
+
+#[derive(PartialEq, Debug)]
+pub(crate) struct Unknown {
+    pub(crate) why: String,
+    /// How long the service wants the caller to wait.
+    pub(crate) retry_after: Option<Duration>,
+    /// The service certainly did not get this request.
+    pub(crate) is_unreached: bool,
+    /// Time alone will probably not help.
+    pub(crate) is_bug: bool,
+    /// The call was not made, because others fail. So `retry_after` is all there is to wait.
+    pub(crate) is_blocked: bool,
+}
+
+impl Unknown {
+    /// The call was never made, and it cannot be made before somebody repairs something.
+    pub(crate) fn impossible(why: String) -> Unknown {
+        Unknown { why, retry_after: None, is_unreached: true, is_bug: true, is_blocked: false }
+    }
+
+    pub(crate) fn blocked(why: String, retry_after: Duration) -> Unknown {
+        Unknown { why, retry_after: Some(retry_after), is_unreached: true, is_bug: false, is_blocked: true }
+    }
+}
+
+/// What the answer means. `refusals` is empty for calls that may not be refused.
+pub(crate) fn meaning(response: CallResult, refusals: &[String], result_len_max_bytes: usize) -> Meaning {
+    let unknown = |why, retry_after, is_unreached, is_bug| {
+        Meaning::Unknown(Unknown { why, retry_after, is_unreached, is_bug, is_blocked: false })
+    };
+    let (status, retry_after, body) = match response {
+        CallResult::Response { status, retry_after, body } => (status, retry_after, body),
+        CallResult::Unreached(why) => return unknown(why, None, true, false),
+        CallResult::Lost(why) => {
+            bug!(SilenceIsRefusal, {
+                if !refusals.is_empty() {
+                    return Meaning::Refused(why);
+                }
+            });
+            return unknown(why, None, false, false);
+        }
+    };
+    match status {
+        202 => unknown("not done yet (HTTP status 202)".to_owned(), retry_after, false, false),
+        200..=299 if is_longer(&body, result_len_max_bytes) => {
+            let why = format!("the response is longer than {result_len_max_bytes} bytes as JSON");
+            unknown(why, None, false, true)
+        }
+        200..=299 => Meaning::Done(body),
+        400..=499 if is_refusal(status, &body, refusals) => Meaning::Refused(describe(status, &body)),
+        408 | 409 | 425 | 429 | 500..=599 => unknown(describe(status, &body), retry_after, false, false),
+        _ => unknown(describe(status, &body), retry_after, false, true),
+    }
+}
+
+fn is_refusal(status: u16, body: &Value, refusals: &[String]) -> bool {
+    let problem = body.get("type").and_then(Value::as_str);
+    refusals.iter().any(|refusal| *refusal == status.to_string() || Some(refusal.as_str()) == problem)
+}
+
+fn describe(status: u16, body: &Value) -> String {
+    let text = ["detail", "title", "error"].iter().find_map(|field| body.get(field)?.as_str());
+    match text.map(shortened) {
+        Some(text) => format!("{text} (HTTP status {status})"),
+        None => format!("HTTP status {status}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CallResult, Meaning, meaning};
+    use serde_json::{Value, json};
+
+    #[test]
+    fn responses_have_one_meaning_each() {
+        let refusals = ["402".to_owned(), "out-of-stock".to_owned()];
+        let check = |status: u16, body: Value, expect: &str| {
+            let response = CallResult::Response { status, retry_after: None, body };
+            let found = match meaning(response, &refusals, 99) {
+                Meaning::Done(_) => "done",
+                Meaning::Refused(_) => "refused",
+                Meaning::Unknown(unknown) if unknown.is_bug => "bug",
+                Meaning::Unknown(_) => "unknown",
+            };
+            assert_eq!(found, expect, "{status}");
+        };
+        check(200, json!(1), "done");
+        check(202, Value::Null, "unknown");
+        check(200, json!("x".repeat(98)), "bug");
+        check(204, Value::Null, "done");
+        check(301, Value::Null, "bug");
+        check(402, Value::Null, "refused");
+        check(404, Value::Null, "bug");
+        check(409, json!({"type": "out-of-stock"}), "refused");
+        check(409, json!({"type": "in-progress"}), "unknown");
+        check(429, Value::Null, "unknown");
+        check(503, json!({"type": "out-of-stock"}), "unknown");
+    }
+
+    #[test]
+    fn reasons_are_readable() {
+        let respond = |body| CallResult::Response { status: 402, retry_after: None, body };
+        let refused = |body| match meaning(respond(body), &["402".to_owned()], 99) {
+            Meaning::Refused(why) => why,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(refused(json!({"title": "card declined"})), "card declined (HTTP status 402)");
+        assert_eq!(refused(Value::Null), "HTTP status 402");
+    }
+}

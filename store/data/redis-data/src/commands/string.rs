@@ -1,0 +1,218 @@
+//! Commands that read or write whole strings, such as `SET` and `GET`.
+
+use crate::argument::{integer, is};
+use crate::context::{Edit, View};
+use crate::effect::{Change, Expiry};
+use crate::failure::Failure;
+use crate::spec::CommandResult;
+use crate::value::Form;
+use bytes::Bytes;
+use quorate_resp::Reply;
+
+/// An option for the key's expiry.
+#[derive(Clone, Copy)]
+enum When<'a> {
+    /// A number of units from now on.
+    In { amount: &'a Bytes, unit_ms: i64 },
+    /// A number of units since 1970.
+    At { amount: &'a Bytes, unit_ms: i64 },
+}
+
+impl When<'_> {
+    /// The expiry for this command.
+    fn at_ms(self, edit: &Edit<'_>, command: &str) -> Result<i64, Failure> {
+        let (amount, unit_ms, start_ms) = match self {
+            When::In { amount, unit_ms } => (amount, unit_ms, edit.now.0),
+            When::At { amount, unit_ms } => (amount, unit_ms, -edit.dataset.ahead_ms()),
+        };
+        let amount = integer(amount)?;
+        let at_ms = amount.checked_mul(unit_ms).and_then(|ms| ms.checked_add(start_ms));
+        at_ms.filter(|_| amount > 0).ok_or_else(|| Failure::bad_expiry(command))
+    }
+}
+
+/// Parses the option `word` with its argument, if it is about expiry.
+fn when<'a>(arg: &Bytes, amount: Option<&'a Bytes>) -> Option<When<'a>> {
+    let amount = amount?;
+    Some(match () {
+        () if is(arg, "ex") => When::In { amount, unit_ms: 1000 },
+        () if is(arg, "px") => When::In { amount, unit_ms: 1 },
+        () if is(arg, "exat") => When::At { amount, unit_ms: 1000 },
+        () if is(arg, "pxat") => When::At { amount, unit_ms: 1 },
+        () => return None,
+    })
+}
+
+/// Whether both options are the same. Redis uses the last of several equal options, and rejects different ones.
+fn is_same_option(one: &When<'_>, other: &When<'_>) -> bool {
+    match (one, other) {
+        (When::In { unit_ms: a, .. }, When::In { unit_ms: b, .. })
+        | (When::At { unit_ms: a, .. }, When::At { unit_ms: b, .. }) => a == b,
+        _ => false,
+    }
+}
+
+#[derive(Default)]
+struct SetOptions<'a> {
+    if_absent: bool,
+    if_present: bool,
+    gets: bool,
+    keeps_expiry: bool,
+    when: Option<When<'a>>,
+}
+
+fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
+    let mut options = SetOptions::default();
+    let mut at = 0;
+    while let Some(arg) = arguments.get(at) {
+        let has_expiry = options.when.is_some() || options.keeps_expiry;
+        if is(arg, "nx") && !options.if_present {
+            options.if_absent = true;
+        } else if is(arg, "xx") && !options.if_absent {
+            options.if_present = true;
+        } else if is(arg, "get") {
+            options.gets = true;
+        } else if is(arg, "keepttl") && options.when.is_none() {
+            options.keeps_expiry = true;
+        } else {
+            let when = when(arg, arguments.get(at + 1)).ok_or(Failure::SYNTAX)?;
+            let repeats = options.when.as_ref().is_some_and(|first| is_same_option(first, &when));
+            if has_expiry && !repeats {
+                return Err(Failure::SYNTAX);
+            }
+            options.when = Some(when);
+            at += 1;
+        }
+        at += 1;
+    }
+    Ok(options)
+}
+
+fn put(edit: &mut Edit<'_>, key: &Bytes, value: &Bytes, expiry: Expiry) {
+    let (key, value) = (key.clone(), value.clone());
+    edit.make(Change::PutString { key, value, form: Form::Whole, expiry });
+}
+
+pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
+    let (key, value) = (edit.argument(1), edit.argument(2));
+    let options = set_options(&edit.arguments[3..])?;
+    let at_ms = options.when.map(|when| when.at_ms(edit, "set")).transpose()?;
+    let old = if options.gets { Some(edit.view().text(key)?.map(|text| text.bytes().clone())) } else { None };
+    let is_conditional = options.if_absent || options.if_present;
+    if is_conditional && edit.view().exists(key) == options.if_absent {
+        return Ok(old.map_or(Reply::Null, Reply::from));
+    }
+    let expiry = match at_ms {
+        Some(at_ms) => Expiry::At(at_ms),
+        None if options.keeps_expiry => Expiry::Kept,
+        None => Expiry::Never,
+    };
+    put(edit, key, value, expiry);
+    Ok(old.map_or(Reply::OK, Reply::from))
+}
+
+pub(crate) fn setnx(edit: &mut Edit<'_>) -> CommandResult {
+    let key = edit.argument(1);
+    let is_absent = !edit.view().exists(key);
+    if is_absent {
+        put(edit, key, edit.argument(2), Expiry::Never);
+    }
+    Ok(Reply::flag(is_absent))
+}
+
+pub(crate) fn set_for(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> CommandResult {
+    let at_ms = When::In { amount: edit.argument(2), unit_ms }.at_ms(edit, name)?;
+    put(edit, edit.argument(1), edit.argument(3), Expiry::At(at_ms));
+    Ok(Reply::OK)
+}
+
+pub(crate) fn get(view: &View<'_>) -> CommandResult {
+    Ok(view.text(view.argument(1))?.map(|text| text.bytes().clone()).into())
+}
+
+pub(crate) fn mget(view: &View<'_>) -> CommandResult {
+    // Other types are not rejected here, but are read as missing.
+    let one = |key: &Bytes| Reply::from(view.text(key).ok().flatten().map(|text| text.bytes().clone()));
+    Ok(Reply::Array(view.arguments[1..].iter().map(one).collect()))
+}
+
+/// The keys and values after the name, which must be pairs.
+fn pairs<'a>(
+    arguments: &'a [Bytes],
+    name: &str,
+) -> Result<impl Iterator<Item = (&'a Bytes, &'a Bytes)>, Failure> {
+    if arguments.len().is_multiple_of(2) {
+        return Err(Failure::wrong_count(name));
+    }
+    Ok(arguments[1..].chunks_exact(2).map(|pair| (&pair[0], &pair[1])))
+}
+
+pub(crate) fn mset(edit: &mut Edit<'_>) -> CommandResult {
+    for (key, value) in pairs(edit.arguments, "mset")? {
+        put(edit, key, value, Expiry::Never);
+    }
+    Ok(Reply::OK)
+}
+
+pub(crate) fn msetnx(edit: &mut Edit<'_>) -> CommandResult {
+    let mut keys = pairs(edit.arguments, "msetnx")?.map(|(key, _)| key);
+    if keys.any(|key| edit.view().exists(key)) {
+        return Ok(Reply::Integer(0));
+    }
+    for (key, value) in pairs(edit.arguments, "msetnx")? {
+        put(edit, key, value, Expiry::Never);
+    }
+    Ok(Reply::Integer(1))
+}
+
+pub(crate) fn getset(edit: &mut Edit<'_>) -> CommandResult {
+    let key = edit.argument(1);
+    let old = edit.view().text(key)?.map(|text| text.bytes().clone());
+    put(edit, key, edit.argument(2), Expiry::Never);
+    Ok(old.into())
+}
+
+pub(crate) fn getdel(edit: &mut Edit<'_>) -> CommandResult {
+    let key = edit.argument(1);
+    let old = edit.view().text(key)?.map(|text| text.bytes().clone());
+    if old.is_some() {
+        edit.make(Change::Delete { key: key.clone() });
+    }
+    Ok(old.into())
+}
+
+pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
+    let key = edit.argument(1);
+    let mut option: Option<When<'_>> = None;
+    let mut persists = false;
+    let mut at = 2;
+    while let Some(arg) = edit.arguments.get(at) {
+        if is(arg, "persist") && option.is_none() {
+            persists = true;
+        } else {
+            let when = when(arg, edit.arguments.get(at + 1)).ok_or(Failure::SYNTAX)?;
+            if persists || option.as_ref().is_some_and(|first| !is_same_option(first, &when)) {
+                return Err(Failure::SYNTAX);
+            }
+            option = Some(when);
+            at += 1;
+        }
+        at += 1;
+    }
+    let Some(value) = edit.view().text(key)?.map(|text| text.bytes().clone()) else { return Ok(Reply::Null) };
+    match option {
+        Some(when) => {
+            let at_ms = when.at_ms(edit, "getex")?;
+            let is_past = matches!(when, When::At { .. }) && at_ms <= edit.now.0;
+            let key = key.clone();
+            edit.make(if is_past { Change::Delete { key } } else { Change::ExpireAt { key, at_ms } });
+        }
+        None if persists => drop(edit.make(Change::Persist { key: key.clone() })),
+        None => {}
+    }
+    Ok(Reply::Bulk(value))
+}
+
+pub(crate) fn strlen(view: &View<'_>) -> CommandResult {
+    Ok(Reply::count(view.text(view.argument(1))?.map_or(0, |text| text.bytes().len())))
+}

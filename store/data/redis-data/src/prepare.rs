@@ -1,0 +1,229 @@
+//! Evaluates, finishes and decides transactions across the shards of a keyspace. `locks` describes what the data
+//! contains about them.
+
+use crate::codec::{decode_effects, encode_effects};
+use crate::command::Command;
+use crate::dataset::Dataset;
+use crate::effect::{Change, Effect, Expiry};
+use crate::entry::UnixMs;
+use crate::evaluate::{Evaluated, Outcome, Transaction};
+use crate::locks::{DECISION, PREPARED, TransactionId, VALID, locked_keys};
+use crate::pubsub::{Kind, Message};
+use crate::reserve::ENTRY_FULL;
+use crate::spec::Run;
+use crate::value::{Form, Value};
+use bytes::Bytes;
+use quorate_resp::Reply;
+use quorate_types::bug;
+use quorate_types::codec::{Reader, Write, encode_list};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The keys that a promise locks, and whether it writes them.
+fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
+    /// Replaces the keys that an injected bug leaves out, because a promise without keys locks all.
+    static UNUSED: Bytes = Bytes::new();
+    let mut keys = BTreeMap::new();
+    let watched = transaction.watched.iter().map(|(_, key, _)| {
+        bug!(WatchedKeysUnlocked, return (&UNUSED, false));
+        (key, false)
+    });
+    let named = transaction
+        .commands
+        .iter()
+        .flat_map(|command| command.keys().map(|key| (key, !command.spec.only_reads())));
+    let written = effects.iter().filter_map(|effect| Some((effect.change.key()?, true)));
+    for (mut key, is_written) in watched.chain(named).chain(written) {
+        bug!(ReadKeysUnlocked, key = if is_written { key } else { &UNUSED });
+        *keys.entry(key).or_default() |= is_written;
+    }
+    keys
+}
+
+/// What a promise contains.
+fn content(transaction: &Transaction, effects: &[Effect], messages: &[Message]) -> Vec<u8> {
+    let (mut value, keys) = (Vec::new(), used_keys(transaction, effects));
+    value.put_varint(keys.len() as u64);
+    for (key, is_written) in keys {
+        value.put_bytes(key);
+        value.put_bool(is_written);
+    }
+    encode_effects(effects, &mut value);
+    value.put_varint(messages.len() as u64);
+    for Message { channel, payload, .. } in messages {
+        value.put_bytes(channel);
+        value.put_bytes(payload);
+    }
+    value
+}
+
+impl Dataset {
+    /// Whether there are promises or decisions.
+    #[must_use]
+    pub fn has_prepared(&self) -> bool {
+        self.state().prepared_transactions().len() > 0
+    }
+
+    /// The promises of this shard.
+    pub fn prepared_transactions(&self) -> impl Iterator<Item = TransactionId> {
+        self.state().prepared_transactions().prepared_transactions()
+    }
+
+    /// The decisions of this shard that others may not have carried out yet, with these shards.
+    pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[u16])> {
+        self.state().prepared_transactions().decisions().iter().map(|(id, shards)| (*id, &shards[..]))
+    }
+
+    /// Whether this shard has decided to commit the transaction, and others may not have finished it.
+    #[must_use]
+    pub fn has_decided(&self, id: TransactionId) -> bool {
+        self.state().prepared_transactions().decisions().contains_key(&id)
+    }
+
+    /// Whether a command must wait until a promise is finished, because it uses a locked key.
+    #[must_use]
+    pub fn is_blocked(&self, command: &Command, now: UnixMs) -> bool {
+        if self.state().prepared_transactions().lock_nothing() {
+            return false;
+        }
+        let (mut keys, writes) = (command.keys().peekable(), !command.spec.only_reads());
+        if keys.peek().is_none() {
+            // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
+            let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");
+            return matches!(command.spec.run, Run::Write(_))
+                || reads_all && self.state().prepared_transactions().write_any();
+        }
+        keys.any(|key| self.is_locked(command.database, key, writes, now))
+    }
+
+    /// Whether a promise locks this key for readers, or at least for those that write it. Who sees that a key has
+    /// expired comes after everybody who has seen it before. So from then on, readers wait, too.
+    #[must_use]
+    pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
+        let lock = self.state().prepared_transactions().lock(key);
+        bug!(LockedKeyExpires, return lock.is_some_and(|lock| lock.is_written || writes));
+        lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))
+    }
+
+    /// Evaluates the commands of a transaction that another shard decides. The only effect is a promise: it contains
+    /// their effects, and locks their keys. There is none if a watched key has changed. `None` as in
+    /// [`Dataset::evaluate_short`].
+    ///
+    /// # Panics
+    /// If a command's database does not exist, or recording is off.
+    pub fn prepare(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        id: TransactionId,
+        transaction: &Transaction,
+        len_max_bytes: usize,
+    ) -> Option<Evaluated> {
+        let (evaluated, value) = self.tentatively(|dataset| {
+            let published = dataset.published().count();
+            let evaluated = dataset.evaluate_short(now, seed, transaction, len_max_bytes)?;
+            if dataset.is_entry_full() {
+                return Some((Evaluated::without_effects(ENTRY_FULL.into()), Vec::new()));
+            }
+            let value = content(transaction, &evaluated.effects, dataset.published().since(published));
+            Some((evaluated, value))
+        })?;
+        if !matches!(evaluated.outcome, Outcome::Reply(Reply::Array(_))) {
+            return Some(evaluated);
+        }
+        let effects = vec![self.put_record(id.name(PREPARED), value)];
+        Some(Evaluated { effects, ..evaluated })
+    }
+
+    /// Ends a promise. With `commits`, its effects take place. Returns all effects, which were applied; none if there
+    /// is no such promise.
+    pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
+        let (name, database) = (id.name(PREPARED), self.library_database());
+        let prepare = self.database(database).get(&name).map(|entry| &entry.value);
+        let Some(Value::String(text)) = prepare else { return Vec::new() };
+        let mut prepare = Reader::new(text.bytes().clone());
+        let mut effects = vec![self.remove_record(name)];
+        if commits {
+            let _ = locked_keys(&mut prepare).expect(VALID);
+            for effect in decode_effects(&mut prepare).expect(VALID) {
+                self.apply(&effect);
+                self.note_logged(&effect);
+                effects.push(effect);
+            }
+            let message = |input: &mut Reader| {
+                Ok(Message { kind: Kind::Channel, channel: input.bytes()?, payload: input.bytes()? })
+            };
+            for message in prepare.list(message).expect(VALID) {
+                self.publish(message);
+            }
+        }
+        effects
+    }
+
+    /// Ends all promises of a shard in a backup, so that it contains exactly the committed transactions. `decided`
+    /// collects the decisions. Call this for all shards at one moment, the last shard first, because the last one
+    /// decides.
+    pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
+        decided.extend(self.state().prepared_transactions().decisions().keys());
+        bug!(BackupIgnoresPrepared, return);
+        for id in self.prepared_transactions().collect::<Vec<_>>() {
+            self.finish(id, decided.contains(&id));
+        }
+    }
+
+    /// Whether a promise locks any key.
+    #[must_use]
+    pub fn has_locks(&self) -> bool {
+        !self.state().prepared_transactions().lock_nothing()
+    }
+
+    /// Records that this shard has decided to commit a transaction, whose promises in these other shards take place
+    /// now. Returns the effect, which was applied.
+    pub fn decide(&mut self, id: TransactionId, shards: &[u16]) -> Effect {
+        let mut value = Vec::new();
+        encode_list(shards, &mut value);
+        self.put_record(id.name(DECISION), value)
+    }
+
+    /// Forgets a decision that all shards have carried out. Returns the effect, which was applied.
+    pub fn forget_decision(&mut self, id: TransactionId) -> Effect {
+        self.remove_record(id.name(DECISION))
+    }
+
+    fn put_record(&mut self, key: Bytes, value: Vec<u8>) -> Effect {
+        let change = Change::PutString { key, value: value.into(), form: Form::Whole, expiry: Expiry::Never };
+        let effect = Effect { database: self.library_database(), change };
+        self.apply(&effect);
+        self.note_logged(&effect);
+        effect
+    }
+
+    fn remove_record(&mut self, key: Bytes) -> Effect {
+        let effect = Effect { database: self.library_database(), change: Change::Delete { key } };
+        self.apply(&effect);
+        effect
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Command, Dataset, Transaction, TransactionId, UnixMs};
+    use bytes::Bytes;
+    use quorate_types::{Bug, Term};
+
+    #[test]
+    fn readers_wait_once_a_key_that_a_promise_has_read_has_expired() {
+        let command =
+            |line: &'static str| Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap();
+        let waits = || {
+            let mut dataset = Dataset::new(1);
+            dataset.record();
+            let _ = dataset.evaluate(UnixMs(0), 0, &command("SET key 1 PXAT 50"));
+            let id = TransactionId { decider: 1, term: Term(1), number: 1 };
+            let read = Transaction { watched: Vec::new(), commands: vec![command("GET key")] };
+            dataset.prepare(UnixMs(0), 0, id, &read, usize::MAX).unwrap();
+            [50, 51].map(|now| dataset.is_blocked(&command("GET key"), UnixMs(now)))
+        };
+        assert_eq!(waits(), [false, true]);
+        assert_eq!(Bug::LockedKeyExpires.inject_into(waits).unwrap(), [false, false]);
+    }
+}

@@ -1,0 +1,182 @@
+//! Strings.
+
+use super::digest;
+use crate::VALUE_LEN_MAX_BYTES;
+use bytes::{Bytes, BytesMut};
+use quorate_resp::parse_integer;
+
+/// The longest string that Redis stores together with its header.
+const EMBEDDED_LEN_MAX_BYTES: usize = 44;
+
+/// The digest is computed in blocks of this size.
+const BLOCK_LEN_BYTES: usize = 4096;
+
+/// How a string was created. This determines Redis' encoding.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    /// Written as a whole: integers are stored as numbers.
+    Whole,
+    /// The result of a fractional increment: never stored as a number.
+    Printed,
+    /// Changed in a part: never stored in a short form.
+    Edited,
+}
+
+impl Form {
+    /// Its number in the log and in rows.
+    pub(crate) fn number(self) -> u8 {
+        self as u8
+    }
+}
+
+/// A string with the form it has.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StringValue {
+    bytes: Bytes,
+    form: Form,
+    /// The sum over all blocks, so that a change only recomputes the blocks that it touches.
+    digest: u64,
+}
+
+/// The digest of a text's blocks from number `first` on, up to the one with the byte before `end`.
+fn count_digest(bytes: &[u8], first: usize, end: usize) -> u64 {
+    let end = end.min(bytes.len());
+    let blocks = bytes.get(first * BLOCK_LEN_BYTES..).unwrap_or_default().chunks(BLOCK_LEN_BYTES);
+    let last = end.div_ceil(BLOCK_LEN_BYTES);
+    let all = (first..last).zip(blocks).map(|(number, block)| digest::under(number as u64, block));
+    all.fold(0, u64::wrapping_add)
+}
+
+/// The data that a change of a [`StringValue`] replaced.
+#[derive(Clone, Debug)]
+pub(crate) struct Before {
+    offset: usize,
+    replaced: Bytes,
+    /// The length of the whole text.
+    len: usize,
+    form: Form,
+}
+
+impl StringValue {
+    pub(crate) fn new(bytes: &Bytes, form: Form) -> StringValue {
+        let bytes = Bytes::copy_from_slice(bytes);
+        let digest = count_digest(&bytes, 0, usize::MAX);
+        StringValue { bytes, form, digest }
+    }
+
+    /// The content.
+    #[must_use]
+    pub fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    pub(crate) fn form(&self) -> Form {
+        self.form
+    }
+
+    pub(crate) fn encoding(&self) -> &'static str {
+        match self.form {
+            Form::Whole if parse_integer(&self.bytes).is_some() => "int",
+            Form::Whole | Form::Printed if self.bytes.len() <= EMBEDDED_LEN_MAX_BYTES => "embstr",
+            _ => "raw",
+        }
+    }
+
+    /// The data that writing `len` bytes at `offset` will replace.
+    pub(crate) fn before(&self, offset: usize, len: usize) -> Before {
+        let start = offset.min(self.bytes.len());
+        let end = (offset + len).min(self.bytes.len());
+        let replaced = Bytes::copy_from_slice(&self.bytes[start..end]);
+        Before { offset: start, replaced, len: self.bytes.len(), form: self.form }
+    }
+
+    /// Undoes the last change.
+    pub(crate) fn restore(&mut self, before: Before) {
+        let Before { offset, replaced, len, form } = before;
+        self.overwrite(offset, &replaced);
+        self.change(len, usize::MAX, |bytes| bytes.truncate(len));
+        self.form = form;
+    }
+
+    /// Changes the bytes from `start` to `end` with `work`. If this includes the last byte, the length can change.
+    fn change(&mut self, start: usize, end: usize, work: impl FnOnce(&mut Bytes)) {
+        let first = start / BLOCK_LEN_BYTES;
+        self.digest = self.digest.wrapping_sub(count_digest(&self.bytes, first, end));
+        work(&mut self.bytes);
+        self.digest = self.digest.wrapping_add(count_digest(&self.bytes, first, end));
+    }
+
+    /// The digest of the content.
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Writes `bytes` at `offset`. Zeros fill a gap. Copies the content only if it is shared.
+    pub(crate) fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
+        let end = offset + bytes.len();
+        assert!(end <= VALUE_LEN_MAX_BYTES, "a string's length was checked when the change was made");
+        let len = self.bytes.len();
+        let changed = if end > len { usize::MAX } else { end };
+        self.change(offset.min(len), changed, |content| {
+            let old = std::mem::take(content);
+            let mut edited = old.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+            if len < end {
+                edited.resize(end, 0);
+            }
+            edited[offset..end].copy_from_slice(bytes);
+            *content = edited.freeze();
+        });
+        self.form = Form::Edited;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Form, StringValue};
+    use bytes::Bytes;
+
+    #[test]
+    fn encodings() {
+        let check = |bytes: &[u8], form, expect| {
+            assert_eq!(StringValue::new(&Bytes::copy_from_slice(bytes), form).encoding(), expect);
+        };
+        check(b"12", Form::Whole, "int");
+        check(b"012", Form::Whole, "embstr");
+        check(b"12", Form::Printed, "embstr");
+        check(&[b'a'; 44], Form::Whole, "embstr");
+        check(&[b'a'; 45], Form::Whole, "raw");
+        check(b"1", Form::Edited, "raw");
+    }
+
+    #[test]
+    fn the_digest_follows_every_change() {
+        let mut text = StringValue::new(&Bytes::from_static(b"abc"), Form::Whole);
+        let mut steps = Vec::new();
+        for (offset, len) in
+            [(1, 1), (3, 4092), (4095, 2), (20_000, 0), (12_288, 5000), (0, 1), (30_000, 9000)]
+        {
+            let bytes = vec![b'x'; len];
+            steps.push((text.digest(), text.before(offset, len)));
+            text.overwrite(offset, &bytes);
+            assert_eq!(
+                text.digest(),
+                StringValue::new(text.bytes(), Form::Whole).digest(),
+                "{offset}, {len}"
+            );
+        }
+        for (digest, before) in steps.into_iter().rev() {
+            text.restore(before);
+            assert_eq!(text.digest(), digest);
+        }
+        assert_eq!(text.bytes(), "abc");
+    }
+
+    #[test]
+    fn overwriting_leaves_what_readers_hold() {
+        let mut text = StringValue::new(&Bytes::from_static(b"abc"), Form::Whole);
+        let held = text.bytes().clone();
+        text.overwrite(5, b"x");
+        text.overwrite(1, b"B");
+        assert_eq!((&held[..], &text.bytes()[..]), (&b"abc"[..], &b"aBc\0\0x"[..]));
+    }
+}

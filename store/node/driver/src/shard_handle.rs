@@ -1,0 +1,13 @@
+//! One shard of a keyspace, and the threads that run it.
+
+use crate::apply_thread::ApplySender;
+use crate::inbox::Inbox;
+use crate::shared::GroupShared;
+use std::sync::Arc;
+
+pub(crate) struct ShardHandle {
+    /// The state that all threads see.
+    pub group: Arc<GroupShared>,
+    pub inbox: Inbox,
+    pub apply: ApplySender,
+}

@@ -1,0 +1,199 @@
+//! The shards that a keyspace is divided into.
+//!
+//! Each shard has its own members and replication. A keyspace has one, or one for each of its shards. A shard has a
+//! range of the slots of Redis Cluster.
+
+use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, WRITE_COPIES};
+use quorate_redis_data::{SLOTS, slot};
+use quorate_types::{GroupId, RowHash, StateHash};
+use std::ops::RangeInclusive;
+
+/// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
+/// messages.
+pub const SHARDS: u16 = 32;
+/// The default for keyspaces with a leader, so that each of many nodes can lead some.
+pub const GROUPS: u16 = 128;
+/// The maximum number of shards of a keyspace without a leader.
+pub const MAX_SHARDS: u16 = 64;
+/// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of 256 groups belong to
+/// a keyspace.
+pub const MAX_GROUPS: u16 = 256;
+/// The minimum of [`Keyspace::replicas`] with a leader. With fewer, it could not lose any node.
+pub(super) const VOTERS: u8 = 3;
+/// The maximum number of shards of all keyspaces with a leader. Each one has a thread.
+pub const MAX_ALL_GROUPS: usize = 512;
+
+impl Keyspace {
+    /// Whether the data is divided into shards, each with its own replication.
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        self.replicas.is_some() || self.shards.is_some()
+    }
+
+    /// The shards of the keyspace: one, or one per shard. Each shard has its own members and replication. The ids do
+    /// not depend on other declarations.
+    #[must_use]
+    pub fn shards(&self) -> Vec<GroupId> {
+        if self.name == DEFAULT_KEYSPACE {
+            return vec![DEFAULT_GROUP];
+        }
+        let hash = |words: &[&[u8]]| {
+            let mut hash = StateHash::default();
+            hash.add(&words.iter().fold(RowHash::new(), |row, word| row.part(word)));
+            u32::try_from(hash.0 & u128::from(u32::MAX)).expect("32 bits fit in u32")
+        };
+        let name = self.name.as_bytes();
+        let shards = self.shards.unwrap_or(if self.level.has_leader() { GROUPS } else { SHARDS });
+        let folded = match self.is_sharded() && self.level.has_leader() {
+            // Nodes that declare another number of shards divide the keys in another way. They never share a group.
+            true => hash(&[name, &shards.to_le_bytes()]),
+            false => hash(&[name]),
+        };
+        if self.is_sharded() {
+            let first = (folded | u32::from(u8::MAX)) - u32::from(u8::MAX);
+            let first = first.max(u32::from(u8::MAX) + 1);
+            return (0..shards).map(|shard| GroupId(first + u32::from(shard))).collect();
+        }
+        // 0 is never used, and 1 belongs to the default keyspace.
+        vec![GroupId(folded.max(DEFAULT_GROUP.0 + 1))]
+    }
+}
+
+/// The shard of a key, below `shards`. Each shard has an equal range of the [slots](quorate_redis_data::slot) of Redis
+/// Cluster.
+#[must_use]
+pub fn route(key: &[u8], shards: usize) -> usize {
+    if shards == 1 { 0 } else { usize::from(slot(key)) * shards / usize::from(SLOTS) }
+}
+
+/// The slots of a shard.
+#[must_use]
+pub fn slots(shard: usize, shards: usize) -> RangeInclusive<u16> {
+    let first = |shard: usize| (shard * usize::from(SLOTS)).div_ceil(shards);
+    let slot = |slot: usize| u16::try_from(slot).expect("there are less than 2^16 slots");
+    slot(first(shard))..=slot(first(shard + 1) - 1)
+}
+
+/// Checks that the data can be divided as declared.
+pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
+    let (name, level) = (keyspace.name.clone(), keyspace.level);
+    if level.has_leader() {
+        return match (keyspace.replicas, keyspace.shards) {
+            (None, None) => Ok(()),
+            _ if level != Level::Linearizable || keyspace.data != Data::Redis => {
+                Err(DeclarationError::NotIntoGroups { name })
+            }
+            (Some(0..VOTERS), _) => Err(DeclarationError::TooFewVoters { name }),
+            (_, Some(shards)) if !(1..=MAX_GROUPS).contains(&shards) => {
+                Err(DeclarationError::BadGroups { name })
+            }
+            _ => Ok(()),
+        };
+    }
+    let Some(replicas) = keyspace.replicas else {
+        return match keyspace.shards {
+            None => Ok(()),
+            Some(_) => Err(DeclarationError::ShardsWithoutReplicas { name }),
+        };
+    };
+    let copies = keyspace.writes.unwrap_or(WRITE_COPIES).max(keyspace.reads.unwrap_or(1));
+    if level != Level::Eventual {
+        Err(DeclarationError::NotSharded { name, level })
+    } else if replicas < WRITE_COPIES {
+        Err(DeclarationError::OneReplica { name })
+    } else if copies > replicas {
+        Err(DeclarationError::TooFewReplicas { name, replicas, copies })
+    } else if keyspace.shards.is_some_and(|shards| !(1..=MAX_SHARDS).contains(&shards)) {
+        Err(DeclarationError::BadShards { name })
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SHARDS, SLOTS, route, slot, slots};
+    use crate::declaration::{Declarations, Keyspace};
+
+    fn one(name: &str, level: &str) -> String {
+        format!("[[keyspace]]\nname = {name:?}\nlevel = {level:?}\n")
+    }
+
+    #[test]
+    fn an_eventual_keyspace_can_be_divided() {
+        let carts = |more: &str| one("carts", "eventual") + "data = \"redis\"\n" + more;
+        let sharded = Declarations::parse(&carts("replicas = 3\n")).unwrap();
+        let keyspace = sharded.get("carts").unwrap();
+        let (line, shards) = (keyspace.canonical_line(), keyspace.shards());
+        assert_eq!(line, "carts eventual disk redis replicas 3");
+        assert!(shards.len() == usize::from(SHARDS) && shards.is_sorted_by(|one, next| one < next));
+        let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
+        assert!(read(&line.replace('3', "4")).can_follow(keyspace));
+        for other in ["carts eventual disk redis", "carts eventual disk redis replicas 3 shards 1"] {
+            assert!(!read(other).can_follow(keyspace), "{other}: a key is in another shard");
+        }
+        let check = |more: &str, expect: &str| {
+            let error = Declarations::parse(&carts(more)).unwrap_err().to_string();
+            assert!(error.contains(expect), "{more}: {error}");
+        };
+        check("replicas = 1\n", "use 2 or more");
+        check("replicas = 2\nreads = 3\n", "3 nodes cannot");
+        check("replicas = 3\nshards = 65\n", "from 1 to 64");
+        check("shards = 8\n", "only together with `replicas`");
+    }
+
+    #[test]
+    fn a_linearizable_keyspace_can_have_a_group_for_each_shard() {
+        let players =
+            |level: &str, more: &str| one("players", level) + "data = \"redis\"\nselect = 0\n" + more;
+        let declared = Declarations::parse(&players("linearizable", "shards = 256\n")).unwrap();
+        let keyspace = declared.get("players").unwrap();
+        let (line, shards) = (keyspace.canonical_line(), keyspace.shards());
+        assert_eq!(line, "players linearizable disk redis select 0 groups 256");
+        assert!(shards.len() == 256 && shards.is_sorted_by(|one, next| one < next));
+        let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
+        assert_eq!(read(&line), *keyspace);
+        for other in ["players linearizable disk redis select 0", &line.replace("256", "128")] {
+            assert!(!read(other).can_follow(keyspace) && !keyspace.can_follow(&read(other)), "{other}");
+        }
+        let check = |text: &str, expect: &str| {
+            let error = Declarations::parse(text).unwrap_err().to_string();
+            assert!(error.contains(expect), "{text}: {error}");
+        };
+        let placed = |replicas: u8| {
+            let declared = Declarations::parse(&players("linearizable", &format!("replicas = {replicas}\n")));
+            declared.map(|declared| declared.get("players").unwrap().clone())
+        };
+        let (three, five) = (placed(3).unwrap(), placed(5).unwrap());
+        assert_eq!(three.canonical_line(), "players linearizable disk redis select 0 replicas 3");
+        let everywhere = read("players linearizable disk redis select 0 groups 128");
+        assert!(three.shards().len() == 128 && five.can_follow(&three) && three.can_follow(&everywhere));
+        assert!(placed(2).unwrap_err().to_string().contains("use 3 or more"));
+        check(&(one("orders", "linearizable") + "replicas = 3\n"), "need `data = \"redis\"`");
+        check(&players("linearizable", "shards = 0\n"), "from 1 to 256");
+        check(&players("linearizable", "shards = 257\n"), "from 1 to 256");
+        check(&players("sequential", "shards = 2\n"), "linearizable or eventual");
+        let all = [1, 2].map(|select| {
+            one(&format!("k{select}"), "linearizable")
+                + &format!("data = \"redis\"\nselect = {select}\nshards = 256\n")
+        });
+        check(&all.concat(), "more than 512 shards");
+        check(&(one("orders", "linearizable") + "shards = 2\n"), "need `data = \"redis\"`");
+    }
+
+    /// The slots of `foo` and `a{b` are 12,182 and 13,340 of 16,384.
+    #[test]
+    fn each_shard_holds_an_equal_range_of_slots() {
+        let shards = |key: &[u8]| [1, 2, 4, 5].map(|shards| route(key, shards));
+        assert_eq!(shards(b"foo"), [0, 1, 2, 3]);
+        assert_eq!(shards(b"x{foo}"), shards(b"foo"), "keys with the same tag are in the same shard");
+        assert_eq!(shards(b"a{b"), [0, 1, 3, 4]);
+        assert_eq!(shards(b""), [0, 0, 0, 0]);
+        for count in [1, 3, 128, 255] {
+            let all: Vec<u16> = (0..count).flat_map(|shard| slots(shard, count)).collect();
+            assert!(all.into_iter().eq(0..SLOTS));
+            let key = b"foo";
+            assert!(slots(route(key, count), count).contains(&slot(key)));
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! The rare situations that a campaign of simulations must have met.
+
+quorate_types::coverage_points! {
+    CONFIGURATION_CHANGED, "members: a leader changed the configuration of its group";
+    LEARNER_PROMOTED, "members: a learner was promoted";
+    LEARNER_REMOVED, "members: a learner was removed";
+}

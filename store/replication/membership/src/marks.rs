@@ -1,7 +1,0 @@
-//! The rare situations that a campaign of simulations must have met.
-
-quorate_types::marks! {
-    CONFIGURATION_CHANGED, "members: a leader changed the configuration of its group";
-    LEARNER_PROMOTED, "members: a learner was promoted";
-    LEARNER_REMOVED, "members: a learner was removed";
-}

@@ -1,0 +1,24 @@
+//! Rare situations that only the simulator can detect.
+
+quorate_types::coverage_points! {
+    ELECTED_IN_PARTITION, "sim: a leader was elected during a partition";
+    SNAPSHOT_IN_PARTITION, "sim: a snapshot was installed during a partition";
+    LOG_FAILED, "sim: a log stopped";
+    MACHINE_FAILED, "sim: a state machine stopped";
+    REPLICA_FAILED, "sim: the tables of a leaderless replica failed";
+    TORN_WRITE, "sim: the power failed during a write";
+    LAST_RESORT_SPARED, "sim: a crashing node first wrote data that may exist nowhere else";
+    TORN_HOUSEKEEPING, "sim: the power failed during log maintenance";
+    CRASH_WHILE_STARTING, "sim: the power failed while a node started";
+    START_REFUSED, "sim: a node refused to start from a damaged disk";
+    LOST_DISK_REFUSED, "sim: a node that had lost its disk was recognized by another one";
+    HARM_SURVIVED, "sim: a node started from a damaged disk because nothing was missing";
+    ALL_DOWN, "sim: all nodes were down at once";
+    WATCH_CUT, "sim: a watch stream was cut by a crash";
+    BARE_QUORUM, "sim: only a minimal quorum was healed";
+    WRITE_ASTRAY, "sim: a misdirected write was followed by others";
+    OLD_COPY, "sim: leaderless replicas started from an old copy of their disk";
+    MEMBER_LEFT, "sim: a removed node learned of its removal and stopped";
+    CLUSTER_UPGRADED, "sim: the last member was upgraded, and the cluster version grew";
+    LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
+}
