@@ -3,10 +3,10 @@
 //! **Invariant:** this module has its own random streams, so it does not change the rest of a scenario.
 
 use super::choice::{Range, subset, weighted, within};
-use super::classes::{FaultClass, Workload};
+use super::classes::FaultClass;
 use super::membership::spread;
 use super::redis::read_only_redis;
-use super::{ALONE_ONE_OF, operations, possible};
+use super::{ALONE_ONE_OF, DrawOptions, operations, possible};
 use crate::scenario::{Fault, FaultKind, Keyspace, LeaderlessSettings, Operation, Target};
 use quorate_node::declaration::{Durability, Level};
 use quorate_types::Rng;
@@ -44,13 +44,13 @@ pub fn add_old_copies(
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
-    requested: &BTreeSet<FaultClass>,
+    options: &DrawOptions,
     keyspaces: &[LeaderlessSettings],
     mut faults: Vec<Fault>,
 ) -> Vec<Fault> {
     let mut rng = Rng::new(Rng::new(seed ^ OLD_COPIES).next_u64());
     let data_moves = new_members > 0 || keyspaces.iter().any(|keyspace| keyspace.replicas.is_some());
-    let is_possible = !keyspaces.is_empty() && !data_moves && requested.contains(&FaultClass::Crash);
+    let is_possible = !keyspaces.is_empty() && !data_moves && options.faults.contains(&FaultClass::Crash);
     if is_possible && rng.chance(1, OLD_COPIES_ONE_OF) {
         // Two outdated replicas first ask each other for seconds, longer than a healed cluster may take.
         let target = Target::Node(rng.between(1, nodes));
@@ -64,20 +64,19 @@ pub fn add_old_copies(
     faults
 }
 
-/// The leaderless keyspaces of a cluster. `wished` and `divided` override what the seed decides. Adds the calls of
+/// The leaderless keyspaces of a cluster. The options override what the seed decides. Adds the calls of
 /// their clients to `calls`.
 pub fn draw(
     seed: u64,
-    requested: Option<bool>,
-    sharded: Option<bool>,
+    options: &DrawOptions,
     nodes: u64,
     new_members: u64,
     faulty_us: u64,
-    workloads: &BTreeSet<Workload>,
     calls: &mut Vec<Operation>,
 ) -> Vec<LeaderlessSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
-    let possible = possible(workloads, Keyspace::Causal);
+    let DrawOptions { leaderless: requested, sharded, .. } = *options;
+    let possible = possible(&options.workloads, Keyspace::Causal);
     let is_requested = requested.unwrap_or_else(|| Rng::new(seed ^ PRESENCE).chance(1, ONE_OF));
     if !is_requested || possible.is_empty() {
         return Vec::new();

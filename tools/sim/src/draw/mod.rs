@@ -153,10 +153,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         .retain(|class| !(new_members > 0 && class.harms_disks() || from_memory && class.loses_unsynced()));
     let keyspace = if redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
     let workloads = subset(&mut rng.fork(), &possible(&options.workloads, keyspace), ALONE_ONE_OF);
-    let allowed = Allowed {
-        bad_network: classes.contains(&FaultClass::Degrade),
-        bad_clocks: classes.contains(&FaultClass::Clock),
-    };
+    let has = |class| classes.contains(&class);
+    let allowed = Allowed { bad_network: has(FaultClass::Degrade), bad_clocks: has(FaultClass::Clock) };
     let mut settings = settings::draw(&mut rng.fork(), hosts, allowed);
     if let Some(redis) = &mut redis {
         let regions = &settings.network.regions;
@@ -178,16 +176,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let may_number = if redis.is_some() { Some(false) } else { options.numbered };
     let (numbered, sessions_max) = numbered::draw(seed, may_number, &operations);
     settings.sessions_max = sessions_max.unwrap_or(settings.sessions_max);
-    let leaderless = leaderless::draw(
-        seed,
-        options.leaderless,
-        options.sharded,
-        nodes,
-        new_members,
-        faulty_us,
-        &options.workloads,
-        &mut operations,
-    );
+    let leaderless = leaderless::draw(seed, options, nodes, new_members, faulty_us, &mut operations);
+    faults = leaderless::add_old_copies(seed, nodes, new_members, faulty_us, options, &leaderless, faults);
     let longer_ms = settings.election_max_ms.saturating_sub(USUAL_ELECTION_MS);
     Scenario {
         format: FORMAT,
@@ -205,15 +195,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         settings,
         redis,
         etcd_clients,
-        faults: leaderless::add_old_copies(
-            seed,
-            nodes,
-            new_members,
-            faulty_us,
-            &options.faults,
-            &leaderless,
-            faults,
-        ),
+        faults,
         leaderless,
         operations,
     }
