@@ -253,8 +253,8 @@ async fn wait_until_ready(name: &str, process: &mut Child) -> Result<(), Failure
         match tokio::time::timeout(REASSURANCE, lines.next_line()).await {
             Ok(Ok(Some(line))) if line.starts_with("ready") => return Ok(()),
             Ok(_) => {
-                let words = format!("{name} exited before it was ready; see its message above");
-                return Err(Failure::new(words));
+                let message = format!("{name} exited before it was ready; see its message above");
+                return Err(Failure::new(message));
             }
             Err(_) => eprintln!("{name} is still loading its data …"),
         }

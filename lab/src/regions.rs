@@ -30,7 +30,7 @@ const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections to one node. It accepts no more itself.
 const CONNECTIONS_MAX: usize = 1024;
-/// Pieces of data that may be on their way in one direction of a connection. Then the sender has to wait.
+/// Chunks that may be in flight in one direction of a connection. Then the sender has to wait.
 const CHUNKS_MAX: usize = 256;
 const CHUNK_LEN_BYTES: usize = 64 << 10;
 
@@ -134,7 +134,7 @@ impl RegionNetwork {
         Duration::from_micros(self.shared.round_trip_us.load(Ordering::Relaxed))
     }
 
-    /// See [`RegionNetwork::round_trip`].
+    /// Sets the time from one region to another and back.
     pub(crate) fn set_round_trip(&self, round_trip: Duration) {
         self.shared.set_round_trip(round_trip);
     }

@@ -298,19 +298,19 @@ impl Args {
 
     /// The cluster in the data directory, or a new one.
     fn cluster(&self) -> Result<ClusterFile, Failure> {
-        let wished = self.nodes;
-        if wished.is_some_and(|nodes| nodes == 0 || nodes > MAX_NODES) {
+        let requested = self.nodes;
+        if requested.is_some_and(|nodes| nodes == 0 || nodes > MAX_NODES) {
             return Err(Failure::Usage(format!("--nodes must be from 1 to {MAX_NODES}")));
         }
         let new = || {
-            if wished.is_some_and(|nodes| nodes < self.regions.len()) {
+            if requested.is_some_and(|nodes| nodes < self.regions.len()) {
                 return Err(Failure::Usage(
                     "--nodes is less than the number of regions: each one needs a node".to_owned(),
                 ));
             }
             let token =
                 format!("up-{:016x}", getrandom::u64().map_err(|error| Failure::new(error.to_string()))?);
-            let nodes = wished.unwrap_or(DEFAULT_NODES.max(self.regions.len()));
+            let nodes = requested.unwrap_or(DEFAULT_NODES.max(self.regions.len()));
             Ok(ClusterFile { token, nodes, regions: self.regions.clone() })
         };
         if self.ephemeral {
@@ -324,7 +324,7 @@ impl Args {
             Ok(text) => {
                 let file: ClusterFile =
                     toml::from_str(&text).map_err(|error| failed("understand", &error))?;
-                match wished {
+                match requested {
                     Some(nodes) if nodes != file.nodes => Err(Failure::new(format!(
                         "{} contains a cluster of {} nodes, not {nodes}: remove --nodes, or choose another directory with --data",
                         self.data.display(),

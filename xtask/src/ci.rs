@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 const TESTS: [&str; 2] = ["--workspace", "--locked"];
-/// What is built for each change. Only `--full` runs the examples in the documentation.
+/// The targets that are built for each change. Only `--full` runs the examples in the documentation.
 const DAILY: [&str; 4] = ["--lib", "--bins", "--tests", "--examples"];
 
 type Step<'a> = (&'a str, &'a dyn Fn() -> Result<(), String>);
@@ -55,11 +55,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             // features.
             let mut simulation = Command::new(programs.join("quorate"));
             simulation.args(steps::SMOKE);
-            start("smoke", patient(&simulation))?;
+            start("smoke", low_priority(&simulation))?;
             // `cargo doc` would check all dependencies once more.
             let rustdoc = root.join("xtask/rustdoc");
             let rustdoc = [("RUSTDOC", &*rustdoc.to_string_lossy())];
-            start("docs", patient(&cargo("test", &[&TESTS[..], &["--doc"]].concat(), &rustdoc)))
+            start("docs", low_priority(&cargo("test", &[&TESTS[..], &["--doc"]].concat(), &rustdoc)))
         }),
         ("tests", &|| {
             installation.take().map(JoinHandle::join);
@@ -100,13 +100,13 @@ fn install_programs() {
     }
 }
 
-/// The same command with the processor time that others leave. Tests with real processes mostly wait.
-fn patient(command: &Command) -> Command {
-    let mut patient = Command::new("nice");
-    patient.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
-    patient.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    patient.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
-    patient
+/// The same command at the lowest CPU priority. Tests with real processes mostly wait.
+fn low_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    nice.current_dir(command.get_current_dir().unwrap_or(Path::new(".")));
+    nice
 }
 
 /// Whether to run all checks, and the profile.

@@ -17,7 +17,7 @@ pub const TARGETS: [(&str, &str); 8] = [
 ];
 const SECONDS_DEFAULT: u32 = 300;
 const RUNNER: &str = "testing/fuzz/runner";
-/// What `cargo fuzz` passes without a sanitizer. Stable Rust accepts it.
+/// The flags that `cargo fuzz` passes without a sanitizer. Stable Rust accepts them.
 const COVERAGE_FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares";

@@ -94,7 +94,7 @@ pub fn offer(names: &[&str]) {
 
 fn install(names: &[&str]) -> Result<(), String> {
     let is_root = fs::read_dir("/root").is_ok();
-    // Somebody without these rights continues without being asked for a password.
+    // A user without these rights continues without a password prompt.
     let (program, first): (&str, &[&str]) = if is_root { ("env", &[]) } else { ("sudo", &["-n", "env"]) };
     // Do not start services, because tests start their own servers.
     let quiet = ["RUNLEVEL=1", "DEBIAN_FRONTEND=noninteractive", "apt-get"];

@@ -147,7 +147,7 @@ fn list_dependencies(root: &Path, tool: &Path, list: &Path) -> Result<(), String
     )
 }
 
-/// Creates a directory, without what was in it.
+/// Creates an empty directory, and deletes its old content.
 fn empty(dir: PathBuf) -> Result<PathBuf, String> {
     let failed = |source| format!("cannot create {}: {source}", dir.display());
     if dir.exists() {

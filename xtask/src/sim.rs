@@ -10,7 +10,7 @@ const NIGHTLY_SEEDS: &str = "0..50000";
 /// Runs a simulation. The arguments go to `quorate sim`.
 ///
 /// # Errors
-/// If a guarantee was violated, a required mark was not reached, or an argument is wrong.
+/// If a guarantee was violated, a required coverage point was not reached, or an argument is wrong.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     if has("--smoke") {

@@ -70,7 +70,7 @@ pub fn functions(code: &str) -> Vec<Function> {
     found
 }
 
-/// Where `word` stands as a whole word.
+/// The positions where `word` occurs as a whole word.
 pub fn words<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
         let after = code.as_bytes().get(at + word.len());

@@ -19,7 +19,7 @@ pub fn test(root: &Path, arguments: &[String]) -> Result<(), String> {
 /// Runs tests, and then lists those that were skipped because a program or a permission is missing.
 ///
 /// # Errors
-/// Those of `tests`.
+/// The errors of `tests`.
 pub fn counting_skipped(root: &Path, tests: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     // `quorate_processes::skip` writes it.
     let file = root.join("target/skipped-tests.txt");
@@ -51,13 +51,13 @@ pub fn check_checkers(root: &Path) -> Result<(), String> {
 
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
-/// The command for it: all guarantees must hold, and the usual marks must be reached.
+/// The arguments of that simulation: all guarantees must hold, and the usual coverage points must be reached.
 pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"];
 
 /// Runs the simulation for every change, with `binary`.
 ///
 /// # Errors
-/// If a guarantee was violated, or a mark not reached.
+/// If a guarantee was violated, or a coverage point was not reached.
 pub fn smoke(binary: &Path) -> Result<(), String> {
     run(Command::new(binary).args(SMOKE))
 }

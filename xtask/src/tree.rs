@@ -10,7 +10,7 @@ use std::{fs, io};
 const SKIPPED: [&str; 4] = [".git", "target", "quorate-data", "generated"];
 /// The maximum depth; the repository is much flatter.
 const MAX_DEPTH: usize = 16;
-/// What counts as text, by the end of the name.
+/// The endings of the names of text files.
 const TEXT: [&str; 8] = [".rs", ".toml", ".md", ".proto", ".lock", ".yml", ".txt", ".ci/run"];
 
 /// One text file.
@@ -33,7 +33,7 @@ impl Tree {
     /// Reads the repository at `root`.
     ///
     /// # Errors
-    /// What the file system says.
+    /// The error of the file system.
     pub fn read(root: &Path) -> io::Result<Tree> {
         let mut tree = Tree::default();
         tree.walk(root, "", MAX_DEPTH)?;
@@ -59,7 +59,7 @@ impl Tree {
         self.files.iter().find(|file| file.path == path)
     }
 
-    /// Files whose path ends so.
+    /// The files whose path ends with `end`.
     pub fn ending<'a>(&'a self, end: &'a str) -> impl Iterator<Item = &'a File> + 'a {
         self.files.iter().filter(move |file| file.path.ends_with(end))
     }

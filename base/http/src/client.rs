@@ -1,4 +1,4 @@
-//! HTTP requests to services, over connections that are used again.
+//! HTTP requests to services, over reused connections.
 
 use crate::pool::{HttpError, Pool, describe};
 use crate::response::{Request, Response};
@@ -17,7 +17,7 @@ pub struct HttpClient(Arc<Pools>);
 
 struct Pools {
     plain: Pool<Full<Bytes>>,
-    /// Made for the first URL with `https`. Many hosts have no trusted certificates, and need none.
+    /// Created for the first URL with `https`. Many hosts have no trusted certificates, and need none.
     secure: OnceLock<Pool<Full<Bytes>>>,
     tls: TlsOptions,
     connect_timeout: Duration,

@@ -72,8 +72,8 @@ impl Service<Uri> for Dial {
     }
 }
 
-/// Tries the addresses of a host in turn. Each one gets its share of the time, so that one without a response does not
-/// keep the others from being tried.
+/// Tries the addresses of a host in turn. Each one gets its share of the time, so that an unresponsive one does not
+/// block the others.
 async fn reach(host: &str, limit: Duration) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(host).await?.collect();
     let share = limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);

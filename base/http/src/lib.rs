@@ -1,7 +1,7 @@
-//! HTTP: a small server, a client, and what servers of any kind need.
+//! HTTP: a small server, a client, and helpers for servers of any kind.
 //!
-//! **Invariants.** Clients that finish no request delay nobody. No web page can use a port that is for
-//! operators. An error of the client says whether the service may have carried out the request, because callers repeat
+//! **Invariants.** Clients that never finish a request do not delay others. No web page can use a port that is for
+//! operators. An error of the client says whether the service may have executed the request, because callers retry
 //! requests.
 
 #![forbid(unsafe_code)]

@@ -1,10 +1,10 @@
 //! How much memory a text needs when it is parsed.
 //!
-//! That can be a hundred times its length: the seven bytes of `{"":0},` become a map with room for eleven fields.
+//! That can be a hundred times its length: the seven bytes of `{"":0},` become a map with capacity for eleven fields.
 
 /// The memory of a map with one field.
 const MAP_LEN_BYTES: usize = 704;
-/// The memory of a value in a list or map, which can have twice the room that it needs.
+/// The memory of a value in a list or map, which can have twice the capacity that it needs.
 const ITEM_LEN_BYTES: usize = 64;
 
 /// About the most memory that `json` needs as a `serde_json::Value`. Punctuation within strings counts, too.

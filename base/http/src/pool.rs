@@ -33,7 +33,7 @@ pub enum HttpError {
     /// The service may have carried out the request.
     #[error("{0}")]
     Lost(String),
-    /// The port is for something else, perhaps for TLS.
+    /// The port uses another protocol, perhaps TLS.
     #[error("the response is not HTTP")]
     NotHttp,
 }

@@ -1,4 +1,4 @@
-//! Requests and responses in one piece, in the forms that all servers share.
+//! Fully buffered requests and responses, in the forms that all servers share.
 
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
@@ -28,7 +28,7 @@ pub fn text_response(status: StatusCode, text: impl Into<Bytes>) -> Response {
 /// One line of JSON.
 ///
 /// # Panics
-/// If `value` is no plain data.
+/// If `value` is not plain data.
 pub fn json_response(status: StatusCode, value: &impl Serialize) -> Response {
     let mut body = serde_json::to_vec(value).expect("it is plain data");
     body.push(b'\n');

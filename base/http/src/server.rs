@@ -2,8 +2,8 @@
 //!
 //! **Problem.** Anybody can open connections, begin requests and finish none. They must neither use up the memory nor
 //! delay others. **Idea.** Requests are handled only when they have arrived completely. If too many connections have no
-//! such request, or too many requests are incomplete, the oldest one is given up. **Invariants.** Whoever finishes no
-//! request delays nobody. The bodies of all requests together have a maximum.
+//! such request, or too many requests are incomplete, the oldest one is dropped. **Invariants.** A client that never
+//! finishes a request does not delay others. The total size of all request bodies is bounded.
 
 use crate::accept::accept;
 use crate::response::{Request, Response, json_error, text_response};
@@ -27,8 +27,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How many connections may have no request that is handled, how many requests with a short body may be incomplete or
-/// wait, and how many are handled at a time.
+/// The limit for each of these: idle connections, requests with a short body that are incomplete or waiting, and
+/// requests in progress.
 const CONNECTIONS_MAX: usize = 1_000;
 const SHORT_LEN_BYTES: usize = 64 << 10;
 /// The memory for longer bodies that are incomplete or wait.
@@ -61,16 +61,16 @@ where
 struct Server<H> {
     handle: H,
     body_len_max_bytes: usize,
-    /// The connections without a request that is handled.
+    /// The connections without a request in progress.
     idle: Incomplete,
     /// The requests that are incomplete or wait.
     short: Incomplete,
     long: Incomplete,
-    /// One for each request that is handled, and one more for each 64 KiB of its body.
+    /// One permit for each request in progress, and one more for each 64 KiB of its body.
     turns: Arc<Semaphore>,
 }
 
-/// Counts a request that is handled.
+/// Counts a request in progress.
 struct Handled<'a>(&'a watch::Sender<usize>);
 
 impl Drop for Handled<'_> {
@@ -121,18 +121,18 @@ where
             .max_concurrent_streams(STREAMS_MAX);
         let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
         tokio::select! {
-            // Errors are those of clients.
+            // Any error was caused by the client.
             _ = connection.as_mut() => return,
-            makes_room = self.ending(&handled) => if makes_room {
-                return tracing::debug!("closed an idle connection to make room");
+            is_evicted = self.ending(&handled) => if is_evicted {
+                return tracing::debug!("closed an idle connection: too many are open");
             },
         }
         connection.as_mut().graceful_shutdown();
         drop(timeout(CLOSE_TIMEOUT, connection).await);
     }
 
-    /// Waits until the connection should be closed. Returns whether others need its place. Otherwise, it was idle for
-    /// long.
+    /// Waits until the connection should be closed. Returns true if newer connections evict it, and false if it was
+    /// idle for too long.
     async fn ending(&self, handled: &watch::Sender<usize>) -> bool {
         let mut handled = handled.subscribe();
         loop {
@@ -171,7 +171,7 @@ where
     /// Receives a request, and waits for its turn.
     ///
     /// # Errors
-    /// The response, if the request is too long, does not arrive in time, or is given up.
+    /// The response, if the request is too long, does not arrive in time, or is evicted.
     async fn receive(
         &self,
         request: http::Request<Incoming>,
@@ -191,7 +191,7 @@ where
         Ok((Request::from_parts(parts, body.freeze()), turn))
     }
 
-    /// Receives up to `limit` bytes of a body. If these are all, waits for the turn of the request. Returns `None` if
+    /// Receives up to `limit` bytes of a body. If the body is complete, waits for the request's turn. Returns `None` if
     /// the client fails.
     async fn part(
         &self,
@@ -287,9 +287,9 @@ mod tests {
             for _ in 0..2 * MAX {
                 others.push(begin(address, &text).await);
             }
-            let answered = async { status(&mut begin(address, &complete).await).await };
-            let answered = timeout(Duration::from_secs(2), answered).await;
-            assert_eq!(answered.as_deref(), Ok("200"), "after many that sent {} bytes", text.len());
+            let served = async { status(&mut begin(address, &complete).await).await };
+            let served = timeout(Duration::from_secs(2), served).await;
+            assert_eq!(served.as_deref(), Ok("200"), "after many that sent {} bytes", text.len());
             // The server closes the oldest connection, so that their number is limited.
             let mut rest = Vec::new();
             timeout(Duration::from_secs(2), others[0].read_to_end(&mut rest)).await.expect("closed").ok();

@@ -10,7 +10,7 @@ use http::uri::Authority;
 use http::{Method, Request, header};
 use std::net::IpAddr;
 
-/// Whether a web page may have sent the request to a server on the machine of its reader.
+/// Whether a web page may have sent the request to a server on the same machine as the browser.
 pub fn is_from_web_page<B>(client: IpAddr, request: &Request<B>) -> bool {
     request.headers().contains_key(header::ORIGIN) || may_be_rebound(client, request)
 }

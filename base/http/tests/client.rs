@@ -1,4 +1,4 @@
-//! The HTTP client with a server that responds as it is told.
+//! The HTTP client against a server with scripted responses.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are parts of tests")]
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const SEARCH_LEN: u16 = 200;
 /// The lowest port of [`free_port`]. Well-known servers listen on many of the ports below.
 const FIRST: u16 = 11_000;
-/// The first port for outgoing connections, if the system does not say it. Linux begins here, other systems later.
+/// The first port for outgoing connections, if the system does not report it. Linux begins here, other systems later.
 const OUTGOING: u16 = 32_768;
 /// The distance between the first ports of processes with consecutive ids.
 const PROCESS_STEP: u32 = 97;

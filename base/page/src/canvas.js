@@ -1,10 +1,10 @@
 "use strict";
-// Functions for pages that draw time lines on a canvas.
+// Functions for pages that draw timelines on a canvas.
 
 const $ = (id) => document.getElementById(id);
 const FONT = "11px ui-monospace, SFMono-Regular, Menlo, Consolas, monospace";
 
-/** The colours of the style sheet with these names. */
+/** The colors of the style sheet with these names. */
 function coloursOf(names) {
   const style = getComputedStyle(document.documentElement);
   return Object.fromEntries(names.map((name) => [name, style.getPropertyValue("--" + name).trim()]));

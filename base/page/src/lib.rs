@@ -1,4 +1,4 @@
-//! The common look of web pages, and files that contain a whole page.
+//! The common style of web pages, and files that contain a whole page.
 //!
 //! **Idea.** A file contains data, styles and script, and loads nothing; a content security policy enforces this.
 //!

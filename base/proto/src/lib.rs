@@ -51,7 +51,7 @@ generated! {
     health from "grpc.health.v1"
 }
 generated! {
-    /// What collectors of OpenTelemetry's spans receive.
+    /// The service that receives spans in OpenTelemetry collectors.
     traces from "opentelemetry.proto.collector.trace.v1"
 }
 generated! {

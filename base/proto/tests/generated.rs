@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Of all definitions and of all that was generated from them, so that neither changes alone.
+/// The checksum of all definitions and all generated code, so that neither changes alone.
 const CHECKSUM: &str = "src/generated/checksum.txt";
 
 #[test]
@@ -78,7 +78,7 @@ mod generate {
         fs::write(to.join("descriptors.bin"), etcd.encode_to_vec()).expect("descriptors are written");
         let traces = protox::compile(OPENTELEMETRY, [definitions]).expect("OpenTelemetry's compile");
         let limits = protox::compile(ENVOY, [definitions]).expect("Envoy's compile");
-        // Our server does without the traits of services; a test is a collector of traces.
+        // Our server does not use the service traits; one test implements a trace collector.
         for (descriptors, has_server) in [(etcd, false), (traces, true), (limits, false)] {
             let code = tonic_prost_build::configure().bytes(".").build_server(has_server).build_client(false);
             code.out_dir(to).compile_fds(descriptors.clone()).expect("code is written");
@@ -132,7 +132,7 @@ mod generate {
         snake_case(name).split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()
     }
 
-    /// Removes what translates enums from and to text: nothing calls it.
+    /// Removes the functions that convert enums from and to text: nothing calls them.
     fn without_names(code: &str) -> String {
         let mut kept = String::new();
         let mut lines = code.lines().peekable();

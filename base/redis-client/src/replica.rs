@@ -35,7 +35,7 @@ pub enum Joined {
     Continued { history: Option<String> },
 }
 
-/// Why a server was not joined.
+/// Why joining a server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     #[error("{0}")]
@@ -48,7 +48,7 @@ pub struct RedisReplica {
     stream: Box<dyn Stream>,
     input: BytesMut,
     /// When the server last sent something.
-    heard_at: Instant,
+    received_at: Instant,
 }
 
 impl RedisReplica {
@@ -64,7 +64,7 @@ impl RedisReplica {
         from: Option<&ReplicationOffset>,
     ) -> Result<(RedisReplica, Joined), JoinError> {
         let stream = within(Duration::from_secs(5), connect(address, tls)).await?;
-        let mut replica = RedisReplica { stream, input: BytesMut::new(), heard_at: Instant::now() };
+        let mut replica = RedisReplica { stream, input: BytesMut::new(), received_at: Instant::now() };
         match user {
             Some(("", password)) => drop(replica.send_request(&[b"AUTH", password.as_bytes()]).await?),
             Some((name, password)) => {
@@ -127,11 +127,11 @@ impl RedisReplica {
     async fn fill(&mut self) -> io::Result<()> {
         self.input.reserve(READ_LEN_BYTES);
         // The caller may cancel this and begin again, so the time is not counted from here.
-        let read = timeout_at(self.heard_at + SILENCE_MAX, self.stream.read_buf(&mut self.input)).await;
+        let read = timeout_at(self.received_at + SILENCE_MAX, self.stream.read_buf(&mut self.input)).await;
         match read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => {
-                self.heard_at = Instant::now();
+                self.received_at = Instant::now();
                 Ok(())
             }
         }
@@ -147,7 +147,7 @@ impl RedisReplica {
         within(SILENCE_MAX, sent).await
     }
 
-    /// Reads the dump file, piece by piece. `each` also gets the length of the whole file.
+    /// Reads the dump file in chunks. `each` also gets the length of the whole file.
     ///
     /// # Errors
     /// If the network or `each` fails. The file is incomplete then.
@@ -179,8 +179,8 @@ impl RedisReplica {
         Ok(self.input.split().freeze())
     }
 
-    /// Tells the server that this replica has everything up to `offset`. It disconnects replicas that are silent for a
-    /// minute.
+    /// Acknowledges that this replica has everything up to `offset`. The server disconnects replicas that are silent
+    /// for a minute.
     ///
     /// # Errors
     /// If the connection fails.

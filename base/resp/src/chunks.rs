@@ -1,4 +1,4 @@
-//! Writes a long reply piece by piece.
+//! Writes a long reply in chunks.
 //!
 //! **Problem.** A reply can contain one long string thousands of times, or a million short ones. Completely encoded, it
 //! would use gigabytes until its client reads it. **Idea.** Encode only as much as fits into the output buffer, and
@@ -24,7 +24,7 @@ pub struct Chunks<'a> {
 }
 
 impl Reply {
-    /// Splits the reply into pieces for a client with this protocol.
+    /// Splits the reply into chunks for a client with this protocol.
     #[must_use]
     pub fn chunks(&self, protocol: Protocol) -> Chunks<'_> {
         Chunks { protocol, rest: vec![Rest::One(self)] }
@@ -109,7 +109,7 @@ mod tests {
     use super::{Protocol, Reply};
 
     #[test]
-    fn pieces_make_the_whole() {
+    fn chunks_add_up_to_the_whole_reply() {
         let bulk = |len: usize| Reply::Bulk(vec![b'x'; len].into());
         let pairs = || vec![(bulk(1), Reply::Double(0.5)), (bulk(5000), bulk(9000)), (bulk(3), Reply::Null)];
         let reply = Reply::Array(vec![

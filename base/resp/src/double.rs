@@ -1,20 +1,20 @@
 //! Parses and prints doubles like Redis 7.0.
 //!
-//! Redis 7.0 prints with C's `%.17g`: up to 17 significant digits, correctly rounded, trailing zeros cut, in scientific
-//! form where the exponent is below -4 or at least 17. So 0.1 is `0.10000000000000001`; the shortest form came with
-//! Redis 7.2.
+//! Redis 7.0 prints with C's `%.17g`: up to 17 significant digits, correctly rounded, without trailing zeros, in
+//! scientific form where the exponent is below -4 or at least 17. So 0.1 is `0.10000000000000001`; the shortest form
+//! came with Redis 7.2.
 
 use crate::number::put_integer;
 
-/// A double of the protocol. A score, most often.
+/// A double in the protocol, usually a score.
 pub type Double = f64; // tidy: allow(f64) the protocol's own type: carried and printed, never decided by
 
-/// Digits that tell every double from its neighbours.
+/// The number of digits that distinguish every double from its neighbors.
 const DIGITS: i32 = 17;
 
 /// Whole numbers below this have no more than [`DIGITS`] digits.
 const WHOLE_MAX: i64 = 100_000_000_000_000_000;
-/// Ten to the power of its place.
+/// Powers of ten, indexed by the exponent.
 const POWERS: [u64; 20] = powers();
 
 const fn powers() -> [u64; 20] {
@@ -83,7 +83,7 @@ pub fn double_text(value: Double) -> String {
     String::from_utf8(text).expect("digits are text")
 }
 
-/// Of any number, by the standard library.
+/// Formats any number with the standard library.
 fn any_text(value: Double) -> String {
     if value.is_nan() {
         return "nan".to_owned();
@@ -110,7 +110,7 @@ fn any_text(value: Double) -> String {
     format!("{sign}{first}{point}{rest}e{exponent_sign}{:02}", exponent.abs())
 }
 
-/// `digits`, of which the first stands at ten to the `exponent`, without an exponent.
+/// Formats `digits` in plain notation. The first digit has the place value ten to the `exponent`.
 fn plain(digits: &str, exponent: i32) -> String {
     let text = if exponent < 0 {
         format!("0.{}{digits}", "0".repeat((-exponent - 1) as usize))
@@ -151,7 +151,7 @@ mod tests {
         }
     }
 
-    /// Each as a Redis 7.0.15 answered `ZSCORE`, or as C prints it where a score cannot have that value.
+    /// Each text is the reply of Redis 7.0.15 to `ZSCORE`, or C's output where a score cannot have that value.
     #[test]
     fn texts_are_those_of_redis() {
         let check = |value: f64, expect| assert_eq!(double_text(value), expect);

@@ -6,8 +6,7 @@
 
 use bytes::Bytes;
 
-/// The words of `line`; `None` if its quotes are unbalanced, or a closing quote is followed by something else than
-/// white space.
+/// The arguments in `line`; `None` if its quotes are unbalanced, or a closing quote is not followed by white space.
 #[must_use]
 pub fn split_inline(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut args = Vec::new();
@@ -21,12 +20,12 @@ pub fn split_inline(line: &[u8]) -> Option<Vec<Bytes>> {
     }
 }
 
-/// What C's `isspace` takes for white space.
+/// Whether C's `isspace` treats the byte as white space.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
 
-/// The word that `text` starts with, and what follows it.
+/// The first argument in `text`, and the remaining text.
 fn arg(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut arg = Vec::new();
     let mut at = 0;
@@ -52,7 +51,7 @@ fn arg(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Appends what stands up to the closing double quote; gives the length up to and with it.
+/// Appends the text up to the closing double quote. Returns the length including the quote.
 fn double_quoted(text: &[u8], arg: &mut Vec<u8>) -> Option<usize> {
     let mut at = 0;
     loop {
@@ -115,7 +114,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn words_and_quotes() {
+    fn arguments_and_quotes() {
         let check = |line: &str, expect: Option<&[&[u8]]>| {
             let args = split_inline(line.as_bytes());
             let args = args.as_ref().map(|args| args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());

@@ -1,6 +1,6 @@
 //! The Redis serialization protocol (RESP), versions 2 and 3.
 //!
-//! A connection delivers bytes in arbitrary pieces. [`RequestParser`] and [`ReplyParser`] accept these pieces and
+//! A connection delivers bytes in arbitrary chunks. [`RequestParser`] and [`ReplyParser`] accept these chunks and
 //! return complete messages as soon as possible. Each byte is read only once, and long strings are slices of the input,
 //! not copies. [`Reply`] does not depend on the protocol version; it is encoded when it is written.
 //!

@@ -25,7 +25,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         if digit > 9 {
             return None;
         }
-        // Negative numbers reach one further, so everything is counted downward.
+        // The negative range is larger by one, so the value is accumulated as a negative number.
         value = value.checked_mul(10)?.checked_sub(digit)?;
     }
     if is_negative { Some(value) } else { value.checked_neg() }

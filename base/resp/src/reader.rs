@@ -12,12 +12,12 @@ use std::fmt;
 /// Limits for the size of a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyLimits {
-    /// Items of one array, map or set; a map's key and value are two.
+    /// Items of one array, map or set; a map's key and value count as two.
     pub items_max: usize,
     /// Bytes of one string.
     pub bulk_len_max_bytes: usize,
     pub line_len_max_bytes: usize,
-    /// Arrays inside one another.
+    /// The nesting depth of arrays.
     pub depth_max: usize,
 }
 
@@ -37,11 +37,11 @@ impl Default for ReplyLimits {
 pub enum Malformed {
     /// No reply starts with this byte.
     UnknownKind(u8),
-    /// What should be a number is none, or a length or count is too large.
+    /// A number is invalid, or a length or count is too large.
     BadNumber,
     /// A line or string does not end where it should.
     BadEnd,
-    /// Arrays lie deeper than allowed.
+    /// Arrays are nested too deeply.
     TooDeep,
 }
 
@@ -58,7 +58,7 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// What the items on the stack will become.
+/// The type of an aggregate on the stack.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Array,
@@ -95,7 +95,7 @@ pub struct ReplyParser {
 }
 
 impl ReplyParser {
-    /// At the start of a connection.
+    /// A parser for a new connection.
     #[must_use]
     pub fn new(limits: ReplyLimits) -> Self {
         ReplyParser { limits, buffer: BytesMut::new(), searched: 0, pending: None, open: Vec::new() }
@@ -106,7 +106,7 @@ impl ReplyParser {
         &mut self.buffer
     }
 
-    /// Takes bytes by copy.
+    /// Copies bytes into the buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -125,8 +125,8 @@ impl ReplyParser {
         }
     }
 
-    /// Puts `item` into the innermost open array. Gives it back if there is none, or the outermost array if it is whole
-    /// now.
+    /// Adds `item` to the innermost open array. Returns the item if no array is open, or the outermost array if it is
+    /// complete now.
     fn close(&mut self, mut item: Reply) -> Option<Reply> {
         loop {
             let Some(open) = self.open.last_mut() else { return Some(item) };
@@ -140,8 +140,8 @@ impl ReplyParser {
         }
     }
 
-    /// Reads one string, number or array's head. The outer `None`: more bytes are needed; the inner one: an array was
-    /// opened.
+    /// Reads one string, number or array header. The outer `None` means that more bytes are needed, and the inner one
+    /// that an array was opened.
     fn item(&mut self) -> Result<Option<Option<Reply>>, Malformed> {
         if let Some(pending) = self.pending {
             return Ok(self.bulk(pending)?.map(Some));
@@ -192,7 +192,7 @@ impl ReplyParser {
         Ok(Some(None))
     }
 
-    /// Takes a string with its line's end.
+    /// Takes a string with its line ending.
     fn bulk(&mut self, Pending { kind, len }: Pending) -> Result<Option<Reply>, Malformed> {
         if self.buffer.len() < len + 2 {
             return Ok(None);
@@ -237,7 +237,7 @@ fn number(text: &[u8], max: usize) -> Result<usize, Malformed> {
     number.filter(|number| *number <= max).ok_or(Malformed::BadNumber)
 }
 
-/// The reply that an array's items make; none for an attribute.
+/// Builds the reply from an array's items; `None` for an attribute.
 fn gathered(open: Open) -> Option<Reply> {
     Some(match open.kind {
         Kind::Array => Reply::Array(open.items),

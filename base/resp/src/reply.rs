@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-/// Room for what is no text.
+/// The allowance for the parts of an element that are not text.
 const NUMBERS_LEN_BYTES: usize = 16;
 /// The memory of an element without its content.
 const ELEMENT_MEMORY_BYTES: usize = 64;
@@ -34,21 +34,21 @@ pub enum Reply {
     /// A floating-point number with its own digits.
     DoubleText(Bytes),
     Bulk(Bytes),
-    /// Nothing, where a string could be.
+    /// A null in place of a string.
     Null,
-    /// Nothing, where an array could be; version 3 has one null only.
+    /// A null in place of an array; version 3 has only one null.
     NullArray,
-    /// Answers in order.
+    /// Ordered elements.
     Array(Vec<Reply>),
-    /// Keys and values; an array of both in turn in version 2.
+    /// Keys and values; a flat array of both in version 2.
     Map(Vec<(Reply, Reply)>),
-    /// Answers without order; an array in version 2.
+    /// Unordered elements; an array in version 2.
     Set(Vec<Reply>),
-    /// Members with scores, or fields with values: an array of both in turn in version 2, of pairs in version 3.
+    /// Members with scores, or fields with values: a flat array in version 2, and an array of pairs in version 3.
     Pairs(Vec<(Reply, Reply)>),
     /// Values by key: an array of pairs in version 2, a map in version 3.
     Table(Vec<(Reply, Reply)>),
-    /// A message that answers no command; an array in version 2.
+    /// A message that is not the reply to a command; an array in version 2.
     Push(Vec<Reply>),
     /// Text with a format, such as `txt`; a string in version 2.
     Verbatim {
@@ -184,13 +184,13 @@ impl fmt::Debug for Kept {
 }
 
 impl Kept {
-    /// The answer itself.
+    /// The shared reply.
     #[must_use]
     pub fn reply(&self) -> &Reply {
         &self.reply
     }
 
-    /// What a client that speaks `protocol` gets.
+    /// The encoded reply for a client that uses `protocol`.
     pub(crate) fn written(&self, protocol: Protocol) -> &[u8] {
         let written = &self.written[usize::from(protocol == Protocol::Resp3)];
         written.get_or_init(|| {

@@ -5,7 +5,7 @@
 //! GET a\r\n                             an inline command
 //! ```
 //!
-//! The parser remembers how far it has searched, so that each byte is read only once, however small the pieces are.
+//! The parser remembers how far it has searched, so that each byte is read only once, however small the chunks are.
 //! Arguments are slices of the input buffer: copy an argument if you keep it for long, because it keeps the whole
 //! buffer alive.
 //!
@@ -27,7 +27,7 @@ const ARGUMENTS_KEPT_MAX: usize = 1024;
 /// Limits for the size of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestLimits {
-    /// Arguments of one request, its name among them.
+    /// Arguments of one request, including its name.
     pub arguments_max: usize,
     /// A longer one is skipped, and the request is refused.
     pub argument_len_max_bytes: usize,
@@ -40,8 +40,8 @@ pub struct RequestLimits {
 }
 
 impl Default for RequestLimits {
-    /// As Redis has them: 512 MiB for an argument, 1 GiB for a request, 64 KiB for a line. Arguments are bounded as
-    /// Redis did up to 6.2; later it takes 2^31.
+    /// Redis' limits: 512 MiB for an argument, 1 GiB for a request, 64 KiB for a line. The number of arguments is
+    /// limited as in Redis up to 6.2; later releases accept 2^31.
     fn default() -> Self {
         RequestLimits {
             arguments_max: 1024 * 1024,
@@ -70,15 +70,15 @@ impl RequestLimits {
 /// connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProtocolError {
-    /// The count of arguments is no number, or too large.
+    /// The count of arguments is not a number, or too large.
     InvalidArgumentCount,
     /// The count is too large before authentication.
     UnauthenticatedArgumentCount,
-    /// The length of an argument is no number, negative or too large.
+    /// The length of an argument is not a number, negative or too large.
     InvalidArgumentLength,
     /// The length is too large before authentication.
     UnauthenticatedArgumentLength,
-    /// Something else stands where `$` should.
+    /// Another byte is in the place of `$`.
     ExpectedLength { found: u8 },
     /// An argument, or all together, are longer than this. The request was skipped, and the parser continues with the
     /// next one.
@@ -141,11 +141,11 @@ impl ProtocolError {
 enum Next {
     /// A request's first byte.
     Request,
-    /// The line with the length of an argument; so many arguments are to come.
+    /// The line with the length of an argument; `left` arguments remain.
     Length { left: usize },
     /// The argument itself.
     Argument { left: usize, len: usize },
-    /// So many bytes of an argument that is not kept, because its request is too long.
+    /// `len` bytes of an argument that is skipped, because its request is too long.
     Skipped { left: usize, len: usize },
 }
 
@@ -166,7 +166,7 @@ pub struct RequestParser {
 }
 
 impl RequestParser {
-    /// At the start of a connection.
+    /// A parser for a new connection.
     #[must_use]
     pub fn new(limits: RequestLimits) -> Self {
         RequestParser {
@@ -185,12 +185,12 @@ impl RequestParser {
         self.limits = limits;
     }
 
-    /// Where the connection reads into: bytes may be appended, nothing else.
+    /// The buffer for new input. Only append to it.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// Takes bytes by copy.
+    /// Copies bytes into the buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -256,7 +256,7 @@ impl RequestParser {
         }
     }
 
-    /// Reads the line with the count of arguments; false if it is not all there.
+    /// Reads the line with the count of arguments; false if it is incomplete.
     fn count(&mut self) -> Result<bool, ProtocolError> {
         let Some(line) = self.line(ProtocolError::LongCountLine)? else { return Ok(false) };
         let count = parse_integer(&self.buffer[line.start + 1..line.end]);
@@ -280,7 +280,7 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// Reads the line with the length of an argument; false if it is not all there.
+    /// Reads the line with the length of an argument; false if it is incomplete.
     fn length(&mut self, left: usize) -> Result<bool, ProtocolError> {
         // Redis waits for the whole line before it looks at its first byte.
         let Some(line) = self.line(ProtocolError::LongLengthLine)? else { return Ok(false) };
@@ -314,7 +314,7 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// Takes the line at `at`, without its end, and moves behind it. `None` if it is not all there.
+    /// Takes the line at `at`, without its line ending, and moves past it. `None` if it is incomplete.
     fn line(&mut self, too_long: ProtocolError) -> Result<Option<Range<usize>>, ProtocolError> {
         let from = self.at + self.searched;
         let Some(len) = self.buffer[from..].iter().position(|byte| *byte == b'\r') else {
@@ -331,7 +331,7 @@ impl RequestParser {
         Ok(Some(line))
     }
 
-    /// Takes an inline command; without words if the line is empty. `None` if it is not all there.
+    /// Takes an inline command, which has no arguments if the line is empty. `None` if it is incomplete.
     fn inline(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(len) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') else {
             self.searched = self.buffer.len();
@@ -351,7 +351,7 @@ impl RequestParser {
         self.at = 0;
     }
 
-    /// Takes the request whose arguments are all there.
+    /// Takes the request once all its arguments have arrived.
     fn complete(&mut self) -> Vec<Bytes> {
         let whole = self.buffer.split_to(self.at).freeze();
         self.at = 0;

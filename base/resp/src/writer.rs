@@ -13,16 +13,16 @@ use std::slice::Iter;
 
 /// The elements of a reply after its header.
 pub(crate) enum Parts<'a> {
-    /// One after the other.
+    /// Single elements.
     Items(Iter<'a, Reply>),
-    /// The same for both of each.
+    /// Pairs, written as consecutive elements.
     Flat(Iter<'a, (Reply, Reply)>),
-    /// Each an array of two.
+    /// Pairs, written as arrays of two elements.
     Couples(Iter<'a, (Reply, Reply)>),
 }
 
 impl Reply {
-    /// Appends what a client that speaks `protocol` gets.
+    /// Appends the encoded reply for a client that uses `protocol`.
     pub fn write(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let is_3 = protocol == Protocol::Resp3;
         match self {
@@ -71,7 +71,7 @@ impl Reply {
         }
     }
 
-    /// Appends the head of an answer that has parts, and gives those; does nothing with any other.
+    /// Appends the header of an aggregate reply, and returns its elements. Does nothing for other replies.
     pub(crate) fn open(&self, protocol: Protocol, out: &mut Vec<u8>) -> Option<Parts<'_>> {
         let is_3 = protocol == Protocol::Resp3;
         let (kind, len, parts) = match self {

@@ -1,4 +1,4 @@
-//! What is written is read back, in both versions and however it is cut; noise is refused.
+//! Replies round-trip in both versions, however the input is split. Random input is rejected.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -53,7 +53,7 @@ fn reply() -> impl Strategy<Value = Reply> {
     })
 }
 
-/// What a reader of version 3 makes of `reply`.
+/// `reply` as a parser reads it in version 3.
 fn as_read(reply: &Reply) -> Reply {
     let all = |items: &[Reply]| items.iter().map(as_read).collect();
     match reply {
@@ -81,7 +81,7 @@ proptest! {
         prop_assert_eq!(&read(ReplyLimits::default(), bytes.chunks(1)), &expect);
     }
 
-    /// Version 2 says less; but what is read from it is written as it was.
+    /// Version 2 has fewer types, but a parsed reply encodes to the same bytes again.
     #[test]
     fn version_2_is_written_as_it_was_read(reply in reply()) {
         let bytes = written(&reply, Protocol::Resp2);

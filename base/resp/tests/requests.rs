@@ -1,4 +1,4 @@
-//! Requests as they come over a wire: cut anywhere, malformed, too large.
+//! Requests as they arrive over the network: split anywhere, malformed, or too large.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ fn encoded(arguments: &[Vec<u8>]) -> Vec<u8> {
     out
 }
 
-/// Feeds `pieces` one by one, and takes what is whole after each.
+/// Feeds `chunks` one by one, and takes the complete requests after each.
 fn parsed<'a>(limits: RequestLimits, chunks: impl Iterator<Item = &'a [u8]>) -> Parsed {
     let mut parser = RequestParser::new(limits);
     let mut requests = Vec::new();
@@ -58,9 +58,9 @@ proptest! {
         prop_assert_eq!(parsed(RequestLimits::default(), input.chunks(1)), (expect, None));
     }
 
-    /// Requests, valid and not, mean the same however they are cut, up to where the input stops being understood.
+    /// Valid and invalid requests parse the same however they are split, up to the first error.
     #[test]
-    fn cuts_change_nothing(input in "([*$]-?[0-3]\r\n|GET a\r\n|\"|'|a|\r\n|:1\r\n|[*$]2\r\n){0,12}", size in 1usize..7) {
+    fn chunk_boundaries_change_nothing(input in "([*$]-?[0-3]\r\n|GET a\r\n|\"|'|a|\r\n|:1\r\n|[*$]2\r\n){0,12}", size in 1usize..7) {
         let once = parsed(small(), std::iter::once(input.as_bytes()));
         prop_assert_eq!(parsed(small(), input.as_bytes().chunks(size)), once);
     }
@@ -84,7 +84,7 @@ fn inline_commands_and_arrays_take_turns() {
     );
 }
 
-/// Each text as Redis 7.0.15 answers.
+/// Each text is the reply of Redis 7.0.15.
 #[test]
 fn malformed_requests_get_the_texts_of_redis() {
     let check = |input: &[u8], expect: &str| {

@@ -72,7 +72,7 @@ impl Batch {
         self.changes.is_empty()
     }
 
-    /// The keys' and values' bytes together.
+    /// The total size of the keys and values.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.len_bytes

@@ -15,7 +15,7 @@ use quorate_types::{Bytes, Lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// Spaces of tables on a disk that lags, in one process's memory. Clones share them.
+/// Spaces of tables on a simulated disk with delayed durability, in one process's memory. Clones share them.
 ///
 /// Like tables on disk they belong to one process at a time: [`LaggingEngine::lose_power`], [`LaggingEngine::restart`]
 /// and [`LaggingEngine::wipe`] end it, and every commit through a handle of an earlier one fails.
@@ -28,7 +28,7 @@ pub struct LaggingEngine {
 struct Slots {
     live: BTreeMap<String, SlotId>,
     staged: BTreeMap<String, SlotId>,
-    /// What handles write to. A handle whose slot is gone was replaced, and writes for nobody.
+    /// The targets of the handles. If a handle's slot is gone, its tables were replaced, and nobody sees its writes.
     slots: BTreeMap<SlotId, Slot>,
     next_slot: SlotId,
     /// Handles of an earlier process are dead.
@@ -80,7 +80,7 @@ impl Slots {
         id
     }
 
-    /// What was staged is unfinished, and goes with the process that staged it.
+    /// Staged tables are unfinished, and are lost with the process that staged them.
     fn end_process(&mut self) {
         for slot in std::mem::take(&mut self.staged).into_values() {
             self.slots.remove(&slot);
@@ -105,16 +105,16 @@ impl LaggingEngine {
         LaggingEngine::default()
     }
 
-    /// How many commits of `space` a power failure could still take; 0 for one that was never opened.
+    /// How many commits of `space` a power failure could still lose; 0 for a space that was never opened.
     #[must_use]
     pub fn unsynced(&self, space: &str) -> usize {
         let state = self.state.hold();
         state.live.get(space).map_or(0, |slot| state.slots[slot].unsynced.len())
     }
 
-    /// The power fails and the process ends. `kept` is asked for each space, in order of their names: of so many
-    /// unsynced commits, how many survive, oldest first? More than there are means all. What survived is durable from
-    /// then on; unfinished staged tables and a planned failure are gone.
+    /// Simulates a power failure, which ends the process. `kept` is called for each space, in order of their names. It
+    /// gets the number of unsynced commits, and returns how many of the oldest ones survive; a larger number means all.
+    /// The surviving commits are durable from then on. Unfinished staged tables and a planned failure are discarded.
     pub fn lose_power(&self, mut kept: impl FnMut(usize) -> usize) {
         let lags: Vec<(SlotId, usize)> = {
             let state = self.state.hold();
@@ -140,12 +140,12 @@ impl LaggingEngine {
     pub fn check_space(&self) -> Result<(), String> {
         let state = self.state.hold();
         state.live.iter().try_for_each(|(space, slot)| {
-            state.slots[slot].files.check_space().map_err(|words| format!("in space {space}, {words}"))
+            state.slots[slot].files.check_space().map_err(|problem| format!("in space {space}, {problem}"))
         })
     }
 
-    /// The process ends while the power stays on: everything committed is still there, and as little durable as before.
-    /// Unfinished staged tables and a planned failure are gone.
+    /// Ends the process without a power failure: all commits are still there, but unsynced ones stay unsynced.
+    /// Unfinished staged tables and a planned failure are discarded.
     pub fn restart(&self) {
         self.state.hold().end_process();
     }
@@ -156,7 +156,7 @@ impl LaggingEngine {
         self.state.hold().next_commit_fails = true;
     }
 
-    /// A failure that was planned and has not come to pass will not.
+    /// Cancels a planned failure that has not happened yet.
     pub fn forget_plans(&self) {
         self.state.hold().next_commit_fails = false;
     }
@@ -245,7 +245,7 @@ struct CommitTarget {
 struct LaggingTables {
     maps: Arc<Maps>,
     place: CommitTarget,
-    /// A commit failed: there is no going on.
+    /// A commit failed, so all later ones fail, too.
     failed: bool,
 }
 
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn a_power_failure_leaves_a_prefix_not_shorter_than_what_was_persisted() {
-        // (persisted, committed, kept of the unsynced) and what is found.
+        // (persisted, committed, surviving unsynced commits), and the expected state.
         let cases = [
             ((0, 3, 0), None),
             ((0, 3, 1), Some(1)),

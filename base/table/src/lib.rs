@@ -1,4 +1,4 @@
-//! Ordered byte tables: what a state machine keeps its rows in.
+//! Ordered byte tables, in which a state machine stores its rows.
 //!
 //! A state machine uses a few tables, each an ordered map from bytes to bytes, and changes them with one atomic
 //! [`Batch`] at a time. It can run on memory (ephemeral keyspaces), on memory with simulated power failures (simulator)
@@ -34,7 +34,7 @@ use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// One of a machine's tables. Numbers are part of the disk format: never used again for another meaning.
+/// One of a state machine's tables. Numbers are part of the disk format, and are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TableId(pub u8);
 
@@ -88,7 +88,7 @@ pub trait Tables: Read + Send {
     /// A handle that waits, on whatever thread calls it, until all that was committed before is durable.
     fn persist_handle(&self) -> Arc<dyn Persist>;
 
-    /// Bytes that the tables take where they are kept; never 0.
+    /// The storage size of the tables; never 0.
     fn len_bytes(&self) -> u64;
 
     /// How many bytes a cleanup may write now without filling the disk.
@@ -109,7 +109,7 @@ pub trait Persist: Send + Sync {
     /// left the files. Commits and reads continue meanwhile. Snapshots keep their files until they are dropped.
     ///
     /// # Errors
-    /// [`TableError::Full`] if there is no room for a merge; the tables are unchanged. Others as for `persist`.
+    /// [`TableError::Full`] if there is no disk space for a merge; the tables are unchanged. Others as for `persist`.
     fn defragment(&self) -> Result<(), TableError> {
         self.persist()
     }
@@ -120,16 +120,16 @@ pub trait Persist: Send + Sync {
     }
 }
 
-/// Where the tables of machines come from.
+/// Opens and replaces the tables of state machines.
 pub trait Engine: Send + Sync {
-    /// Opens the tables named `space`, empty if they were never made.
+    /// Opens the tables named `space`, which are empty if they do not exist yet.
     ///
     /// # Errors
     /// [`TableError`] if they exist and cannot be opened.
     fn open(&self, space: &str) -> Result<Box<dyn Tables>, TableError>;
 
-    /// Makes an empty set of tables beside those of `space`, throwing away an earlier unfinished one. A crash leaves
-    /// those of `space` as they were.
+    /// Creates an empty set of tables next to those of `space`, and discards an earlier unfinished one. A crash leaves
+    /// the tables of `space` unchanged.
     ///
     /// # Errors
     /// [`TableError`]; nothing changed for `space`.
@@ -143,7 +143,7 @@ pub trait Engine: Send + Sync {
     fn promote(&self, space: &str, staged: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError>;
 }
 
-/// What the operator must do if a member's data is lost or damaged. If the member started empty with its old identity,
+/// The advice for an operator if a member's data is lost or damaged. If the member started empty with its old identity,
 /// acknowledged writes could be lost.
 pub const REPLACE_MEMBER: &str = "replace this member: run `quorate member remove NAME` and `quorate member add http://HOST:PEER_PORT` \
     with `--endpoints` of a healthy member, delete this member's data directory, and start it with the command that `member add` prints \
@@ -152,16 +152,16 @@ pub const REPLACE_MEMBER: &str = "replace this member: run `quorate member remov
 /// Why tables could not be read or written. All are fatal for the machine on them.
 #[derive(Debug, Clone)]
 pub enum TableError {
-    /// The disk has no room left.
+    /// The disk is full.
     Full,
     /// The rows on disk are damaged.
     Corrupt {
-        /// What was found, for the operator.
+        /// A description of the damage, for the operator.
         detail: Arc<str>,
     },
     /// The disk or its file system failed.
     Io {
-        /// What was tried and what came back, for the operator.
+        /// The operation and its error, for the operator.
         detail: Arc<str>,
     },
 }

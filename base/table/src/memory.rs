@@ -1,8 +1,8 @@
 //! Tables in memory, for the simulator and for ephemeral keyspaces.
 //!
-//! Each table is a persistent B-tree: a snapshot is a shared root, and a commit copies only the paths that it
-//! changes while somebody still holds the old ones. What [`MemoryEngine`] keeps of a space is its last committed
-//! state, so that tables which are dropped and opened again in the same process go on where they were.
+//! Each table is a persistent B-tree: a snapshot is a shared root, and a commit copies only the changed paths that a
+//! snapshot still holds. [`MemoryEngine`] keeps the last committed state of each space, so tables that are dropped and
+//! reopened in the same process keep their rows.
 
 use crate::{
     Batch, Bounds, Direction, Engine, Persist, Read, Row, Rows, Snapshot, TableError, TableId, Tables,
@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
-/// A row in one piece: key, then value. It stands in the order of its key, and equals every row of the same key.
-/// Copying a node of the tree then costs one reference count per row.
+/// A row in one allocation: key, then value. Rows are ordered and compared by their key only. Copying a node of the
+/// tree then costs one reference count per row.
 #[derive(Clone, Debug)]
 struct Packed {
     bytes: Bytes,
@@ -24,10 +24,10 @@ struct Packed {
 }
 
 impl Packed {
-    /// The parts are copied: a small row must not keep the large buffer alive that it was cut from.
+    /// Copies the key and the value: a small row must not keep alive the large buffer that they are slices of.
     fn new(key: &[u8], value: &[u8]) -> Self {
-        // With room left over, `Bytes` counts its references from the start, and not from an allocation at the first
-        // copy.
+        // With spare capacity, `Bytes` has its reference count from the start, and does not allocate it at the first
+        // clone.
         let mut row = Vec::with_capacity(key.len() + value.len() + 1);
         row.extend_from_slice(key);
         row.extend_from_slice(value);
@@ -73,7 +73,7 @@ impl Eq for Packed {}
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Maps {
     tables: BTreeMap<TableId, OrdSet<Packed>>,
-    /// Keys' and values' bytes of all rows.
+    /// The total size of all keys and values.
     len_bytes: u64,
 }
 
@@ -177,7 +177,7 @@ pub struct MemoryTables {
 }
 
 impl MemoryTables {
-    /// Empty tables that no engine knows of.
+    /// Empty tables that belong to no engine.
     #[must_use]
     pub fn new() -> Self {
         MemoryTables::default()
@@ -219,7 +219,7 @@ impl Tables for MemoryTables {
     }
 }
 
-/// Memory has no more durable place.
+/// Tables in memory have nothing to persist.
 struct NothingToPersist;
 
 impl Persist for NothingToPersist {

@@ -20,7 +20,7 @@ type Changes<'a> = Box<dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'a>;
 #[derive(Clone, Default, Debug)]
 pub struct Overlay {
     tables: BTreeMap<TableId, Pending>,
-    /// Keys' and values' bytes of all pending changes.
+    /// The total size of the keys and values of all pending changes.
     len_bytes: usize,
 }
 
@@ -56,7 +56,7 @@ impl Overlay {
         self.tables.is_empty()
     }
 
-    /// The keys' and values' bytes of what is pending.
+    /// The total size of the pending keys and values.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         self.len_bytes
@@ -67,7 +67,7 @@ impl Overlay {
         Merged { overlay: self, base }
     }
 
-    /// Turns what is pending into a batch, leaving nothing.
+    /// Moves all pending changes into a batch.
     pub fn take(&mut self) -> Batch {
         self.len_bytes = 0;
         let mut batch = Batch::new();

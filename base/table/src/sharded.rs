@@ -18,12 +18,12 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-/// An iterator reads this many rows at a time,
+/// The maximum number of rows that an iterator reads at a time.
 const PAGE_ROWS: usize = 1_000;
-/// or fewer if they reach this size.
+/// An iterator reads fewer rows at a time if they reach this size.
 const PAGE_LEN_BYTES: usize = 256 << 10;
 
-/// Tables that are divided into shards.
+/// Tables that several shards share.
 #[derive(Clone)]
 pub struct ShardedTables(Arc<All>);
 
@@ -31,7 +31,7 @@ struct All {
     tables: Mutex<Box<dyn Tables>>,
     /// How many commits there were. It grows while `tables` is locked.
     commits: AtomicU64,
-    /// So many of them are durable; `None` as long as rows of an earlier process may not be.
+    /// The number of durable commits; `None` as long as rows of an earlier process may not be durable.
     durable: Mutex<Option<u64>>,
     /// For each shard, the snapshot of the state after its last commit, if it is in use.
     snapshots: Mutex<BTreeMap<u8, Weak<ShardSnapshot>>>,

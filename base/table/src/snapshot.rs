@@ -1,8 +1,7 @@
 //! All tables of a machine as a sequence of chunks, for a replica that fell behind the log.
 //!
-//! A chunk carries the next rows of all tables in order. It names its place in the sequence and is checksummed by
-//! itself; the last one also carries the number of rows and the hash over all of them, so that a state is promoted only
-//! if it is whole.
+//! A chunk contains the next rows of all tables in order. It has its sequence number and its own checksum. The last one
+//! also has the number of rows and their hash, so that only a complete state is promoted.
 //!
 //! ```text
 //! chunk  =  format u8 = 1 | sequence | (table u8 | key | value)* | 0 u8 | is last bool | [rows | hash u128 LE] | checksum u128 LE
@@ -25,7 +24,7 @@ pub struct SnapshotCursor {
     sequence: u64,
     /// Position in [`Snapshot::tables`] of the table that is next.
     table: usize,
-    /// The last key given out of it.
+    /// The last key that was returned from this table.
     after: Option<Bytes>,
     sent: Sums,
 }
@@ -38,7 +37,7 @@ impl SnapshotCursor {
     }
 }
 
-/// What both ends know of the rows so far.
+/// The totals of the rows so far, which both ends compute.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 struct Sums {
     rows: u64,
@@ -99,7 +98,7 @@ impl dyn Snapshot {
         Ok((Bytes::from(out), (!is_last).then_some(next)))
     }
 
-    /// Writes rows of the cursor's table and moves the cursor behind them.
+    /// Writes rows of the cursor's table and moves the cursor past them.
     fn put_rows(
         &self,
         table: TableId,
@@ -128,12 +127,12 @@ impl dyn Snapshot {
     }
 }
 
-/// Why a chunk was not taken. The staged tables are to be thrown away, except after [`SnapshotError::OutOfSequence`].
+/// Why a chunk was rejected. Discard the staged tables, except after [`SnapshotError::OutOfSequence`].
 #[derive(Debug)]
 pub enum SnapshotError {
     /// It is not the next one; nothing changed.
     OutOfSequence { expected: u64 },
-    /// Its checksum is wrong, it does not decode, or what arrived does not add up to what was sent.
+    /// Its checksum is wrong, it does not decode, or the received rows do not match the sender's totals.
     Corrupt,
     /// It was written in a format that this program does not know.
     UnknownFormat { found: u8 },
@@ -173,7 +172,7 @@ impl From<DecodeError> for SnapshotError {
     }
 }
 
-/// Takes chunks into staged, empty tables.
+/// Writes chunks into staged, empty tables.
 pub struct SnapshotWriter {
     tables: Box<dyn Tables>,
     next: u64,
@@ -194,7 +193,7 @@ impl SnapshotWriter {
         SnapshotWriter { tables, next: 0, received: Sums::default(), is_complete: false }
     }
 
-    /// The chunk that is wanted next.
+    /// The sequence number of the next expected chunk.
     #[must_use]
     pub fn next_sequence(&self) -> u64 {
         self.next
@@ -241,7 +240,7 @@ impl SnapshotWriter {
         Ok(self.is_complete)
     }
 
-    /// Compares what arrived with what the last chunk says was sent.
+    /// Compares the received rows with the totals in the last chunk.
     fn check_sums(&self, reader: &mut Reader) -> Result<(), SnapshotError> {
         let rows = reader.varint()?;
         let mut hash = [0; 16];

@@ -42,7 +42,7 @@ fn batch(writes: &[Write]) -> Batch {
     batch
 }
 
-/// Every query in both directions, and every single row, as the model has them.
+/// Compares every query in both directions, and every single row, with the model.
 fn check(rows: &dyn Read, model: &Model, queries: &[Query]) {
     for (table, from, to) in queries {
         let inside = |key: &Vec<u8>| {

@@ -21,7 +21,7 @@ pub struct Acceptor {
     names_clients: bool,
 }
 
-/// What the files say.
+/// The configuration from the files.
 struct Config {
     server: Arc<ServerConfig>,
     expires_at: Option<Duration>,
@@ -68,7 +68,7 @@ impl Acceptor {
         let stream =
             tokio::time::timeout(limit, handshake).await.map_err(|_| HandshakeError::Late(limit))??;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        if !self.allowed.lets_in(certificate) {
+        if !self.allowed.allows(certificate) {
             return Err(HandshakeError::NotAllowed);
         }
         let peer = certificate.filter(|_| self.names_clients).map(PeerCertificate::read);

@@ -22,7 +22,7 @@ impl Allowed {
     }
 
     /// Whether a verified certificate is allowed.
-    pub(crate) fn lets_in(&self, certificate: Option<&CertificateDer<'_>>) -> bool {
+    pub(crate) fn allows(&self, certificate: Option<&CertificateDer<'_>>) -> bool {
         if self.is_empty() {
             return true;
         }
@@ -54,9 +54,9 @@ mod tests {
         let check = |common_names: &[&str], hostnames: &[&str], expect: bool| {
             let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
             let allowed = Allowed { common_names: owned(common_names), hostnames: owned(hostnames) };
-            assert_eq!(allowed.lets_in(Some(certificate.der())), expect, "{allowed:?}");
+            assert_eq!(allowed.allows(Some(certificate.der())), expect, "{allowed:?}");
             let nobody = common_names.is_empty() && hostnames.is_empty();
-            assert_eq!(allowed.lets_in(None), nobody, "{allowed:?}");
+            assert_eq!(allowed.allows(None), nobody, "{allowed:?}");
         };
         check(&[], &[], true);
         check(&["other", "member"], &[], true);

@@ -1,6 +1,6 @@
 //! A certificate authority for the nodes of one cluster.
 //!
-//! Its certificate and key are files of a directory. Whoever has the key can act as any node, so the key does not
+//! Its certificate and key are files in a directory. Anyone with the key can act as any node, so the key does not
 //! belong on the nodes.
 
 use crate::self_signed::{this_year, write_private};
@@ -115,7 +115,7 @@ mod tests {
         assert_ne!(std::fs::read(&identity.cert).unwrap(), first);
         crate::pem::identity(&identity).unwrap();
 
-        // The certificate is lost: one from before is good for the new one.
+        // The authority's certificate is lost: its replacement accepts certificates that were issued before.
         std::fs::remove_file(dir.path().join("ca.pem")).unwrap();
         Authority::open(dir.path()).unwrap().verify(&hosts, &identity).unwrap();
 

@@ -83,7 +83,7 @@ impl Connector {
         let client = self.config.current().await.client.clone();
         let stream = TlsConnector::from(client).connect(server_name(host)?, stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        if !self.allowed.lets_in(certificate) {
+        if !self.allowed.allows(certificate) {
             return Err(HandshakeError::NotAllowed);
         }
         Ok(stream)

@@ -21,7 +21,7 @@ pub enum TlsError {
     Pair { cert: PathBuf, key: PathBuf, source: rustls::Error },
     #[error("{path} contains a certificate authority that cannot be trusted: {source}", path = path.display())]
     Authority { path: PathBuf, source: rustls::Error },
-    /// Certificates that were issued with the key are not valid for those who trust this file.
+    /// Clients that trust this file reject the certificates that were issued with the key.
     #[error("{path} and its key do not belong together, or were not created here: issue the certificates yourself", path = path.display())]
     ForeignAuthority { path: PathBuf },
     #[error("cannot verify certificates: {0}")]

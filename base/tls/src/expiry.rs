@@ -22,7 +22,7 @@ pub async fn warn_before_expiry(options: Vec<TlsOptions>) {
     let files: BTreeSet<&Path> = identities.map(|identity| identity.cert.as_path()).collect();
     loop {
         for file in &files {
-            // Whoever uses the file reports that it cannot be read.
+            // The code that uses the file reports that it cannot be read.
             let end = expires_at(file).ok().flatten();
             let left = end.map(|end| end.saturating_sub(Duration::from_secs(UnixTime::now().as_secs())));
             if let Some(left) = left.filter(|left| *left < NOTICE_DAYS * DAY) {

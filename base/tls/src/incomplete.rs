@@ -75,7 +75,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     #[tokio::test]
-    async fn the_oldest_one_makes_room() {
+    async fn the_oldest_one_is_evicted() {
         let handshakes = Incomplete::new(2);
         let mut silent = [0, 1].map(|_| Box::pin(handshakes.run(pending::<()>())));
         let mut context = Context::from_waker(Waker::noop());

@@ -9,7 +9,8 @@
 //! previous configuration stays in use, with a warning. Sessions are never resumed, so every connection is checked
 //! against the current certificates and revocation lists.
 //!
-//! The crate also has what every port needs before a handshake, with or without TLS: [`Listener`] and [`Incomplete`].
+//! The crate also has the types that every port needs before a handshake, with or without TLS: [`Listener`] and
+//! [`Incomplete`].
 //!
 //! **Source.** RFC 8446, RFC 5246, RFC 5280 (by `rustls`); the options and their meaning are those of etcd's `TLSInfo`.
 

@@ -26,7 +26,7 @@ pub struct Listener {
     failed_at: Option<Instant>,
 }
 
-/// What a port logs.
+/// An event that a port logs.
 #[derive(Debug)]
 enum Report {
     Failing(io::Error),

@@ -16,9 +16,9 @@ use yasna::{BERReader, Tag};
 pub struct PeerCertificate {
     /// The subject's common name.
     pub common_name: Option<String>,
-    /// The DNS names that it is good for.
+    /// The DNS names that it is valid for.
     pub dns_names: Vec<String>,
-    /// The URIs that it is good for.
+    /// The URIs that it is valid for.
     pub uris: Vec<String>,
 }
 
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_common_name_counts_and_cut_ones_do_not() {
+    fn the_last_common_name_counts_and_truncated_ones_do_not() {
         let name = |text: &[u8]| {
             let attribute = [&[0x06, 3, 0x55, 4, 3, 0x0c, text.len() as u8], text].concat();
             let sequence = [&[0x30, attribute.len() as u8], &attribute[..]].concat();
@@ -96,9 +96,9 @@ mod tests {
         };
         let both = [name(b"first"), name(b"last")].concat();
         assert_eq!(common_name(&both).as_deref(), Some("last"));
-        for cut in 0..both.len() {
-            let expect = Some("first").filter(|_| cut >= name(b"first").len());
-            assert_eq!(common_name(&both[..cut]).as_deref(), expect, "cut at {cut}");
+        for len in 0..both.len() {
+            let expect = Some("first").filter(|_| len >= name(b"first").len());
+            assert_eq!(common_name(&both[..len]).as_deref(), expect, "truncated at {len}");
         }
         assert_eq!(common_name(&name(&[0xff])), None);
     }

@@ -6,7 +6,7 @@ use rustls::{CipherSuite, SupportedProtocolVersion};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A version of TLS; older ones are not spoken.
+/// A version of TLS; older ones are not supported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Version {
     /// RFC 5246.
@@ -53,12 +53,12 @@ fn name_of(suite: CipherSuite) -> String {
     format!("{suite:?}").replace("TLS13_", "TLS_")
 }
 
-/// Versions and cipher suites of one side. The default is whatever is safe.
+/// Versions and cipher suites of one side. The default allows all secure ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Protocol {
-    /// The oldest version; TLS 1.2 without.
+    /// The oldest version; by default, TLS 1.2.
     pub min: Option<Version>,
-    /// The newest version; the newest that is known without.
+    /// The newest version; by default, the newest known one.
     pub max: Option<Version>,
     /// The cipher suites of TLS 1.2 that may be chosen; all safe ones if empty. TLS 1.3 has few, all of them safe and
     /// allowed.
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_what_was_asked_for() {
+    fn only_requested_versions_and_suites_remain() {
         let check =
             |min: Option<Version>, max: Option<Version>, suites: &str, expect: Option<(usize, usize)>| {
                 let suites =

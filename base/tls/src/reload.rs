@@ -149,7 +149,7 @@ mod tests {
         };
         let pair = Reloading::new(files, build).unwrap();
         let mut now = Instant::now();
-        assert!(!pair.is_due(now), "looked at a moment ago");
+        assert!(!pair.is_due(now), "checked a moment ago");
         write(&left, "bb");
         write(&right, "bb");
         let mut check = |expect: &str| {

@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// What both sides say after a handshake with `host`: the accepter whom it sees.
+/// The results of both sides after a handshake with `host`. The server's result is the client's identity.
 async fn meet(server: &TlsOptions, client: &TlsOptions, host: &str) -> Result<Option<String>, String> {
     let (near, far) = tokio::io::duplex(1 << 14);
     let text = |error: HandshakeError| error.to_string();
@@ -53,7 +53,7 @@ impl Case {
         Case { _dir: dir, good, other }
     }
 
-    /// A server that shows a certificate, and demands one if so asked.
+    /// A server with a certificate, which requires a client certificate if `demands` is set.
     fn server(&self, demands: bool) -> TlsOptions {
         let mut options = side(Some(self.good.issue("server", &CertificateOptions::default())), &self.good);
         options.client_cert_auth = demands;
@@ -70,8 +70,8 @@ impl Case {
 }
 
 fn refused(outcome: Result<Option<String>, String>, part: &str) {
-    let said = outcome.unwrap_err();
-    assert!(said.contains(part), "{said}");
+    let message = outcome.unwrap_err();
+    assert!(message.contains(part), "{message}");
 }
 
 #[tokio::test]
@@ -102,8 +102,8 @@ async fn a_client_is_known_by_authority_date_and_name() {
         "a certificate lets in, and makes nobody root"
     );
     refused(meet(&server, &side(None, &case.good), "localhost").await, "peer sent no certificates");
-    let stranger = side(Some(case.other.issue("client", &CertificateOptions::default())), &case.good);
-    refused(meet(&server, &stranger, "localhost").await, "UnknownIssuer");
+    let untrusted = side(Some(case.other.issue("client", &CertificateOptions::default())), &case.good);
+    refused(meet(&server, &untrusted, "localhost").await, "UnknownIssuer");
     let past = CertificateOptions { until_year: 2001, ..CertificateOptions::default() };
     let old = side(Some(case.good.issue("old", &past)), &case.good);
     refused(meet(&server, &old, "localhost").await, "xpired");
@@ -138,7 +138,7 @@ async fn a_clients_certificate_makes_nobody_a_peer() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_not_allowed_is_cut_off() {
+async fn a_name_that_is_not_allowed_is_rejected() {
     let case = Case::new();
     let mut server = case.server(true);
     server.allowed.common_names = vec!["root".to_owned()];
@@ -154,7 +154,7 @@ async fn a_name_that_is_not_allowed_is_cut_off() {
 }
 
 #[tokio::test]
-async fn what_is_revoked_counts_no_more() {
+async fn revoked_certificates_are_rejected() {
     let case = Case::new();
     let server = TlsOptions { crl: Some(case.good.revoke(&[7])), ..case.server(true) };
     assert!(meet(&server, &case.client("kept", 6), "localhost").await.is_ok());
@@ -222,8 +222,8 @@ fn files_and_options_that_make_no_sense_are_named() {
     let case = Case::new();
     let good = case.server(true);
     let check = |options: TlsOptions, part: &str| {
-        let said = Acceptor::new(&options, HTTP).unwrap_err().to_string();
-        assert!(said.contains(part), "{said}");
+        let message = Acceptor::new(&options, HTTP).unwrap_err().to_string();
+        assert!(message.contains(part), "{message}");
     };
     check(TlsOptions { identity: None, ..good.clone() }, "a certificate and its private key are required");
     check(TlsOptions { trusted_ca: None, client_cert_auth: true, ..good.clone() }, "specify a CA file");

@@ -80,22 +80,22 @@ bugs! {
     OnlyOwnOrderKept, "only-own-order-kept", "An update waits for earlier ones of its own writer only.";
     CopyClaimedBeforeSync, "copy-claimed-before-sync", "A replica acknowledges updates that are not yet on its disk.";
     OwnCopyCountedTwice, "own-copy-counted-twice", "A writer's own copy counts as two.";
-    LaggingReplicaAwaited, "lagging-replica-awaited", "A write waits for a replica that is heard but takes no updates.";
+    LaggingReplicaAwaited, "lagging-replica-awaited", "A write waits for a replica that is reachable but takes no updates.";
     RowsClaimedBeforeStored, "rows-claimed-before-stored", "Updates that came as rows count as present before the rows are on disk.";
     LateRowsMerged, "late-rows-merged", "Rows are merged that were requested before tombstones were forgotten.";
     StableWithoutOne, "stable-without-one", "An update is called stable although one replica may lack it.";
     StableBeforeDelivered, "stable-before-delivered", "An update is called stable before everything that the others had is here.";
     StableInMemory, "stable-in-memory", "An update is called stable that one replica has only in memory.";
     StableBeforeIncarnationKnown, "stable-before-incarnation-known", "An update is called stable although a replica may still accept messages of an earlier incarnation.";
-    ReadWithoutFetching, "read-without-fetching", "A read is answered once others were heard, without what they have.";
-    StableInEarlierEpoch, "stable-in-earlier-epoch", "An update is called stable by what replicas said under an earlier set of replicas.";
+    ReadWithoutFetching, "read-without-fetching", "A read returns once other replicas have responded, without fetching their updates.";
+    StableInEarlierEpoch, "stable-in-earlier-epoch", "An update is called stable by what replicas reported under an earlier set of replicas.";
     OldSetIgnored, "old-set-ignored", "While data moves, copies on the new replicas alone are enough.";
     LaterEpochCounted, "later-epoch-counted", "A replica counts what others say under a set of replicas that it does not know yet.";
     EpochUnlogged, "epoch-unlogged", "A replica forgets in a restart that the set of replicas has changed.";
     LeftReplicaHeard, "left-replica-heard", "Updates of a node that no longer keeps the data are still accepted.";
     NewReplicaTakesUpdates, "new-replica-takes-updates", "A new replica delivers updates before it has the data that they change.";
     ArrivedFromOne, "arrived-from-one", "A new replica takes its place once it has what one old replica had.";
-    LeftDataKept, "left-data-kept", "A node that no longer keeps a part of the data still has the old data when it gets the shard back.";
+    LeftDataKept, "left-data-kept", "A node that no longer keeps a shard still has the old data when it gets the shard back.";
     RequestNumbersRestarted, "request-numbers-restarted", "A replica numbers its requests from 1 after each restart.";
     ResponseBeforeDurable, "answer-before-durable", "A client sees updates that are not yet on its replica's disk.";
     RowsServedHalf, "rows-served-half", "A client sees another replica's rows that are not yet on its replica's disk.";
@@ -122,36 +122,36 @@ bugs! {
     StalenessUnderestimated, "staleness-underestimated", "The staleness of Redis reads is measured from when the leader's response arrived, not \
          from when it was requested.";
     RowsAheadOfLog, "rows-ahead-of-log", "Redis data is written to the tables with effects that may be in no log.";
-    // Transactions across shards.
-    LocksIgnored, "locks-ignored", "A command uses a key that a transaction across shards has locked.";
-    FollowerIgnoresLocks, "follower-ignores-locks", "A follower shows a key that a transaction across shards has locked.";
-    ReadKeysUnlocked, "read-keys-unlocked", "A transaction across shards does not lock the keys that it only reads or watches.";
+    // Cross-shard transactions.
+    LocksIgnored, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
+    FollowerIgnoresLocks, "follower-ignores-locks", "A follower shows a key that a cross-shard transaction has locked.";
+    ReadKeysUnlocked, "read-keys-unlocked", "A cross-shard transaction does not lock the keys that it only reads or watches.";
     DecisionAnnouncedEarly, "decision-announced-early", "Other shards finish a transaction before the decision is committed.";
     DecisionForgottenEarly, "decision-forgotten-early", "A decision is forgotten before all shards have carried it out.";
-    UndecidedIsAborted, "undecided-is-aborted", "A shard gives up its promise although the transaction can still be committed.";
+    UndecidedIsAborted, "undecided-is-aborted", "A shard aborts a prepared transaction although it can still be committed.";
     PrepareNeverResolved, "prepare-never-resolved", "A shard waits forever for a leader that died before it had decided.";
     ReadOnce, "read-once", "A request reads keys in several shards at different moments.";
     UndeclaredUnwatched, "undeclared-unwatched", "A script's changes are written although a key that it did not declare has changed.";
-    FlushUnlocked, "flush-unlocked", "A shard that has promised to delete all its keys does not lock them.";
-    ChangesUnwatched, "changes-unwatched", "A script across shards overwrites what others have changed since it read the keys.";
-    LocksNotLoaded, "locks-not-loaded", "A replica forgets its promises and decisions when it loads its rows or a snapshot.";
+    FlushUnlocked, "flush-unlocked", "A shard that has prepared a flush does not lock its keys.";
+    ChangesUnwatched, "changes-unwatched", "A cross-shard script overwrites what others have changed since it read the keys.";
+    LocksNotLoaded, "locks-not-loaded", "A replica forgets its prepared transactions and decisions when it loads its rows or a snapshot.";
     DecisionsNotLoaded, "decisions-not-loaded", "A replica forgets its decisions when it loads its rows or a snapshot.";
-    VoteSentEarly, "vote-sent-early", "A shard sends its promise before the promise is committed.";
+    VoteSentEarly, "vote-sent-early", "A shard sends its vote before the prepared transaction is committed to its log.";
     WatchedKeysUnlocked, "watched-keys-unlocked", "A shard checks the watched keys of a transaction, but does not lock them.";
     WatchOutlivesLeader, "watch-outlives-leader", "A leader compares its versions of keys with those of an earlier leader.";
     LockedKeyExpires, "locked-key-expires", "Readers see a key expire although an undecided transaction has read it.";
     AbortAfterDecision, "abort-after-decision", "A leader aborts a transaction whose decision is in its log, but not committed yet.";
     LocksInAnyOrder, "locks-in-any-order", "A transaction waits for locks in several shards at the same time.";
-    SecondReadIgnoresLocks, "second-read-ignores-locks", "The second round of a read across shards ignores locks.";
+    SecondReadIgnoresLocks, "second-read-ignores-locks", "The second round of a cross-shard read ignores locks.";
     FinishUnconfirmed, "finish-unconfirmed", "A shard that has finished a transaction does not confirm that a second time.";
-    PrepareInMemory, "prepare-in-memory", "With durability in memory, a promise to another shard does not wait for the disks.";
+    PrepareInMemory, "prepare-in-memory", "With durability in memory, a prepared transaction does not wait for the disks.";
     DecisionInMemory, "decision-in-memory", "With durability in memory, the decision of a transaction does not wait for the disks.";
     FinishInMemory, "finish-in-memory", "With durability in memory, the end of a transaction does not wait for the disks.";
     NewTermInMemory, "new-term-in-memory", "With durability in memory, the first entry of a leader does not wait for the disks.";
-    BackupUnconfirmed, "backup-unconfirmed", "A backup counts although shards continued to write before the others had reached their cuts.";
-    BackupIgnoresPrepared, "backup-ignores-prepared", "A backup lacks the effects that a shard had promised for a committed transaction.";
+    BackupUnconfirmed, "backup-unconfirmed", "A backup counts although shards continued to write before the others had reached their barriers.";
+    BackupIgnoresPrepared, "backup-ignores-prepared", "A backup lacks the effects that a shard had prepared for a committed transaction.";
     VoteBeforeMembership, "vote-before-membership", "A learner gets a vote before it knows that it is a member, so it may delete its data.";
-    UnneededElsewhere, "unneeded-elsewhere", "A node without a copy of a group does not tell its removed members that they were removed.";
+    UnneededElsewhere, "unneeded-elsewhere", "A node without a copy of a group does not notify its removed members that they were removed.";
     FormerMemberPromoted, "former-member-promoted", "A former member gets a vote again without being a learner first, although it may have deleted its data.";
     AddedBeforeRecorded, "added-before-recorded", "A member is added before the first voters of a restored group are recorded, and becomes one of them.";
     UnlistedGroupSpread, "unlisted-group-spread", "A leader adds all nodes to its group because its old list of members lacks the group.";
@@ -263,7 +263,7 @@ pub fn is_injected(bug: Bug) -> bool {
     INJECTED.get() == Some(bug)
 }
 
-/// Those of `bugs` that `simulate` does not find with the first seeds. It panics if it finds one.
+/// The `bugs` that `simulate` does not find with the first seeds. `simulate` panics if it finds one.
 #[must_use]
 pub fn missed(bugs: &[Bug], seeds: u64, simulate: fn(u64)) -> Vec<Bug> {
     let is_missed = |bug: &Bug| (0..seeds).all(|seed| bug.inject_into(|| simulate(seed)).is_ok());

@@ -238,7 +238,7 @@ impl Reader {
         if count > self.rest.len() { Err(DecodeError::Truncated) } else { Ok(count) }
     }
 
-    /// A count, and so many items.
+    /// A count, followed by that number of items.
     ///
     /// # Errors
     /// As [`Reader::count`], and as `item`.

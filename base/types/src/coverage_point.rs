@@ -1,9 +1,9 @@
-//! Marks for rare situations that simulations must reach.
+//! Coverage points: rare situations that simulations must reach.
 //!
 //! A simulation without failures proves nothing if nothing unusual happened. So when a core handles a rare situation,
-//! it reaches a [`CoveragePoint`]. After the run, the caller can read which marks were reached. **Invariant:** no
-//! decision depends on marks. They are counted for each thread, because a simulation runs in one thread. On all other
-//! threads, a mark costs one branch.
+//! it reaches a [`CoveragePoint`]. After the run, the caller can read which points were reached. **Invariant:** no
+//! decision depends on coverage points. They are counted for each thread, because a simulation runs in one thread. On
+//! all other threads, a point costs one branch.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CoveragePoint(pub &'static str);
 
-/// Declares a constant for each mark, and `COVERAGE_POINTS` with all of them.
+/// Declares a constant for each coverage point, and `COVERAGE_POINTS` with all of them.
 #[macro_export]
 macro_rules! coverage_points {
     ($($name:ident, $about:literal;)*) => {
         $(pub(crate) const $name: $crate::CoveragePoint = $crate::CoveragePoint($about);)*
 
-        /// All marks of this module.
+        /// All coverage points of this module.
         pub const COVERAGE_POINTS: &[$crate::CoveragePoint] = &[$($name,)*];
     };
 }
@@ -29,7 +29,7 @@ thread_local! {
 }
 
 impl CoveragePoint {
-    /// Counts an occurrence, if this thread counts marks.
+    /// Counts an occurrence, if this thread counts coverage points.
     #[inline]
     pub fn reach(self) {
         if IS_COUNTING.get() {
@@ -43,8 +43,8 @@ impl CoveragePoint {
     }
 }
 
-/// How often this thread has reached each mark since the last call, without those that were never reached. The first
-/// call starts counting.
+/// How often this thread has reached each coverage point since the last call, without those that were never reached.
+/// The first call starts counting.
 pub fn take_reached() -> BTreeMap<&'static str, u64> {
     IS_COUNTING.set(true);
     REACHED.take()
@@ -55,13 +55,13 @@ mod tests {
     use super::{CoveragePoint, take_reached};
 
     #[test]
-    fn marks_are_counted_until_they_are_taken() {
-        let mark = CoveragePoint("test: something rare");
-        mark.reach();
+    fn coverage_points_are_counted_until_they_are_taken() {
+        let point = CoveragePoint("test: something rare");
+        point.reach();
         assert!(take_reached().is_empty(), "nothing was counted before");
-        mark.reach();
-        mark.reach();
-        assert_eq!(take_reached().get(mark.0), Some(&2));
+        point.reach();
+        point.reach();
+        assert_eq!(take_reached().get(point.0), Some(&2));
         assert!(take_reached().is_empty());
     }
 }

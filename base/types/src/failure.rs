@@ -10,7 +10,7 @@ pub enum RequestFailure {
     /// Nothing was done: the deadline came before the request entered any log.
     NotApplied,
     /// A write **may have been done, or may still be**: the deadline came first, or a snapshot from the leader replaced
-    /// the part of the log that would tell.
+    /// the part of the log with its outcome.
     TimedOut,
     /// Nothing was done: fewer nodes can be reached than the keyspace declares for this.
     TooFewReplicas,
@@ -22,7 +22,7 @@ pub enum RequestFailure {
     DiskFailed,
     /// Nothing was done: this replica differs from the leader's, so it serves no requests.
     Corrupt,
-    /// The node is shutting down. A write that was on its way **may have been done**.
+    /// The node is shutting down. A write in progress **may have been done**.
     Stopped,
 }
 

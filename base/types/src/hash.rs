@@ -62,7 +62,7 @@ impl StateHash {
         self.0 = self.0.wrapping_sub(row.finish());
     }
 
-    /// Adds a row of a single piece. For short rows, this is much faster than a [`RowHash`].
+    /// Adds a row that is a single byte string. For short rows, this is much faster than a [`RowHash`].
     pub fn add_item(&mut self, row: &[u8]) {
         self.0 = self.0.wrapping_add(xxh3_128(row));
     }

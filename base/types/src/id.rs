@@ -66,7 +66,7 @@ impl LogIndex {
     pub fn next(self) -> Self {
         LogIndex(self.0 + 1)
     }
-    /// The position before this one; the empty log's is its own.
+    /// The position before this one; 0 stays 0.
     #[must_use]
     pub fn previous(self) -> Self {
         LogIndex(self.0.saturating_sub(1))
@@ -89,13 +89,12 @@ impl Revision {
     }
 }
 
-/// Names one proposal over its whole way, so that its outcome finds the request that it came from.
+/// Identifies a proposal from end to end, so that its outcome can be matched with its request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ProposalId {
     /// The node that proposed it.
     pub origin: NodeId,
-    /// Unique among all that this node ever proposes, over restarts too. [`UNANSWERED`] if nobody waits for the
-    /// outcome.
+    /// Unique among all proposals of this node, even across restarts. [`UNANSWERED`] if nobody waits for the outcome.
     pub sequence: u64,
 }
 

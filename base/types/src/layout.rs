@@ -320,7 +320,7 @@ impl<A: Codec, B: Codec, C: Codec> Codec for (A, B, C) {
 pub mod some {
     use super::{Codec, DecodeError, Reader};
 
-    /// Appends the value, and nothing that says that there is one.
+    /// Appends the value without a presence flag.
     pub fn encode<T: Codec>(value: &Option<T>, out: &mut Vec<u8>) {
         value.iter().for_each(|value| value.encode(out));
     }
@@ -328,7 +328,7 @@ pub mod some {
     /// Reads a value.
     ///
     /// # Errors
-    /// As the value.
+    /// The errors of decoding the value.
     pub fn decode<T: Codec>(input: &mut Reader) -> Result<Option<T>, DecodeError> {
         input.read().map(Some)
     }
@@ -346,7 +346,7 @@ pub mod or_zero {
     /// Reads a value, or 0.
     ///
     /// # Errors
-    /// As the value.
+    /// The errors of decoding the value.
     pub fn decode<T: Codec + Default + PartialEq>(input: &mut Reader) -> Result<Option<T>, DecodeError> {
         input.read().map(|value| Some(value).filter(|value| *value != T::default()))
     }

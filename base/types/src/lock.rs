@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// For data that every change leaves consistent. Other locks end with the thread that panicked.
+/// For data that every change leaves consistent. Other locks stay poisoned after a panic.
 pub trait Lock<T: ?Sized> {
     /// Locks the data, even if a thread panicked while it held the lock.
     fn hold(&self) -> MutexGuard<'_, T>;

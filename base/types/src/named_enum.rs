@@ -2,8 +2,8 @@
 
 /// Defines an enum together with the text of each variant.
 ///
-/// The words behind the enum's name are the methods that it gets: one returns the text, and an optional one finds the
-/// variant with a text. `ALL` contains the variants in their order.
+/// The identifiers after the enum's name are its methods: one returns the text, and an optional one finds the variant
+/// with a text. `ALL` contains the variants in their order.
 ///
 /// ```
 /// quorate_types::named! {
@@ -21,7 +21,7 @@ macro_rules! named {
     (
         $(#[$on_enum:meta])*
         $vis:vis enum $Enum:ident ($text:ident $(, $find:ident)?) {
-            $($(#[$on_variant:meta])* $variant:ident = $words:expr,)*
+            $($(#[$on_variant:meta])* $variant:ident = $value:expr,)*
         }
     ) => {
         $(#[$on_enum])*
@@ -31,13 +31,13 @@ macro_rules! named {
 
         impl $Enum {
             /// All variants, in their order.
-            $vis const ALL: [$Enum; [$($words),*].len()] = [$($Enum::$variant),*];
+            $vis const ALL: [$Enum; [$($value),*].len()] = [$($Enum::$variant),*];
 
             /// The text of this variant.
             #[must_use]
             $vis const fn $text(self) -> &'static str {
                 match self {
-                    $($Enum::$variant => $words,)*
+                    $($Enum::$variant => $value,)*
                 }
             }
 

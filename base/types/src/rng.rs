@@ -11,7 +11,7 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// A generator whose whole future is decided by `seed`.
+    /// A generator whose whole sequence is determined by `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Rng { state: seed }
@@ -59,13 +59,13 @@ impl Rng {
         const LN_2: u64 = 45_426;
         let random = self.next_u64() | 1;
         let zeros = u64::from(random.leading_zeros());
-        // What follows the first one, as a part of the next power of two.
+        // The bits after the leading one, as a fraction of the next power of two.
         let rest = (random << zeros << 1) >> 48;
         let factor = ((zeros + 1) * ONE - rest) * LN_2 / ONE;
         u64::try_from(u128::from(mean) * u128::from(factor) / u128::from(ONE)).unwrap_or(u64::MAX)
     }
 
-    /// A generator of its own for a part of the work, so that parts do not disturb one another's numbers.
+    /// A separate generator for a part of the work, so that parts do not affect each other's numbers.
     #[must_use]
     pub fn fork(&mut self) -> Rng {
         Rng::new(self.next_u64())

@@ -12,13 +12,13 @@ use std::time::Duration;
 pub struct Time(pub u64);
 
 impl Time {
-    /// The moment that lies `ms` milliseconds after the start of the clock.
+    /// The moment `ms` milliseconds after the start of the clock.
     #[must_use]
     pub const fn from_millis(ms: u64) -> Self {
         Time(ms * 1_000_000)
     }
 
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// How long ago `earlier` was; zero if it is in the future.
     #[must_use]
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))

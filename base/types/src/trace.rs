@@ -19,7 +19,7 @@ pub struct SpanId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraceContext {
     pub trace: TraceId,
-    /// The span that caused what carries this.
+    /// The span that caused the request with this context.
     pub span: SpanId,
     /// W3C's flags; the lowest bit: the trace is recorded.
     pub flags: u8,
@@ -31,7 +31,7 @@ const TEXT_LEN_BYTES: usize = 55;
 impl TraceContext {
     /// The flag of a trace that is recorded.
     pub const SAMPLED: u8 = 1;
-    /// How long the bytes are.
+    /// The length of the binary form.
     pub const LEN_BYTES: usize = 25;
 
     /// Whether the trace is recorded.
@@ -50,7 +50,7 @@ impl TraceContext {
         bytes
     }
 
-    /// The reverse; `None` for ids that name nothing.
+    /// Parses the binary form; `None` for invalid ids.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; TraceContext::LEN_BYTES]) -> Option<Self> {
         let fold = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
@@ -58,7 +58,7 @@ impl TraceContext {
         TraceContext { trace: TraceId(fold(&bytes[..16])), span: SpanId(span), flags: bytes[24] }.named()
     }
 
-    /// Reads `traceparent`; `None` if it is not valid, which is to be ignored. Of later versions the known part counts.
+    /// Parses `traceparent`; `None` if it is invalid and must be ignored. For later versions, it reads the known part.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let is_whole = |version: u64| version < 0xff && (version > 0 || text.len() == TEXT_LEN_BYTES);
@@ -78,14 +78,14 @@ impl TraceContext {
     }
 }
 
-/// As `traceparent`.
+/// Formats it as `traceparent`.
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace.0, self.span.0, self.flags)
     }
 }
 
-/// A number of so many hexadecimal digits, all of them small.
+/// Parses a number with exactly `digits` lowercase hexadecimal digits.
 fn hex(text: &[u8], digits: usize) -> Option<u128> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let text = str::from_utf8(text).ok().filter(|text| text.len() == digits)?;

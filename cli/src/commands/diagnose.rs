@@ -86,7 +86,7 @@ fn read(path: &Path, spans: &mut Spans) -> Result<(), Failure> {
         spans.read(BufReader::new(file))
     };
     match read {
-        Err(error) if error.is_cut() && spans.read_count() > 0 => {
+        Err(error) if error.is_truncated() && spans.read_count() > 0 => {
             eprintln!("warning: the end of {} is missing; what is there is used", path.display());
             Ok(())
         }

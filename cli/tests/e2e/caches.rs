@@ -10,7 +10,7 @@ const KEYSPACE: &str = r#"
 name = "cache"
 level = "linearizable"
 data = "redis"
-parts = 2
+shards = 2
 maxmemory = "100gb"
 eviction = "allkeys-lru"
 "#;
@@ -18,11 +18,11 @@ const VALUE_LEN_BYTES: usize = 10_000;
 /// Enough for the cluster to start, and for the limit to take effect.
 const ROUNDS_MAX: usize = 20_000;
 
-fn send_request(connection: &mut Connection, words: &[&str]) -> Reply {
-    connection.send_request(&words.iter().map(|word| Bytes::from((*word).to_owned())).collect::<Vec<_>>())
+fn send_request(connection: &mut Connection, args: &[&str]) -> Reply {
+    connection.send_request(&args.iter().map(|arg| Bytes::from((*arg).to_owned())).collect::<Vec<_>>())
 }
 
-/// The small node is over its limit from the start. It leads the parts, or follows them without any client.
+/// The small node is over its limit from the start. It leads the shards, or follows them without any client.
 fn check(is_small_preferred: bool) {
     let (_turn, dir) = (take_turn(), tempfile::tempdir().unwrap());
     let config = dir.path().join("quorate.toml");

@@ -32,7 +32,7 @@ fn check(arguments: &[&str], input: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.arg("check").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    // What is refused for its arguments never reads its input.
+    // A command that rejects its arguments never reads its input.
     drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
     child.wait_with_output().unwrap()
 }
@@ -44,10 +44,10 @@ fn code_and_text(output: &Output) -> (i32, String) {
 
 #[test]
 fn exit_codes_tell_how_it_ended() {
-    let ends = |arguments: &[&str], input: &str, code: i32, words: &str| {
+    let ends = |arguments: &[&str], input: &str, code: i32, expected: &str| {
         let (found, text) = code_and_text(&check(arguments, input));
         assert_eq!(found, code, "{arguments:?}: {text}");
-        assert!(text.contains(words), "{arguments:?}: {text}");
+        assert!(text.contains(expected), "{arguments:?}: {text}");
     };
     ends(&["-"], GOOD, 0, "linearizable");
     ends(&["-"], STALE, 1, "stale read");
@@ -87,10 +87,10 @@ fn json_says_what_the_text_says() {
 
 #[test]
 fn streams_are_judged_while_they_are_read() {
-    let ends = |arguments: &[&str], input: &str, code: i32, words: &str| {
+    let ends = |arguments: &[&str], input: &str, code: i32, expected: &str| {
         let (found, text) = code_and_text(&check(&[&["-", "--stream"], arguments].concat(), input));
         assert_eq!(found, code, "{arguments:?}: {text}");
-        assert!(text.contains(words), "{arguments:?}: {text}");
+        assert!(text.contains(expected), "{arguments:?}: {text}");
     };
     ends(&["--model", "register"], GOOD, 0, "linearizable");
     ends(&["--model", "register"], STALE, 1, "violated");

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 
 /// How many nodes a cluster has.
 pub const NODES: usize = 3;
-/// How long a cluster may take to reach a state that is waited for.
+/// How long a cluster may take to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a node may take to say how it is.
+/// How long a node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A cluster; its processes end and its data goes when it is dropped.
+/// A cluster. Dropping it kills its processes and deletes its data.
 pub struct Cluster {
     nodes: Vec<Node>,
     _dir: TempDir,
@@ -70,23 +70,23 @@ impl Cluster {
         }
     }
 
-    /// Ends a process at once, without a word of warning.
+    /// Kills a process without warning.
     pub fn kill(&mut self, at: usize) {
         self.nodes[at].process = None;
     }
 
-    /// Ends all processes at once.
+    /// Kills all processes at once.
     pub fn kill_all(&mut self) {
         self.nodes.iter().for_each(|node| node.running().signal("KILL"));
         self.nodes.iter_mut().for_each(|node| node.process = None);
     }
 
-    /// Stops a process where it is.
+    /// Suspends a process.
     pub fn pause(&self, at: usize) {
         self.nodes[at].running().signal("STOP");
     }
 
-    /// Lets it go on.
+    /// Resumes a suspended process.
     pub fn resume(&self, at: usize) {
         self.nodes[at].running().signal("CONT");
     }
@@ -96,7 +96,7 @@ impl Cluster {
         &self.nodes[at].endpoint
     }
 
-    /// All of them, as command lines take them.
+    /// All client endpoints, as a command-line argument.
     pub fn endpoints(&self) -> String {
         self.nodes.iter().map(|node| node.endpoint.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -114,7 +114,7 @@ impl Cluster {
         Client::connect(config).unwrap()
     }
 
-    /// The leader's position, once all that run agree on it.
+    /// The leader's position, once all running nodes agree on it.
     pub async fn leader(&self) -> usize {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -143,7 +143,7 @@ impl Cluster {
         own
     }
 
-    /// Waits until all nodes have applied the same, and gives each one's account of the default keyspace.
+    /// Waits until all nodes have applied the same entries, and returns each node's status of the default keyspace.
     pub async fn settled(&self) -> Vec<Value> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -158,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// What `quorate status` says of the default keyspace on each node that answers.
+    /// What `quorate status` reports about the default keyspace on each node that responds.
     fn accounts(&self) -> Vec<Value> {
         let output = run(&["status", "--json", "--endpoints", &self.endpoints()]);
         let nodes: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -1,4 +1,4 @@
-//! Processes that are killed while clients work: nothing acknowledged is lost, and the rest goes on.
+//! Kills processes while clients work: no acknowledged write is lost, and the cluster stays available.
 
 use crate::cluster::{Cluster, NODES, others};
 use crate::load::Load;
@@ -48,7 +48,7 @@ async fn all_nodes_are_killed_at_once_and_nothing_acknowledged_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_go_on_soon_after_the_leader_is_killed() {
     const ROUNDS: usize = 7;
-    /// Generous: the machine may be busy. What is usual is printed, and stands in the documentation.
+    /// Generous, because the machine may be busy. The usual value is printed, and is in the documentation.
     const MAX_GAP: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::start().await;
     let mut gaps = Vec::new();
@@ -91,7 +91,7 @@ async fn gap_around_kill(cluster: &mut Cluster, leader: usize) -> Duration {
     stop.store(true, Ordering::SeqCst);
     let done_at = writer.await.unwrap();
     assert!(done_at.len() > NODES, "the writer was at work");
-    // What was committed already may be acknowledged a moment after the kill: the longest pause from there on counts.
+    // A committed write may be acknowledged a moment after the kill, so the longest pause after the kill counts.
     let around = done_at.windows(2).filter(|pair| pair[1] >= killed_at);
     around.map(|pair| pair[1] - pair[0]).max().expect("writes go on after the kill")
 }

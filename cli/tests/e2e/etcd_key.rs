@@ -1,4 +1,4 @@
-//! What one key of an etcd store does: the model against which the clients' histories are judged.
+//! The model of one etcd key, against which the clients' histories are checked.
 
 use quorate_check::history::{Op, Value};
 use quorate_check::model::{Interner, Misfit, Model};
@@ -22,7 +22,7 @@ pub struct EtcdKey {
 pub struct Pair {
     value: u32,
     version: i64,
-    /// Not known after a write whose answer was lost, until somebody reads it.
+    /// Unknown after a write whose response was lost, until the next read.
     revision: Option<i64>,
 }
 

@@ -23,7 +23,7 @@ impl Etcdctl {
         self.command(arguments).output().unwrap().status.success()
     }
 
-    /// Runs what must fail; gives what it says.
+    /// Runs a command that must fail, and returns its message.
     pub fn run_and_fail(&self, arguments: &[&str]) -> String {
         let output = self.command(arguments).output().unwrap();
         assert!(!output.status.success(), "{arguments:?} succeeds");
@@ -37,14 +37,14 @@ impl Etcdctl {
         command
     }
 
-    /// Runs it with `input`; gives what it prints.
+    /// Runs a command with `input`, and returns its output.
     fn run_with(&self, arguments: &[&str], input: &str) -> String {
         let mut child = self.command(arguments).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         let output = child.wait_with_output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?} fails: {said}");
-        // Some of its commands tell their result to standard error.
+        // Some of its commands print their result to standard error.
         String::from_utf8_lossy(&output.stdout).into_owned() + &said
     }
 

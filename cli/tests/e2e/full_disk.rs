@@ -12,17 +12,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The whole disk, and what of it is taken by a file that can be removed.
+/// The size of the disk. A removable file takes some of it.
 const DISK_LEN_MIB: usize = 160;
 const BALLAST_LEN_MIB: usize = 128;
 const VALUE_LEN_BYTES: usize = 200_000;
 /// Together larger than one delete may be while the disk is low.
 const LARGE_KEYS: usize = 25;
-/// More than fit, also where each is written several times.
+/// More writes than fit on the disk, even where each is stored several times.
 const MAX_WRITES: usize = 2 * (DISK_LEN_MIB << 20) / VALUE_LEN_BYTES;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A small file system in memory; it goes when this is dropped.
+/// A small file system in memory. It is removed when this is dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -66,11 +66,11 @@ struct Node {
 }
 
 impl Node {
-    /// Makes a node, a part of whose data directory lies on a disk of its own.
-    fn with_part_on(dir: &Path, part: &str, disk: &SmallDisk) -> Self {
+    /// Creates a node with one subdirectory of its data on a separate disk.
+    fn with_subdir_on(dir: &Path, subdir: &str, disk: &SmallDisk) -> Self {
         let node = Node { dir: dir.to_owned(), endpoint: free_address() };
         assert!(node.start().terminate().success());
-        let (original, moved) = (node.data().join(part), disk.0.join(part));
+        let (original, moved) = (node.data().join(subdir), disk.0.join(subdir));
         let copied = Command::new("cp").arg("-a").arg(&original).arg(&moved).status().unwrap();
         assert!(copied.success());
         fs::remove_dir_all(&original).unwrap();
@@ -111,7 +111,7 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(dir.path().join("disk")) else { return };
-    let node = Node::with_part_on(dir.path(), "log", &disk);
+    let node = Node::with_subdir_on(dir.path(), "log", &disk);
     let first = node.start();
     node.client().put("key", "value").await.unwrap();
     for number in 0..LARGE_KEYS {
@@ -137,7 +137,7 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
     disk.make_space();
     let end = Instant::now() + CALL_TIMEOUT;
     while client.put("other", "value").await.is_err() {
-        assert!(Instant::now() < end, "there is room again");
+        assert!(Instant::now() < end, "there is free space again");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(!send_request("SET key value").is_error());
@@ -148,12 +148,12 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(dir.path().join("disk")) else { return };
-    let node = Node::with_part_on(dir.path(), "log", &disk);
+    let node = Node::with_subdir_on(dir.path(), "log", &disk);
     let process = node.start();
     let history = History::new();
     let error = write_until_it_fails(&node.client(), &history).await;
     assert!(error.contains("disk failed or is full"), "{error}");
-    // Reads that need no quorum go on, and the operator is told.
+    // Reads that need no quorum still work, and the problem is reported to the operator.
     let request =
         RangeRequest { key: format!("{RECORDED}000000").into(), serializable: true, ..Default::default() };
     assert_eq!(node.client().range(request).await.unwrap().count, 1);
@@ -162,7 +162,7 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let failure = status[0]["status"]["failure"].as_str().expect("the node says what is wrong");
     assert!(failure.contains("no space is left on the disk"), "{failure}");
     drop(process);
-    check_after_room_was_made(&node, &disk, &history).await;
+    check_after_freeing_space(&node, &disk, &history).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,7 +170,7 @@ async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(dir.path().join("disk")) else { return };
-    let node = Node::with_part_on(dir.path(), "tables", &disk);
+    let node = Node::with_subdir_on(dir.path(), "tables", &disk);
     let process = node.start();
     let history = History::new();
     write_until_it_fails(&node.client(), &history).await;
@@ -178,11 +178,11 @@ async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
     let said = fs::read_to_string(node.log_file()).unwrap();
     let last = said.lines().last().unwrap();
     assert_eq!(last, "quorate: n1: keyspace default had to stop on this node: the disk is full");
-    check_after_room_was_made(&node, &disk, &history).await;
+    check_after_freeing_space(&node, &disk, &history).await;
 }
 
-/// What was acknowledged is there, and the node takes writes again.
-async fn check_after_room_was_made(node: &Node, disk: &SmallDisk, history: &History) {
+/// Checks that all acknowledged writes are there, and that the node accepts writes again.
+async fn check_after_freeing_space(node: &Node, disk: &SmallDisk, history: &History) {
     disk.make_space();
     let _process = node.start();
     history.read_all(&node.client(), "final reads").await;
@@ -190,7 +190,8 @@ async fn check_after_room_was_made(node: &Node, disk: &SmallDisk, history: &Hist
     node.client().put("after", "x").await.unwrap();
 }
 
-/// Writes until two writes in a row fail, and says why the second did: the first was under way when it happened.
+/// Writes until two writes in a row fail, and returns the second error: the first write was in flight when the disk
+/// filled up.
 async fn write_until_it_fails(client: &Client, history: &History) -> String {
     let mut caller = history.caller("writer", client.clone());
     let mut has_failed = false;

@@ -1,9 +1,8 @@
-//! What clients asked and what they were told: recorded, and judged by the checker.
+//! Records the requests and responses of clients, and passes them to the checker.
 //!
 //! **Idea.** Nothing here compares values. Every call of every client goes into one history, at the end also a read of
-//! every key on every node, and the checker says whether a store that executes one call at a time could have answered
-//! like that. That covers lost writes, stale reads, writes that were refused or never made and are there, and writes
-//! done twice.
+//! every key on every node, and the checker decides whether the history is linearizable. That covers lost writes, stale
+//! reads, writes that appear although they were refused or never made, and writes applied twice.
 
 use crate::cluster::{Cluster, NODES};
 use crate::etcd_key::EtcdKey;
@@ -69,14 +68,14 @@ impl Caller {
     }
 }
 
-/// A pair as the model's `get` gives it.
+/// A key-value pair as the model's `get` returns it.
 fn seen(kv: &KeyValue) -> Value {
     let text = String::from_utf8_lossy(&kv.value);
     Value::list([Value::text(&text), kv.version.into(), kv.mod_revision.into()])
 }
 
 impl History {
-    /// An empty one.
+    /// An empty history.
     pub fn new() -> Self {
         History { recorder: Recorder::new(MAX_OPS), keys: Arc::default() }
     }
@@ -91,10 +90,10 @@ impl History {
         self.recorder.fault(f, node as i64).end();
     }
 
-    /// Reads every key through each node, and judges everything.
+    /// Reads every key through each node, and checks the history.
     ///
     /// # Panics
-    /// If no store could have answered like that.
+    /// If the history is not linearizable.
     pub async fn check(&self, cluster: &Cluster) {
         for at in 0..NODES {
             self.read_all(&cluster.client(&[at], READ_TIMEOUT), &format!("final reads of node {at}")).await;
@@ -124,10 +123,10 @@ impl History {
         }
     }
 
-    /// Says whether all that was recorded could have been.
+    /// Checks that the recorded history is linearizable.
     ///
     /// # Panics
-    /// If not, or if it shows nothing; the history is kept, in a file that the message names.
+    /// If it is not, or if it proves nothing. The history is kept in a file that the message names.
     pub fn judge(&self) {
         assert_eq!(self.recorder.refused_count(), 0, "the recorder is too small");
         let history = self.recorder.snapshot();
@@ -140,7 +139,7 @@ impl History {
         assert!(done.count() > 0, "a history without a success shows nothing");
         let verdict = verdict(&history);
         if verdict.answer() != Answer::Holds {
-            panic!("{}\nThe history is in {}", words(&history, &verdict), keep(&history).display());
+            panic!("{}\nThe history is in {}", describe(&history, &verdict), keep(&history).display());
         }
     }
 }
@@ -150,7 +149,7 @@ fn verdict(history: &history::History) -> Verdict {
     linear::decide(&calls, &Budget::unlimited(), &InTurn)
 }
 
-fn words(history: &history::History, verdict: &Verdict) -> String {
+fn describe(history: &history::History, verdict: &Verdict) -> String {
     match verdict {
         Verdict::Holds(_) => "it is linearizable".to_owned(),
         Verdict::Violated(violation) => explain::text(history, violation),
@@ -165,7 +164,7 @@ fn keep(history: &history::History) -> PathBuf {
     path
 }
 
-/// Plays a store that answers like this, and says whether it is found out.
+/// Simulates a store with faulty responses, and checks that each fault is detected.
 #[test]
 fn each_mistake_is_found() {
     const HOLDS: Answer = Answer::Holds;
@@ -186,7 +185,7 @@ fn each_mistake_is_found() {
         }
         let history = history.recorder.snapshot();
         let verdict = verdict(&history);
-        assert_eq!(verdict.answer(), expect, "{what}: {}", words(&history, &verdict));
+        assert_eq!(verdict.answer(), expect, "{what}: {}", describe(&history, &verdict));
     };
     check("as it should be", HOLDS, &[("done", Some(("a", 1, 7))), ("refused", None)]);
     check("the unknown write is there", HOLDS, &[("unknown", Some(("c", 1, 8)))]);

@@ -22,7 +22,7 @@ fn post(endpoint: &str, path: &str, body: &Value) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// A call whose answer is not waited for.
+/// A call whose response is not awaited.
 struct OpenCall(Child, BufReader<std::process::ChildStdout>);
 
 impl OpenCall {

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 const WRITERS: usize = 4;
 /// On each node.
 const READERS: usize = 2;
-/// A short one, because a write's answer may be lost.
+/// Short, because the response to a write may be lost.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A long one: a read that waits for a node to come back is the one that may be stale.
+/// Long, because a read that waits for a node to come back is the one that may be stale.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two calls of a client, so that a small machine can keep up.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -67,17 +67,17 @@ impl Load {
         &self.history
     }
 
-    /// Waits until some writes have been acknowledged that were not before.
+    /// Waits until some more writes have been acknowledged.
     pub async fn more_writes(&self) {
         wait_for_more(&self.shared.writes_done, "acknowledged write").await;
     }
 
-    /// Waits until one node has answered some more reads.
+    /// Waits until one node has served some more reads.
     pub async fn more_reads(&self, at: usize) {
         wait_for_more(&self.shared.reads_done[at], "answered read").await;
     }
 
-    /// Ends it, and gives what was recorded.
+    /// Stops the load, and returns the history.
     pub async fn stop(self) -> History {
         self.shared.stop.store(true, Ordering::SeqCst);
         for client in self.clients {

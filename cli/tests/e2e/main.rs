@@ -1,8 +1,8 @@
 //! End to end: real `quorate` processes on real disks and sockets, ended by real signals.
 //!
-//! **Problem.** The cores are tested under every fault that a simulated world can draw, but a wrong thread, file or
-//! socket is not seen there. **Idea.** Start the binary as an operator would, take processes away while clients work,
-//! and compare what the clients were told with what every node holds afterwards.
+//! **Problem.** The cores are tested under every fault that the simulator can inject, but it cannot find a wrong
+//! thread, file or socket. **Idea.** Start the binary as an operator would, kill processes while clients work, and
+//! compare the clients' responses with what every node holds afterwards.
 //!
 //! Each test takes seconds, and mostly waits. So they run at the same time, except those that measure.
 //! `cargo test -p quorate-cli --test e2e -- --nocapture` shows what they measured, and which tools are missing.

@@ -1,4 +1,4 @@
-//! A store that watches over itself, as etcd's own command-line client sees it.
+//! Maintenance operations, as etcd's own command-line client sees them.
 
 use crate::cluster::{Cluster, NODES};
 use crate::etcdctl::Etcdctl;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks until the answer is as it should be.
+/// Polls until the condition holds.
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds() {
@@ -49,7 +49,7 @@ async fn a_full_store_says_so_and_mends_itself() {
     hashes_are_equal(&etcdctl);
 }
 
-/// While nobody writes, all members come to say the same.
+/// Without writes, all members eventually report the same hash.
 fn hashes_are_equal(etcdctl: &Etcdctl) {
     wait_until("the members' hashes are equal", || {
         let said = etcdctl.run(&["endpoint", "hashkv"]);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-/// Generous: the machine may be busy. What is usual is printed.
+/// Generous, because the machine may be busy. The usual value is printed.
 const MAX_GAP: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ impl Growing {
         Growing { members: BTreeMap::new(), in_cart: 0, dir, _turn }
     }
 
-    /// Starts a member; with `join` it asks those that run for its place.
+    /// Starts a member. With `join`, it joins through the running members.
     fn start(&mut self, name: &'static str, peer: String, join: bool) {
         let (endpoint, redis) = (free_address(), free_address());
         let (data, config) = (self.dir.path().join(name), self.dir.path().join("keyspaces.toml"));
@@ -84,18 +84,18 @@ impl Growing {
         self.wait_until(name, |status| !status.is_learner && status.leader != 0).await;
     }
 
-    /// Removes a member, whose process then ends by itself and in order.
+    /// Removes a member, whose process then shuts down cleanly by itself.
     fn shrink(&mut self, name: &'static str) {
         self.member(&["remove", name]);
         let process = self.members.get_mut(name).unwrap().process.take().unwrap();
-        assert!(process.wait().success(), "{name} ends in order once it is told that it was removed");
+        assert!(process.wait().success(), "{name} shuts down cleanly once it learns that it was removed");
     }
 
     /// Adds something to the cart on each member that runs. A new one must have copied the data first.
     fn fill_cart(&mut self) {
         for (name, member) in self.members.iter().filter(|(_, member)| member.process.is_some()) {
             self.in_cart += 1;
-            let added = ask_cart(member, &format!("SADD cart {}", self.in_cart));
+            let added = cart_command(member, &format!("SADD cart {}", self.in_cart));
             assert_eq!(added, Reply::Integer(1), "{name}");
         }
     }
@@ -104,7 +104,7 @@ impl Growing {
     fn check_cart(&self) {
         for (name, member) in self.running() {
             let deadline = Instant::now() + TIMEOUT;
-            while ask_cart(member, "SCARD cart") != Reply::Integer(self.in_cart) {
+            while cart_command(member, "SCARD cart") != Reply::Integer(self.in_cart) {
                 assert!(Instant::now() < deadline, "{name} lacks something");
                 std::thread::sleep(POLL_INTERVAL);
             }
@@ -137,8 +137,8 @@ impl Growing {
     }
 }
 
-/// Asks a member in the causal keyspace, again and again while it copies the data.
-fn ask_cart(member: &Member, line: &str) -> Reply {
+/// Sends a command to a member's causal keyspace, and retries while the member copies the data.
+fn cart_command(member: &Member, line: &str) -> Reply {
     let mut connection = Connection::open(member.redis.parse().unwrap(), Protocol::Resp2);
     let mut send_request = |line: &str| {
         connection
@@ -160,7 +160,7 @@ fn client_of(endpoints: impl IntoIterator<Item = String>) -> Client {
     Client::connect(config).unwrap()
 }
 
-/// One client that writes unique keys, one after another, to whoever runs.
+/// One client that writes unique keys, one after another, to any running member.
 struct Writer {
     client: Arc<tokio::sync::Mutex<Client>>,
     stop: Arc<AtomicBool>,
@@ -193,7 +193,7 @@ impl Writer {
         Writer { client, stop, longest_gap_ms, task }
     }
 
-    /// From now on it asks those that run now. Gives the longest pause so far, and begins to measure anew.
+    /// Switches to the members that are running now. Reports the longest pause so far, and restarts the measurement.
     async fn go_on_with(&self, cluster: &Growing, what: &str) {
         *self.client.lock().await = cluster.client();
         sleep(Duration::from_millis(300)).await;
@@ -219,7 +219,7 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
         writer.go_on_with(&cluster, what).await;
     }
 
-    // Whoever leads leaves first: its clients wait for one election.
+    // The leader leaves first: its clients wait for one election.
     let leader = cluster.leader().await;
     cluster.shrink(leader);
     writer.go_on_with(&cluster, "5 to 4, without the leader").await;
@@ -228,7 +228,7 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     cluster.fill_cart();
     writer.go_on_with(&cluster, "4 to 3").await;
 
-    // A member dies, and another one takes its place by one command.
+    // A member dies, and one command replaces it.
     let dead = *cluster.running().next().unwrap().0;
     cluster.members.get_mut(dead).unwrap().process = None;
     writer.go_on_with(&cluster, "a member dies").await;
@@ -237,7 +237,7 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     let replacing = std::thread::spawn(move || {
         run(&["member", "replace", dead, &new, "--accept-lost-data", "--endpoints", &endpoints])
     });
-    // It may be started before it is added: then it waits for its place.
+    // It may be started before it is added: then it waits until it is a member.
     cluster.start("n6", peer, true);
     let output = replacing.join().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -245,25 +245,25 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     cluster.fill_cart();
     cluster.check_cart();
 
-    // What would leave no quorum is refused: of two that would be left, one does not run.
+    // A removal that would leave no quorum is refused: one of the two remaining members is down.
     let names: Vec<&str> = cluster.running().map(|(name, _)| *name).collect();
     assert_eq!(names.len(), 3);
     cluster.members.get_mut(names[0]).unwrap().process = None;
-    // Nobody can know at once that it is gone: whoever removes a member at that very moment is believed.
+    // The failure is not detected at once: a removal at that very moment would be accepted.
     sleep(Duration::from_secs(1)).await;
     let endpoints = cluster.endpoints();
     let refused = || run(&["member", "remove", names[1], "--endpoints", &endpoints]);
     let deadline = Instant::now() + TIMEOUT;
-    let words = loop {
+    let message = loop {
         let output = refused();
         assert!(!output.status.success(), "a member was removed that the quorum needs");
-        let words = String::from_utf8_lossy(&output.stderr).into_owned();
-        if words.contains("not enough started members") || Instant::now() > deadline {
-            break words;
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        if message.contains("not enough started members") || Instant::now() > deadline {
+            break message;
         }
         sleep(POLL_INTERVAL).await;
     };
-    assert!(words.contains("writes would stop"), "{words}");
+    assert!(message.contains("writes would stop"), "{message}");
 
     let done = writer.stop().await;
     // Two of three run: enough to read.

@@ -1,4 +1,4 @@
-//! Answers that are lost on the way: the client asks again, and each write is done once.
+//! Lost responses: the client retries, and each write is applied once.
 
 use crate::cluster::Cluster;
 use quorate_client::{Client, Config};
@@ -24,7 +24,7 @@ async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicBool>) {
             let mut buffer = vec![0; BUFFER_LEN_BYTES];
             while let Ok(len) = from_server.read(&mut buffer).await
                 && len > 0
-                && !is_answer_to_lose(&buffer[..len], &lose)
+                && !is_response_to_lose(&buffer[..len], &lose)
                 && to_client.write_all(&buffer[..len]).await.is_ok()
             {}
             asking.abort();
@@ -32,8 +32,8 @@ async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicBool>) {
     }
 }
 
-/// Whether these bytes are to be lost: a frame of HTTP/2 that carries data (type 0), not one that only keeps house.
-fn is_answer_to_lose(bytes: &[u8], lose: &AtomicBool) -> bool {
+/// Whether to drop these bytes: an HTTP/2 DATA frame (type 0), not a control frame.
+fn is_response_to_lose(bytes: &[u8], lose: &AtomicBool) -> bool {
     let mut rest = bytes;
     while let Some((head, body)) = rest.split_at_checked(9) {
         if head[3] == 0 {
@@ -46,7 +46,7 @@ fn is_answer_to_lose(bytes: &[u8], lose: &AtomicBool) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
+async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
     let cluster = Cluster::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
@@ -58,7 +58,7 @@ async fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
     for number in 1..=WRITES {
         lose.store(true, Ordering::SeqCst);
         client.put("k", number.to_string()).await.unwrap();
-        assert!(!lose.load(Ordering::SeqCst), "the answer to write {number} was lost");
+        assert!(!lose.load(Ordering::SeqCst), "the response to write {number} was lost");
     }
     let pair = client.get("k").await.unwrap().unwrap();
     assert_eq!((pair.value.as_ref(), pair.version), (b"8".as_slice(), WRITES + 1));

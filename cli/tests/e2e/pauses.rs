@@ -1,4 +1,4 @@
-//! A leader that stands still for a while and comes back believing that it still leads.
+//! A leader that is paused for a while, and resumes believing that it still leads.
 
 use crate::cluster::{Cluster, NODES, others};
 use crate::load::Load;
@@ -15,7 +15,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_paused_answers_no_stale_read_and_revokes_no_renewed_lease() {
+async fn a_leader_that_was_paused_serves_no_stale_read_and_revokes_no_renewed_lease() {
     check(&[]).await;
 }
 
@@ -29,13 +29,13 @@ async fn check(arguments: &[&str]) {
     let old = cluster.leader().await;
     let client = cluster.client(&others(old), CALL_TIMEOUT);
     let lease = client.lease_grant(LEASE_TTL_S, 0).await.unwrap();
-    assert_eq!(lease.ttl, LEASE_TTL_S, "the pause is longer than the lease's life");
+    assert_eq!(lease.ttl, LEASE_TTL_S, "the pause is longer than the lease's TTL");
     let leased = PutRequest { key: "leased".into(), lease: lease.id, ..Default::default() };
     client.put_with(leased).await.unwrap();
     let mut keep_alive = client.keep_alive(lease.id);
     let renewals = tokio::spawn(async move {
         loop {
-            // Without a leader a renewal fails; that it is too late must never be said.
+            // Without a leader, a renewal may fail, but it must never report that the lease has expired.
             if let Err(error) = keep_alive.renew().await {
                 assert!(matches!(error, quorate_client::Error::Unavailable { .. }), "{error}");
             }
@@ -43,7 +43,7 @@ async fn check(arguments: &[&str]) {
         }
     });
 
-    // Readers ask the old leader too: their requests wait in its sockets until it goes on.
+    // Readers use the old leader, too: their requests wait in its sockets until it resumes.
     let load = Load::start(&cluster, &others(old));
     load.more_reads(old).await;
     load.history().fault("pause", old);
@@ -59,7 +59,7 @@ async fn check(arguments: &[&str]) {
 
     let history = load.stop().await;
     history.check(&cluster).await;
-    assert!(!renewals.is_finished(), "every renewal was answered, or repeated");
+    assert!(!renewals.is_finished(), "every renewal got a response, or was repeated");
     for at in 0..NODES {
         let client = cluster.client(&[at], CALL_TIMEOUT);
         assert!(

@@ -1,5 +1,4 @@
-//! Data goes from a Redis to a node and back by files, and nothing of it is lost: Redis' own digest of both databases
-//! says so.
+//! Moves data from Redis to a node and back through dump files. Redis' own digest shows that nothing is lost.
 
 use crate::process::{Process, free_address, run, start, take_turn};
 use bytes::Bytes;
@@ -24,7 +23,7 @@ pub fn send_request(connection: &mut Connection, line: &str) -> Reply {
     reply
 }
 
-/// Values of every kind, few and many shards of each, as Redis packs them in one way or another.
+/// Writes values of every type, with few and with many elements, so that Redis uses its different encodings.
 pub fn fill(connection: &mut Connection) {
     let long = "x".repeat(5_000);
     for line in [
@@ -54,8 +53,8 @@ pub fn fill(connection: &mut Connection) {
     for (command, key) in
         [("RPUSH", "many-elements"), ("SADD", "many-names"), ("HSET", "many-fields"), ("ZADD", "many-scores")]
     {
-        let shards: Vec<String> = (0..2_000).map(|number| format!("{number} shard-{number}")).collect();
-        send_request(connection, &format!("{command} {key} {}", shards.join(" ")));
+        let elements: Vec<String> = (0..2_000).map(|number| format!("{number} element-{number}")).collect();
+        send_request(connection, &format!("{command} {key} {}", elements.join(" ")));
     }
 }
 
@@ -115,7 +114,7 @@ fn redis_data_comes_and_goes_by_files() {
     assert_eq!(send_request(&mut back, "DEBUG DIGEST"), digest);
     assert_eq!(about_groups.map(|line| send_request(&mut back, line)), groups);
 
-    // With the name of a leaderboard its scores go, which stand under keys of their own.
+    // Replacing a leaderboard also deletes its scores, which are stored under separate keys.
     let mut ours_live = Connection::open(redis_clients.parse().unwrap(), Protocol::Resp2);
     send_request(&mut ours_live, "LB.CREATE game MERGE max");
     send_request(&mut ours_live, "LB.ADD game 5 ann 7 bob");
@@ -155,7 +154,7 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let (_old, clients, address) = start_carts(dir.path(), "old", level);
     let (_new, _, new_address) = start_carts(dir.path(), "new", level);
     let (mut old, mut new) = (open(&address), open(&new_address));
-    // Transactions across shards work once the node has said which cluster version it supports.
+    // Cross-shard transactions work once the node has reported which cluster version it supports.
     for connection in [&mut old, &mut new] {
         let set = ["MSET", "a", "0", "b", "0", "c", "0"].map(Bytes::from);
         assert!((0..100_000).any(|_| connection.send_request(&set) == Reply::OK));

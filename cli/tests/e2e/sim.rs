@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// A cluster whose messages take longer than anybody's timeout: it cannot elect a leader, which is a broken promise.
+/// A cluster whose messages take longer than every timeout. It cannot elect a leader, which violates a guarantee.
 const SLOW: &str = "\
 format = 1
 nodes = 3
@@ -44,10 +44,10 @@ fn exit_codes_tell_how_it_ended() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("slow.toml"), SLOW).unwrap();
     std::fs::write(dir.path().join("bad.toml"), SLOW.replace("node = 1", "node = 4")).unwrap();
-    let ends = |arguments: &[&str], code: i32, words: &str| {
+    let ends = |arguments: &[&str], code: i32, expected: &str| {
         let (found, text) = code_and_text(&sim(dir.path(), arguments));
         assert_eq!(found, code, "{arguments:?}: {text}");
-        assert!(text.contains(words), "{arguments:?}: {text}");
+        assert!(text.contains(expected), "{arguments:?}: {text}");
     };
     ends(&[&CALM[..], &["--seed", "1"]].concat(), 0, "passed: all guarantees held");
     ends(&[&CALM[..], &["--seeds", "3..5"]].concat(), 0, "2 seeds, 3..5");
@@ -110,7 +110,7 @@ fn a_campaign_does_not_depend_on_threads() {
 }
 
 #[test]
-fn what_breaks_a_promise_is_made_smaller_saved_and_drawn() {
+fn a_violation_is_minimized_saved_and_drawn() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("slow.toml"), SLOW).unwrap();
     let files = ["--save", "small.toml", "--html", "why.html"];
@@ -132,7 +132,7 @@ fn what_breaks_a_promise_is_made_smaller_saved_and_drawn() {
 }
 
 #[test]
-fn a_replay_writes_nothing_that_was_not_asked_for() {
+fn a_replay_writes_nothing_that_was_not_requested() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("slow.toml"), SLOW).unwrap();
     let (_, text) = code_and_text(&sim(dir.path(), &["--scenario", "slow.toml"]));

@@ -1,4 +1,4 @@
-//! A follower that was away for so long that memory no longer has what it missed.
+//! A follower that was down for so long that the entries it missed are no longer in memory.
 
 use crate::cluster::{Cluster, NODES, others};
 use quorate_client::pb::RangeRequest;
@@ -10,12 +10,12 @@ const VALUE_LEN_BYTES: usize = 100_000;
 /// In all 20 MB: much more than memory keeps for followers, with [`SMALL_UNIT`].
 const VALUES: usize = 200;
 const SMALL_UNIT: [&str; 2] = ["--storage-unit-bytes", "2097152"];
-/// So many writes are under way at a time.
+/// Number of concurrent writes.
 const WRITERS: usize = 8;
 const PAGE_LEN: i64 = 100;
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// What a leader logs when it has sent a whole snapshot.
-const SNAPSHOT_SENT: &str = "sent the last piece of a snapshot";
+const SNAPSHOT_SENT: &str = "sent the last chunk of a snapshot";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_far_behind_gets_the_log_from_disk() {

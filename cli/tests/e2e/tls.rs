@@ -1,4 +1,4 @@
-//! Three nodes with mutual TLS among themselves and with their clients, asked by our client and by etcd's.
+//! Three nodes with mutual TLS among themselves and with their clients, tested with our client and with etcd's.
 
 use crate::pki::{Authority, CertificateOptions};
 use crate::process::{Process, Turn, free_address, run, start, take_turn};
@@ -11,7 +11,7 @@ const NODES: usize = 3;
 struct Secured {
     processes: Vec<Process>,
     endpoints: String,
-    /// What a good client is given: authority, certificate and key.
+    /// The options of a valid client: authority, certificate and key.
     options: Vec<String>,
     clients: Authority,
     dir: TempDir,

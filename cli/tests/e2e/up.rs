@@ -1,4 +1,4 @@
-//! `quorate up` and the commands around it, as somebody meets them who tries them for the first time.
+//! `quorate up` and related commands, as a first-time user runs them.
 
 use crate::process::{self, Process, free_address, run, start, take_turn};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-/// The last line that `up` prints before it serves for good.
+/// The last line that `up` prints at startup.
 const GREETED: &str = "Ctrl-C stops the cluster";
 /// etcd's port.
 const USUAL_ENDPOINT: &str = "127.0.0.1:2379";
@@ -41,7 +41,7 @@ fn printed_in(dir: &Path, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Starts `quorate up` with more arguments; gives it with its greeting.
+/// Starts `quorate up` with more arguments, and returns the process and its greeting.
 fn up(dir: &Path, arguments: &str) -> (Process, String) {
     let all: Vec<&str> = ["up"].into_iter().chain(arguments.split(' ')).collect();
     let mut process = start(&all, &dir.join("up.log"));
@@ -142,7 +142,7 @@ fn check_status(endpoint: &str) {
 #[test]
 fn up_takes_another_port_than_a_taken_one_and_forgets_what_is_ephemeral() {
     let _turn = take_turn();
-    // Somebody else may have it, which serves as well.
+    // Another process may already use the port, which works as well.
     let _taken = TcpListener::bind(USUAL_ENDPOINT);
     let dir = tempfile::tempdir().unwrap();
     let (process, greeting) = up(dir.path(), "--nodes 1 --ephemeral");
@@ -196,7 +196,7 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     assert!(pid().is_err());
 }
 
-/// What a Redis client is told that has sent these lines.
+/// The response to a Redis client that sends these lines.
 fn redis_response(node: &str, lines: &str) -> String {
     let mut client = TcpStream::connect(node).unwrap();
     client.write_all(format!("{lines}QUIT\r\n").as_bytes()).unwrap();
@@ -223,7 +223,7 @@ fn followers_may_send_redis_clients_to_the_leader() {
         if response.iter().filter(|response| **response == moved).count() == 2 {
             break;
         }
-        // Until the nodes have told each other where they are, they pass questions on.
+        // Until the nodes have exchanged their addresses, they forward requests.
         assert!(Instant::now() < deadline, "{nodes:?} answer {response:?}");
         std::thread::sleep(Duration::from_millis(20));
     }

@@ -34,7 +34,7 @@ pub(crate) const TOKEN_HEADER: &str = "token";
 const MAX_ATTEMPTS: u32 = 64;
 const PAUSES: Backoff = Backoff { first: Duration::from_millis(25), max: Duration::from_millis(500) };
 
-/// The pause after so many failures in a row. It is random, so that clients do not return together.
+/// The pause after this many consecutive failures. It is random, so that clients do not return together.
 pub(crate) fn pause(pauses: Backoff, failures: u32) -> Duration {
     // Each state has other random keys.
     pauses.pause(failures, &mut Rng::new(RandomState::new().hash_one(failures)))
@@ -176,11 +176,11 @@ impl Core {
         for is_last in [false, true] {
             let number = if call.may_be_numbered { self.number(deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
-            let args = match &outcome {
+            let message = match &outcome {
                 Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => source.message(),
                 _ => return outcome,
             };
-            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(args));
+            let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(message));
             match outcome {
                 Err(Error::Refused { .. }) if is_gone && !is_last => {}
                 Err(Error::Refused { source, .. }) if once::was_done(source.message()) => {

@@ -80,17 +80,17 @@ async fn send(
     if status.is_success() || status == StatusCode::TOO_MANY_REQUESTS {
         return Ok(Response::new(body));
     }
-    let args =
+    let reason =
         serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.error);
     Err(match status.as_u16() {
-        401 => Status::unauthenticated(args),
-        403 => Status::permission_denied(args),
-        404 => Status::not_found(args),
+        401 => Status::unauthenticated(reason),
+        403 => Status::permission_denied(reason),
+        404 => Status::not_found(reason),
         // Nothing was done, so a read is repeated on another endpoint. The caller decides about writes.
-        503 if writes => Status::failed_precondition(args),
-        503 => Status::unavailable(args),
-        500.. => Status::deadline_exceeded(args),
-        _ => Status::invalid_argument(args),
+        503 if writes => Status::failed_precondition(reason),
+        503 => Status::unavailable(reason),
+        500.. => Status::deadline_exceeded(reason),
+        _ => Status::invalid_argument(reason),
     })
 }
 

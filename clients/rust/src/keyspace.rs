@@ -68,7 +68,7 @@ impl Keyspace {
     /// Sets a key to a string, whatever it held before.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Error> {
         let call = Rpc::write_once("put a key");
         self.send_request::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into()).await.map(drop)
@@ -77,7 +77,7 @@ impl Keyspace {
     /// Deletes a key. Returns whether it existed.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let call = Rpc::write_once("delete a key");
         let Deleted { deleted } = self.send_request(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;

@@ -160,7 +160,7 @@ impl Leaderboard {
     /// The best players, starting with a rank.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn list(&self, from_rank: u64, count: u64) -> Result<Vec<Ranked>, Error> {
         self.get("list", &format!("/top?from={from_rank}&count={count}")).await
     }
@@ -168,7 +168,7 @@ impl Leaderboard {
     /// A player with `count` players before and after it; `None` without a score.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn around(&self, player: &str, count: u64) -> Result<Option<Vec<Ranked>>, Error> {
         found(self.get("neighbours", &format!("{}/around?count={count}", self.of_player(player))).await)
     }
@@ -176,7 +176,7 @@ impl Leaderboard {
     /// The estimated rank of a score. It is fast, because the node usually has a cached histogram.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn estimate(&self, score: f64) -> Result<Estimate, Error> {
         self.get("estimate", &format!("/estimate?score={score}")).await
     }
@@ -184,7 +184,7 @@ impl Leaderboard {
     /// Removes a player from the current season. Returns whether it had a score.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn remove(&self, player: &str) -> Result<bool, Error> {
         let path = self.of_player(player);
         let response: BTreeMap<String, u64> =
@@ -195,7 +195,7 @@ impl Leaderboard {
     /// Deletes the leaderboard and all its scores.
     ///
     /// # Errors
-    /// As every call.
+    /// If the call fails.
     pub async fn delete(&self) -> Result<(), Error> {
         let call = Rpc::write_once("delete a leaderboard");
         self.send_request::<serde_json::Value>(call, Method::DELETE, "", Vec::new()).await.map(drop)

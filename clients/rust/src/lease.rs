@@ -112,7 +112,7 @@ impl KeepAlive {
         let (requests, receiver) = mpsc::channel(MAX_UNSENT_RENEWALS);
         requests
             .try_send(pb::LeaseKeepAliveRequest { id: self.id })
-            .expect("the channel is new and has room");
+            .expect("the channel is new and has capacity");
         let mut request = Request::new(ReceiverStream::new(receiver));
         self.core.add_headers(request.metadata_mut());
         let opened = timeout(self.core.timeout(), LeaseClient::new(channel).lease_keep_alive(request)).await;

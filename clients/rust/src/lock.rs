@@ -52,7 +52,7 @@ impl Guard {
         let (sender, alive) = watch::channel(());
         let mut renewals = client.keep_alive(id);
         let task = tokio::spawn(async move {
-            // While the first renewals fail, the lease may still be alive; the queue's key tells.
+            // While the first renewals fail, the lease may still be alive; the queue's key shows whether it is.
             while let Err(Error::Unavailable { .. }) = renewals.run(|_| ()).await {}
             drop(sender);
         });
@@ -185,7 +185,7 @@ async fn wait_for_end(client: &Client, key: KeyValue, seen: i64) -> Result<(), E
                 return Ok(());
             }
             Ok(_) => (),
-            // The deletion may be among the compacted changes. The caller looks again.
+            // The deletion may be among the compacted changes. The caller checks again.
             Err(Error::Compacted { .. }) => return Ok(()),
             Err(error) => return Err(error),
         }

@@ -17,7 +17,7 @@ const WINDOW: u64 = 200;
 /// The cluster's error text if the session does not exist (anymore).
 const NO_SESSION: &str = "no such write session";
 /// The cluster's error text if the response was not kept.
-const NOT_KEPT: &str = "done before; its answer was too large to keep";
+const NOT_KEPT: &str = "done before; its response was too large to keep";
 
 #[derive(Default)]
 enum Session {
@@ -45,7 +45,7 @@ pub(crate) struct Once {
     pub(crate) opening: tokio::sync::Mutex<()>,
 }
 
-/// The result of asking for a number.
+/// The result of requesting a number.
 pub(crate) enum Given<'a> {
     Number(Number<'a>),
     /// None: the write can be sent only once.
@@ -118,8 +118,8 @@ impl Number<'_> {
     }
 
     /// Whether this error text means that the session has expired. The next number then belongs to a new session.
-    pub(crate) fn session_is_gone(&self, args: &str) -> bool {
-        let is_gone = args.contains(NO_SESSION);
+    pub(crate) fn session_is_gone(&self, message: &str) -> bool {
+        let is_gone = message.contains(NO_SESSION);
         if is_gone {
             self.once.forget(&self.session);
         }
@@ -137,8 +137,8 @@ impl Drop for Number<'_> {
 }
 
 /// Whether this error text means that the write was applied before, but its response is lost.
-pub(crate) fn was_done(args: &str) -> bool {
-    args.contains(NOT_KEPT)
+pub(crate) fn was_done(message: &str) -> bool {
+    message.contains(NOT_KEPT)
 }
 
 #[cfg(test)]
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asks_for_any_more_is_acknowledged() {
+    fn finished_writes_are_acknowledged() {
         let once = Once::default();
         assert!(matches!(once.next(), Given::MustOpen));
         open(&once, "1f");

@@ -14,9 +14,9 @@ pub struct Counted {
     pub admitted: bool,
     /// How many more requests would be admitted now. Missing if no rule applies.
     pub left: Option<u32>,
-    /// After so many seconds, the whole limit is available again.
+    /// Seconds until the whole limit is available again.
     pub reset_s: Option<u64>,
-    /// For a refused request: after so many seconds, one may be admitted again.
+    /// For a refused request: seconds until one may be admitted again.
     pub retry_s: Option<u64>,
 }
 

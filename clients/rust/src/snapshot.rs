@@ -65,7 +65,7 @@ impl SnapshotStream {
         (self.received_len_bytes, self.left_len_bytes)
     }
 
-    /// The next part of the file, including the checksum at its end. `None` after the last part, if the checksum is
+    /// The next chunk of the file, including the checksum at its end. `None` after the last chunk, if the checksum is
     /// correct.
     ///
     /// # Errors

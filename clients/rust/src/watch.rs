@@ -151,7 +151,7 @@ impl Watcher {
             let (requests, receiver) = mpsc::channel(MAX_UNSENT_REQUESTS);
             let create =
                 pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.create_request())) };
-            requests.try_send(create).expect("the channel is new and has room");
+            requests.try_send(create).expect("the channel is new and has capacity");
             let mut request = Request::new(ReceiverStream::new(receiver));
             self.core.add_headers(request.metadata_mut());
             // Without this, a member that lost its leader would send nothing instead of ending the stream.

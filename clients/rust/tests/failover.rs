@@ -23,11 +23,11 @@ fn closed() -> String {
 }
 
 #[tokio::test]
-async fn a_read_moves_on_to_an_endpoint_that_answers() {
+async fn a_read_moves_on_to_an_endpoint_that_responds() {
     let sick = Fake::start([Behavior::Fail(Status::unavailable("etcdserver: no leader"))]).await;
     let well = Fake::start([Behavior::Ok]).await;
     let client = client(&[&closed(), &sick.address, &well.address], TIMEOUT);
-    assert_eq!(client.get("k").await.expect("the third answers"), None);
+    assert_eq!(client.get("k").await.expect("the third responds"), None);
     assert_eq!((sick.requests(), well.requests()), (1, 1));
 }
 
@@ -43,10 +43,10 @@ async fn a_write_moves_on_only_from_where_it_was_never_sent() {
 }
 
 #[tokio::test]
-async fn a_write_without_an_answer_is_of_unknown_outcome() {
+async fn a_write_without_a_response_is_of_unknown_outcome() {
     let mute = Fake::start([Behavior::Never]).await;
     let error = client(&[&mute.address], Duration::from_millis(100)).put("k", "v").await;
-    assert!(error.expect_err("nobody answers").is_ambiguous());
+    assert!(error.expect_err("nobody responds").is_ambiguous());
     assert_eq!(mute.requests(), 1);
 }
 
@@ -70,7 +70,7 @@ async fn with_nobody_there_nothing_was_changed() {
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_its_words() {
+async fn a_refusal_keeps_its_message() {
     let text = "etcdserver: mvcc: required revision has been compacted";
     let server = Fake::start([Behavior::Fail(Status::out_of_range(text))]).await;
     let error = client(&[&server.address], TIMEOUT).get("k").await.expect_err("refused");
@@ -100,7 +100,7 @@ async fn the_keyspace_goes_with_every_call() {
     let mut config = Config::new([server.address.clone()]);
     config.exactly_once = false;
     config.keyspace = Some("orders".to_owned());
-    Client::connect(config).expect("an address").put("k", "v").await.expect("answered");
+    Client::connect(config).expect("an address").put("k", "v").await.expect("a response");
     assert_eq!(server.keyspaces(), ["orders"]);
 }
 

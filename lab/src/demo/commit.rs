@@ -13,7 +13,7 @@ use quorate_two_phase_commit::blocking;
   quorate demo commit")]
 pub(super) struct Args {}
 
-/// So many characters are a minute.
+/// The width of one minute, in characters.
 const WIDTH: f64 = 40.0;
 
 impl Args {

@@ -16,8 +16,8 @@ const PAST_MAX: usize = 150;
 const RECENT: Duration = Duration::from_millis(1600);
 const STALE: Duration = Duration::from_secs(1);
 
-/// What each level promises, in the order of the keyspaces.
-const PROMISES: [&str; KEYSPACES.len()] = [
+/// What each level guarantees, in the order of the keyspaces.
+const GUARANTEES: [&str; KEYSPACES.len()] = [
     "one order of all operations; every read is up to date",
     "one order of all writes; reads may be old",
     "every node accepts writes; effects never appear before their causes",
@@ -138,9 +138,9 @@ impl Screen {
         let links =
             (0..REGIONS.len()).flat_map(|one| (one + 1..REGIONS.len()).map(move |other| [one, other]));
         let links = links.map(|link| json!({ "between": link, "is_cut": self.cut.contains(&link) }));
-        let keyspaces = KEYSPACES.iter().zip(&self.strips).zip(PROMISES).map(|((keyspace, strips), promise)| {
+        let keyspaces = KEYSPACES.iter().zip(&self.strips).zip(GUARANTEES).map(|((keyspace, strips), guarantee)| {
             let strips = strips.iter().map(|strip| json!({ "past": strip.past.iter().collect::<String>(), "text": strip.text }));
-            json!({ "name": keyspace.name, "level": keyspace.level, "promise": promise, "nodes": strips.collect::<Vec<_>>() })
+            json!({ "name": keyspace.name, "level": keyspace.level, "promise": guarantee, "nodes": strips.collect::<Vec<_>>() })
         });
         json!({
             "nodes": nodes.collect::<Vec<_>>(),
@@ -180,11 +180,11 @@ impl Verdict {
                 );
                 ("good", text)
             }
-            Verdict::Checked(_) => ("bad", "A keyspace did not keep its promise. This is a bug.".to_owned()),
+            Verdict::Checked(_) => ("bad", "A keyspace violated its guarantee. This is a bug.".to_owned()),
         };
         let checked = if let Verdict::Checked(checked) = self { &checked[..] } else { &[] };
         let details = checked.iter().zip(&KEYSPACES).map(|(checked, keyspace)| {
-            let found = match (&checked.loss, checked.response) {
+            let found = match (&checked.loss, checked.answer) {
                 (Some(loss), _) => loss.clone(),
                 (None, Answer::Holds) => {
                     format!("{} operations are {}", checked.operations, keyspace.level)

@@ -75,8 +75,8 @@ impl Connection {
                     link
                 }
             };
-            let words: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
-            let reply = link.send_request(&words).await?;
+            let args: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
+            let reply = link.send_request(&args).await?;
             std::io::Result::Ok((link, reply))
         };
         match timeout(self.timeout, exchange).await {
@@ -117,8 +117,8 @@ pub(crate) async fn run(scene: &Scene, number: usize, region: usize) {
         scene.observations.add(Request { succeeded, ..written }, None);
         sleep(scene.pause).await;
         let read = request(false);
-        // Where nothing is promised for single reads, only those at the end are checked.
-        let recorded = keyspace.promise.map(|_| &mut recorded);
+        // Where single reads have no guarantee, only the final reads are checked.
+        let recorded = keyspace.guarantee.map(|_| &mut recorded);
         let shown = self::read(keyspace, recorded, &mut connection).await;
         scene.observations.add(Request { succeeded: shown.is_some(), ..read }, shown.as_ref());
         sleep(scene.pause).await;

@@ -38,8 +38,8 @@ pub(crate) struct Keyspace {
     pub(crate) name: &'static str,
     pub(crate) level: &'static str,
     pub(crate) content: Content,
-    /// What the recorded history must satisfy. An eventual keyspace only promises something for the end.
-    pub(crate) promise: Option<Level>,
+    /// What the recorded history must satisfy. An eventual keyspace only guarantees its final state.
+    pub(crate) guarantee: Option<Level>,
 }
 
 /// What the key holds.
@@ -59,21 +59,21 @@ pub(crate) const KEYSPACES: [Keyspace; 4] = [
         name: "balance",
         level: "linearizable",
         content: Content::Counter,
-        promise: Some(Level::Linearizable),
+        guarantee: Some(Level::Linearizable),
     },
     Keyspace {
         name: "catalog",
         level: "sequential",
         content: Content::Set,
-        promise: Some(Level::Sequential),
+        guarantee: Some(Level::Sequential),
     },
     Keyspace {
         name: "cart",
         level: "causal",
         content: Content::Set,
-        promise: Some(Level::CausalConvergence),
+        guarantee: Some(Level::CausalConvergence),
     },
-    Keyspace { name: "visits", level: "eventual", content: Content::CounterByRegion, promise: None },
+    Keyspace { name: "visits", level: "eventual", content: Content::CounterByRegion, guarantee: None },
 ];
 
 /// What a read returned.
@@ -108,12 +108,12 @@ impl Keyspace {
     /// The command of a client in this region that adds `element`, or 1 to a counter.
     pub(crate) fn write_command(&self, region: usize, element: i64) -> Vec<String> {
         let element = element.to_string();
-        let words = match self.content {
+        let args = match self.content {
             Content::Counter => vec!["INCR", self.name],
             Content::CounterByRegion => vec!["HINCRBY", self.name, REGIONS[region], "1"],
             Content::Set => vec!["SADD", self.name, &element],
         };
-        words.into_iter().map(str::to_owned).collect()
+        args.into_iter().map(str::to_owned).collect()
     }
 
     pub(crate) fn read_command(&self) -> Vec<String> {

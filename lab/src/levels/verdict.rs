@@ -24,14 +24,14 @@ const STEPS_MAX: u64 = 1 << 32;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Checked {
     pub(crate) operations: usize,
-    pub(crate) response: Answer,
+    pub(crate) answer: Answer,
     /// What is wrong with the data at the end.
     pub(crate) loss: Option<String>,
 }
 
 impl Checked {
     pub(crate) fn holds(&self) -> bool {
-        self.response == Answer::Holds && self.loss.is_none()
+        self.answer == Answer::Holds && self.loss.is_none()
     }
 }
 
@@ -81,15 +81,15 @@ pub(crate) fn check(
     history: &History,
     end: &Shown,
 ) -> Result<(Checked, Report), String> {
-    let (subject, level) = match (keyspace.promise, keyspace.content) {
+    let (subject, level) = match (keyspace.guarantee, keyspace.content) {
         (Some(level), Content::Set) => (Subject::Objects(Kind::Set), level),
         (Some(level), _) => (Subject::Objects(Kind::Counter), level),
         (None, _) => (Subject::Workload(Workload::CounterBounds), Level::Invariant),
     };
     let settings = Settings { level: Some(level), allowance: &Limited, runner: &InTurn };
     let report = judge(history, subject, settings).map_err(|error| format!("{}: {error}", keyspace.name))?;
-    let response = report.verdict(level).map_or(Answer::Unknown, Verdict::answer);
-    Ok((Checked { operations: history.ops.len(), response, loss: loss(history, end) }, report))
+    let answer = report.verdict(level).map_or(Answer::Unknown, Verdict::answer);
+    Ok((Checked { operations: history.ops.len(), answer, loss: loss(history, end) }, report))
 }
 
 /// Why `end` cannot be the data after these writes, if that is so.
@@ -134,11 +134,11 @@ mod tests {
         b.invoke("read", Value::Nil, Value::Nil).ok(Shown::Elements(seen.to_vec()).value());
         let end = Shown::Elements(end.to_vec());
         let (checked, _) = check(&KEYSPACES[keyspace], &recorder.finish(), &end).expect("it fits the model");
-        (checked.response, checked.loss.is_some())
+        (checked.answer, checked.loss.is_some())
     }
 
     #[test]
-    fn each_level_allows_what_it_promises() {
+    fn each_level_allows_what_it_guarantees() {
         let (catalog, cart) = (1, 2);
         assert_eq!(judged(catalog, &[2], &[1, 2]), (Answer::Holds, false));
         assert_eq!(judged(cart, &[2], &[1, 2]), (Answer::Holds, false));
@@ -154,6 +154,6 @@ mod tests {
         client.invoke("read", Value::Nil, Value::Nil).ok(0);
         let (checked, _) =
             check(&KEYSPACES[0], &recorder.finish(), &Shown::Total(1)).expect("it fits the model");
-        assert_eq!((checked.response, checked.loss), (Answer::Violated, None));
+        assert_eq!((checked.answer, checked.loss), (Answer::Violated, None));
     }
 }

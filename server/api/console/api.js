@@ -6,7 +6,7 @@ import { request, signIn } from "./session.js";
 
 /** @typedef {{ key: string, value: string, version: string, create_revision: string, mod_revision: string, lease?: string }} Pair */
 
-/** Why a request failed, for the user. */
+/** Why a request failed, as a message for the user. */
 export class Refused extends Error {}
 
 const encoder = new TextEncoder();
@@ -16,7 +16,7 @@ const encoded = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(
 export const toBase64 = (text) => encoded(encoder.encode(text));
 /** @param {string | undefined} base64 */
 export const toBytes = (base64) => Uint8Array.from(atob(base64 ?? ""), (letter) => letter.charCodeAt(0));
-/** The text of bytes, or nothing if they are no text.
+/** The text of bytes, or nothing if they are not text.
  * @param {Uint8Array} found */
 export function toText(found) {
   try { return new TextDecoder("utf-8", { fatal: true }).decode(found); } catch { return undefined; }
@@ -34,9 +34,9 @@ export async function call(path, body, headers) {
     signIn();
     throw new Refused("sign in first");
   }
-  const answer = await response.json();
-  if (!response.ok) throw new Refused(answer.message ?? answer.error);
-  return answer;
+  const parsed = await response.json();
+  if (!response.ok) throw new Refused(parsed.message ?? parsed.error);
+  return parsed;
 }
 
 /** Runs Redis commands in a keyspace, and returns their results. The first error is thrown.

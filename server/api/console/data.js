@@ -116,9 +116,9 @@ async function listRedis() {
   const [keys, cursor] = await scan(selected().name, prefix(), next || "0", PAGE);
   for (let at = 0; at < keys.length; at += 300) {
     const some = keys.slice(at, at + 300);
-    const facts = await redis(...some.flatMap((key) => [["TYPE", key], ["MEMORY", "USAGE", key], ["PTTL", key]]));
+    const info = await redis(...some.flatMap((key) => [["TYPE", key], ["MEMORY", "USAGE", key], ["PTTL", key]]));
     some.forEach((key, position) => {
-      const [type, size, ttl] = facts.slice(3 * position);
+      const [type, size, ttl] = info.slice(3 * position);
       if (type !== "none") find("keys").append(rowOf(key, [type, bytes(size ?? 0), expiry(ttl)]));
     });
   }
@@ -140,10 +140,10 @@ function editor(value) {
   return field;
 }
 
-/** @param {string} key @param {string} facts @param {(Node | string)[]} content @param {Node[]} actions */
-function detail(key, facts, content, actions) {
+/** @param {string} key @param {string} info @param {(Node | string)[]} content @param {Node[]} actions */
+function detail(key, info, content, actions) {
   find("key").textContent = key;
-  find("facts").textContent = facts;
+  find("facts").textContent = info;
   find("content").replaceChildren(...content);
   find("actions").replaceChildren(...actions);
   find("detail").hidden = false;
@@ -171,9 +171,9 @@ async function openEtcd(key) {
   };
   const save = button("Save", () => change({ request_put: { key: name, value: toBase64(field.value), ignore_lease: true } }, `${key} is saved.`), "main");
   const remove = button("Delete", () => change({ request_delete_range: { key: name } }, `${key} is deleted.`));
-  const facts = `Version ${pair.version}, created at revision ${pair.create_revision}, changed at ${pair.mod_revision}`;
+  const info = `Version ${pair.version}, created at revision ${pair.create_revision}, changed at ${pair.mod_revision}`;
   const unreadable = `${bytes(value.length)} that are ${value.length > TEXT_MAX ? "too long to show" : "no text"}.`;
-  detail(key, facts, [text === undefined ? unreadable : field], text === undefined ? [remove] : [save, remove]);
+  detail(key, info, [text === undefined ? unreadable : field], text === undefined ? [remove] : [save, remove]);
 }
 
 /** How each type is read. Large values are read in part. */
@@ -199,7 +199,7 @@ async function openRedis(key) {
     return `${key} is deleted.`;
   });
   const unit = type === "string" ? "bytes" : type === "stream" ? "entries" : "elements";
-  const facts = `${type} with ${count(size)} ${unit}, expires ${ttl < 0 ? "never" : expiry(ttl)}`;
+  const info = `${type} with ${count(size)} ${unit}, expires ${ttl < 0 ? "never" : expiry(ttl)}`;
   if (type === "string") {
     const isWhole = typeof found === "string" && size <= TEXT_MAX;
     const field = editor(isWhole ? found : "");
@@ -207,12 +207,12 @@ async function openRedis(key) {
       await redis(["SET", key, field.value, "KEEPTTL"]);
       return `${key} is saved.`;
     }, "main");
-    return detail(key, facts, [isWhole ? field : "The value is too long to show, or no text."], isWhole ? [save, remove] : [remove]);
+    return detail(key, info, [isWhole ? field : "The value is too long to show, or no text."], isWhole ? [save, remove] : [remove]);
   }
   const fields = type === "hash" ? pairs(found[1]).map(([field]) => field) : [];
   const hasSiblings = !["linearizable", "sequential"].includes(selected().level) && fields.length && fields.every((field) => SIBLING.test(field));
   if (hasSiblings) return openSiblings(key, remove);
-  detail(key, facts, [table(type, found), ...(type === "zset" ? [around(key)] : [])], [remove]);
+  detail(key, info, [table(type, found), ...(type === "zset" ? [around(key)] : [])], [remove]);
 }
 
 /** Shows concurrent values of a key. One of them, or a new one, can replace them.
@@ -228,8 +228,8 @@ async function openSiblings(key, remove) {
     await openRedis(key);
     return `${key} is saved.`;
   }, "main");
-  const facts = siblings.length > 1 ? `${siblings.length} siblings: values that were written at the same time` : "one value, no other siblings";
-  detail(key, facts, [html("ul", ...values.map((/** @type {string} */ value) => html("li", value))), field], [merge, remove]);
+  const info = siblings.length > 1 ? `${siblings.length} siblings: values that were written at the same time` : "one value, no other siblings";
+  detail(key, info, [html("ul", ...values.map((/** @type {string} */ value) => html("li", value))), field], [merge, remove]);
 }
 
 /** Pairs from a reply that has them one after the other, or as pairs.
@@ -238,18 +238,18 @@ const pairs = (items) => Array.isArray(items[0]) ? items
   : Array.from({ length: items.length / 2 }, (_, at) => [items[2 * at], items[2 * at + 1]]);
 
 /** @param {any} cell */
-const words = (cell) => typeof cell === "object" && cell ? cell.base64 ?? JSON.stringify(cell) : String(cell);
+const cellText = (cell) => typeof cell === "object" && cell ? cell.base64 ?? JSON.stringify(cell) : String(cell);
 
 /** @param {string} type @param {any} found */
 function table(type, found) {
   const elements = type === "set" || type === "hash" ? found[1] : found;
   /** @type {any[][]} */
   const rows = type === "zset" || type === "hash" ? pairs(elements)
-    : type === "stream" ? elements.map((/** @type {[string, any[]]} */ [id, fields]) => [id, pairs(fields).map((pair) => pair.map(words).join(": ")).join(", ")])
+    : type === "stream" ? elements.map((/** @type {[string, any[]]} */ [id, fields]) => [id, pairs(fields).map((pair) => pair.map(cellText).join(": ")).join(", ")])
     : elements.map((/** @type {any} */ element, /** @type {number} */ at) => type === "list" ? [at, element] : [element]);
   const titles = { list: ["Position", "Element"], set: ["Element"], zset: ["Member", "Score"], hash: ["Field", "Value"], stream: ["ID", "Fields"] };
   const head = html("thead", html("tr", ...titles[/** @type {keyof typeof titles} */ (type)].map((title) => html("th", title))));
-  const shown = html("table", head, html("tbody", ...rows.map((row) => html("tr", ...row.map((cell) => html("td", words(cell)))))));
+  const shown = html("table", head, html("tbody", ...rows.map((row) => html("tr", ...row.map((cell) => html("td", cellText(cell)))))));
   const box = html("div", shown);
   box.className = "scrolls elements";
   box.tabIndex = 0;
@@ -271,7 +271,7 @@ function around(key) {
       if (rank === null) throw new Refused(`${name.value} is not in ${key}`);
       const first = Math.max(0, rank - 5);
       const [found] = await redis(["ZREVRANGE", key, first, rank + 5, "WITHSCORES"]);
-      const rows = pairs(found).map(([member, score], at) => html("li", `${count(first + at + 1)}. ${words(member)}: ${score}`));
+      const rows = pairs(found).map(([member, score], at) => html("li", `${count(first + at + 1)}. ${cellText(member)}: ${score}`));
       rows[rank - first].className = "own";
       result.replaceChildren(html("ul", ...rows));
     });
@@ -288,7 +288,7 @@ function add() {
   const save = button("Save", async () => {
     if (!name.value) throw new Refused("A key needs a name.");
     if (isRedis()) {
-      // Without a leader, nobody can promise that a key is new.
+      // Without a leader, no node can guarantee that a key is new.
       const hasLeader = ["linearizable", "sequential"].includes(selected().level);
       const [isNew] = hasLeader ? await redis(["SET", name.value, field.value, "NX"]) : [!(await redis(["EXISTS", name.value]))[0]];
       if (isNew && !hasLeader) await redis(["SET", name.value, field.value]);

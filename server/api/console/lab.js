@@ -1,5 +1,5 @@
 // @ts-check
-// The lab: a picture of the cluster whose links and nodes can be clicked, and what clients get from each node.
+// The lab: a diagram of the cluster whose links and nodes can be clicked, and what clients get from each node.
 
 import { count, find, html, svg } from "./draw.js";
 import { follow, offer } from "./tour.js";
@@ -21,7 +21,7 @@ const PLACES = [[240, 88], [92, 276], [388, 276]];
 const KINDS = { a: "--ok", s: "--info-edge", e: "--refused-edge" };
 /** The number of results in a strip. */
 const PAST = 150;
-let pictured = "";
+let drawnDiagram = "";
 
 /** @param {object} action */
 async function act(action) {
@@ -30,7 +30,7 @@ async function act(action) {
 }
 
 /**
- * Makes an element of the picture a button.
+ * Makes an element of the diagram a button.
  * @param {SVGElement} element
  * @param {() => void} press
  */
@@ -46,15 +46,15 @@ function button(element, press) {
 
 /** @param {Lab} lab */
 function drawNetwork({ nodes, links, keyspaces }) {
-  const picture = JSON.stringify([nodes, links]);
-  if (picture === pictured) return;
-  pictured = picture;
+  const diagram = JSON.stringify([nodes, links]);
+  if (diagram === drawnDiagram) return;
+  drawnDiagram = diagram;
   const focused = document.activeElement?.id;
   const level = (/** @type {string} */ name) => keyspaces.find((keyspace) => keyspace.name === name)?.name;
   const parts = links.map(({ between: [one, other], is_cut }) => {
     const ends = { x1: PLACES[one][0], y1: PLACES[one][1], x2: PLACES[other][0], y2: PLACES[other][1] };
-    const words = `Link between ${nodes[one].name} and ${nodes[other].name}: ${is_cut ? "cut. Repair it" : "works. Cut it"}`;
-    const group = svg("g", { id: `link-${one}-${other}`, class: `link ${is_cut ? "cut" : ""}`, tabindex: 0, role: "button", "aria-label": words },
+    const description = `Link between ${nodes[one].name} and ${nodes[other].name}: ${is_cut ? "cut. Repair it" : "works. Cut it"}`;
+    const group = svg("g", { id: `link-${one}-${other}`, class: `link ${is_cut ? "cut" : ""}`, tabindex: 0, role: "button", "aria-label": description },
       svg("line", { ...ends, class: "hit" }), svg("line", { ...ends, class: "wire" }));
     return button(group, () => act({ do: "link", between: [one, other], cut: !is_cut }));
   });
@@ -65,8 +65,8 @@ function drawNetwork({ nodes, links, keyspaces }) {
     const state = node.state !== "running" ? node.state : leads.length ? `leads ${leads.join(", ")}` : "follows";
     const text = node.clock_ahead_s ? `${state}, clock ${node.clock_ahead_s / 3600} h ahead` : state;
     const next = node.state === "paused" ? "resume" : "pause";
-    const words = `${node.name} ${text}. ${next === "pause" ? "Pause it" : "Let it continue"}`;
-    const group = svg("g", { id: `node-${position}`, class: `node ${role}`, tabindex: 0, role: "button", "aria-label": words },
+    const description = `${node.name} ${text}. ${next === "pause" ? "Pause it" : "Let it continue"}`;
+    const group = svg("g", { id: `node-${position}`, class: `node ${role}`, tabindex: 0, role: "button", "aria-label": description },
       svg("circle", { cx: x, cy: y, r: 46 }),
       svg("text", { x, y: y + 6, class: "name" }, node.name), " ",
       svg("text", { x, y: y + (position ? 68 : -56), class: "role" }, text));

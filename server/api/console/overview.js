@@ -124,8 +124,8 @@ const nodeCells = (node, own) => {
 
 /** @param {Overview["timeline"]} timeline */
 function drawTimeline({ from, to, nodes, keyspaces }) {
-  const picture = find("timeline");
-  const width = Math.max(320, picture.clientWidth);
+  const diagram = find("timeline");
+  const width = Math.max(320, diagram.clientWidth);
   const x = (/** @type {number} */ at) => NAMES_WIDTH + (Math.max(at, from) - from) / (to - from) * (width - NAMES_WIDTH);
   const parts = [];
   const height = nodes.length + keyspaces.length > 16 ? 14 : 22;
@@ -136,12 +136,12 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
     parts.push(svg("text", { x: NAMES_WIDTH - 8, y: y + height / 2 + 4, "text-anchor": "end" }, name));
     for (const span of lane.spans.filter((span) => span.to > from)) {
       const long = x(span.to) - x(span.from);
-      const words = span.leads ? `leads ${span.leads.join(", ")}` : span.kind;
-      const title = svg("title", {}, `${lane.name}, ${clock(span.from)} to ${clock(span.to)}: ${words}`);
+      const description = span.leads ? `leads ${span.leads.join(", ")}` : span.kind;
+      const title = svg("title", {}, `${lane.name}, ${clock(span.from)} to ${clock(span.to)}: ${description}`);
       const box = { x: x(span.from), y, width: Math.max(2, long), height, rx: 2, class: span.kind };
       parts.push(svg("rect", box, title));
-      if (span.leads && height > 14 && long > words.length * 7) {
-        parts.push(svg("text", { x: x(span.from) + 8, y: y + height / 2 + 4, class: "on-leader", "pointer-events": "none" }, words));
+      if (span.leads && height > 14 && long > description.length * 7) {
+        parts.push(svg("text", { x: x(span.from) + 8, y: y + height / 2 + 4, class: "on-leader", "pointer-events": "none" }, description));
       }
     }
     y += height + 5;
@@ -153,12 +153,12 @@ function drawTimeline({ from, to, nodes, keyspaces }) {
   for (let ago = 0; ago <= to - from; ago += step) {
     const at = x(to - ago);
     parts.unshift(svg("line", { x1: at, x2: at, y1: 16, y2: y }));
-    const words = !ago ? "now" : ago % 60 ? `${ago} s ago` : `${ago / 60} min ago`;
-    parts.push(svg("text", { x: at, y: 11, class: "faint", "text-anchor": ago ? "middle" : "end" }, words));
+    const description = !ago ? "now" : ago % 60 ? `${ago} s ago` : `${ago / 60} min ago`;
+    parts.push(svg("text", { x: at, y: 11, class: "faint", "text-anchor": ago ? "middle" : "end" }, description));
   }
-  picture.setAttribute("viewBox", `0 0 ${width} ${y}`);
-  picture.style.height = `${y}px`;
-  picture.replaceChildren(...parts);
+  diagram.setAttribute("viewBox", `0 0 ${width} ${y}`);
+  diagram.style.height = `${y}px`;
+  diagram.replaceChildren(...parts);
 }
 
 /** @param {Overview} overview */

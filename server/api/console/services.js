@@ -123,16 +123,16 @@ async function showSaga(isNew = false) {
 
 /** @param {Saga} saga */
 function drawSteps(saga) {
-  const picture = find("steps");
-  const width = Math.max(260, picture.clientWidth);
+  const diagram = find("steps");
+  const width = Math.max(260, diagram.clientWidth);
   const from = saga.created_at_ms;
   const to = Math.max(from + 1, saga.ended_at_ms ?? Date.now());
   const x = (/** @type {number} */ at) => NAMES_WIDTH + (at - from) / (to - from) * (width - NAMES_WIDTH);
   const parts = saga.steps.flatMap((step, at) => {
     const y = at * ROW;
-    /** @param {string} kind @param {number | undefined} start @param {number | undefined} end @param {string} words */
-    const span = (kind, start, end, words) => start === undefined ? []
-      : [svg("rect", { x: x(start), y: y + 3, width: Math.max(3, x(end ?? to) - x(start)), height: ROW - 6, rx: 2, class: kind }, svg("title", {}, `${step.name}: ${words}`))];
+    /** @param {string} kind @param {number | undefined} start @param {number | undefined} end @param {string} description */
+    const span = (kind, start, end, description) => start === undefined ? []
+      : [svg("rect", { x: x(start), y: y + 3, width: Math.max(3, x(end ?? to) - x(start)), height: ROW - 6, rx: 2, class: kind }, svg("title", {}, `${step.name}: ${description}`))];
     const name = step.name.length > 12 ? `${step.name.slice(0, 11)}…` : step.name;
     return [
       svg("text", { x: NAMES_WIDTH - 8, y: y + 16, "text-anchor": "end" }, name),
@@ -140,12 +140,12 @@ function drawSteps(saga) {
       ...(step.undone_at_ms === undefined ? [] : span("stale", Math.max(step.ended_at_ms ?? from, step.undone_at_ms - (to - from) / 50), step.undone_at_ms, "undone")),
     ];
   });
-  picture.setAttribute("viewBox", `0 0 ${width} ${saga.steps.length * ROW}`);
-  picture.style.height = `${saga.steps.length * ROW}px`;
-  picture.replaceChildren(...parts);
+  diagram.setAttribute("viewBox", `0 0 ${width} ${saga.steps.length * ROW}`);
+  diagram.style.height = `${saga.steps.length * ROW}px`;
+  diagram.replaceChildren(...parts);
 }
 
-/** What an operator can do with a saga that has not ended.
+/** The operator's actions for a saga that has not ended.
  * @param {Saga} saga */
 function operations(saga) {
   const reason = /** @type {HTMLInputElement} */ (html("input"));
@@ -218,7 +218,7 @@ async function showLimits(keyspace) {
     const limit = pairs.length ? limitOf(domains.get(domain) ?? [], pairs) : undefined;
     return limit ? [{ key, limit }] : [];
   });
-  // Counting nothing shows the state.
+  // A request with a cost of 0 returns the state.
   const states = counters.length ? await redis(keyspace, ...counters.map(({ key, limit }) =>
     ["CL.THROTTLE", key, (limit.burst ?? limit.requests_per_unit) - 1, limit.requests_per_unit, UNITS[limit.unit], 0])) : [];
   const rows = counters.map(({ key, limit }, at) => {

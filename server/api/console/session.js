@@ -1,5 +1,5 @@
 // @ts-check
-// Requests in the name of a user. The token is in the memory of this tab, and goes into a header, so no other page can use it.
+// Requests on behalf of a user. The token is in the memory of this tab, and goes into a header, so no other page can use it.
 
 import { find } from "./draw.js";
 
@@ -45,9 +45,9 @@ export function signIn() {
     const { name, password } = Object.fromEntries(new FormData(form));
     try {
       const response = await request("/v3/auth/authenticate", { method: "POST", body: JSON.stringify({ name, password }) });
-      const answer = await response.json();
-      if (!response.ok) throw new Error(answer.message ?? answer.error);
-      sessionStorage.setItem(KEY, JSON.stringify({ name, token: answer.token }));
+      const parsed = await response.json();
+      if (!response.ok) throw new Error(parsed.message ?? parsed.error);
+      sessionStorage.setItem(KEY, JSON.stringify({ name, token: parsed.token }));
       location.reload();
     } catch (error) {
       find("refusal").textContent = error instanceof Error ? error.message : String(error);
@@ -55,10 +55,10 @@ export function signIn() {
   };
 }
 
-/** Shows who has signed in. `node` is the name of the node, if the page knows it. */
+/** Shows the signed-in user. `node` is the name of the node, if the page knows it. */
 export function showUser(node = "") {
-  const words = user() ? `${node && `${node}, `}signed in as ${user()}` : node;
-  if (find("who").textContent !== words) find("who").textContent = words;
+  const description = user() ? `${node && `${node}, `}signed in as ${user()}` : node;
+  if (find("who").textContent !== description) find("who").textContent = description;
   find("sign-out").hidden = !user();
   find("sign-out").onclick = () => {
     sessionStorage.removeItem(KEY);

@@ -12,7 +12,7 @@ import { find, html } from "./draw.js";
  * @property {number} [delay] the round trip between nodes, in ms
  * @property {number} [clock] how many seconds the clock of the lesson's node is ahead
  * @property {true} [heal]
- * @property {string} [who] who sends the request
+ * @property {string} [who] the sender of the request
  * @property {"it" | "other"} [at] the node that gets it
  * @property {string} [says] the request in words
  * @property {string} [redis] a command
@@ -38,7 +38,7 @@ import { find, html } from "./draw.js";
  * @property {number} answer the position of the right choice
  * @property {"leader" | "follower"} node whether the lesson's node leads balance, or nothing
  * @property {Step[]} steps
- * @property {[string, string, string][]} [shows] for a keyspace and some nodes: how the result begins that clients get
+ * @property {[string, string, string][]} [shows] for a keyspace and some nodes: the start of the result that clients get
  * @property {string} explanation
  */
 
@@ -58,7 +58,7 @@ let step = "closed";
 let chosen = 0;
 /** Why the cluster did not do what the lesson says. */
 let surprise = "";
-/** What earlier steps have kept.
+/** The values that earlier steps have saved.
  * @type {Record<string, any>} */
 let kept = {};
 /** @type {(action: object) => Promise<void>} */
@@ -81,7 +81,7 @@ function choose(lab, lesson) {
   return Math.max(0, leads.findIndex((names) => lesson.node === "leader" ? names.includes("balance") : !names.length));
 }
 
-/** Replaces the names of nodes, and what was kept.
+/** Fills in the names of nodes and the saved values.
  * @param {string} text */
 function fill(text) {
   /** @type {Record<string, any>} */
@@ -125,15 +125,15 @@ async function send(request) {
   const { status, body: text, session: next, took_ms } = await response.json();
   if (session !== undefined && next) kept[session] = next;
   /** @type {any} */
-  let answer = text;
-  try { answer = JSON.parse(text); } catch { /* It is plain text. */ }
-  for (const [name, field] of Object.entries(keep ?? {})) kept[name] = at(answer, field, isEtcd);
-  const found = redis && answer.result !== undefined ? answer.result : status >= 200 && status < 300 && take ? at(answer, take, isEtcd) : answer.error ?? answer.message ?? status;
+  let parsed = text;
+  try { parsed = JSON.parse(text); } catch { /* It is plain text. */ }
+  for (const [name, field] of Object.entries(keep ?? {})) kept[name] = at(parsed, field, isEtcd);
+  const found = redis && parsed.result !== undefined ? parsed.result : status >= 200 && status < 300 && take ? at(parsed, take, isEtcd) : parsed.error ?? parsed.message ?? status;
   const result = found === null ? "nothing" : typeof found === "object" ? JSON.stringify(found) : String(found);
   return { result: words?.[result] ?? result, took_ms };
 }
 
-/** Equal results once, with their number.
+/** Lists each distinct result once, with its count.
  * @param {string[]} results */
 function summary(results) {
   const different = [...new Set(results)].sort();
@@ -156,17 +156,17 @@ async function carryOut(step) {
   let took = 0;
   for (let repeats = 0; repeats < (step.until ? REPEATS_MAX : 1); repeats++) {
     if (repeats) await sleep(300);
-    const answers = await Promise.all(Array.from({ length: step.clients ?? 1 }, () => send(step)));
-    result = summary(answers.map((answer) => answer.result));
-    took = Math.max(...answers.map((answer) => answer.took_ms));
+    const outcomes = await Promise.all(Array.from({ length: step.clients ?? 1 }, () => send(step)));
+    result = summary(outcomes.map((outcome) => outcome.result));
+    took = Math.max(...outcomes.map((outcome) => outcome.took_ms));
     if (result.startsWith(fill(step.gets ?? ""))) break;
   }
-  const words = step.redis ?? `${step.call}${step.body ? ` ${JSON.stringify(step.body)}` : ""}`;
+  const description = step.redis ?? `${step.call}${step.body ? ` ${JSON.stringify(step.body)}` : ""}`;
   const who = `${fill(step.who ?? "")} at ${names[step.at === "other" ? (node + 1) % 3 : node]}${step.says ? ` ${fill(step.says)}` : ""}`;
-  const line = html("li", `${who}: `, html("b", result), ` (${took} ms)`, html("code", fill(words)));
+  const line = html("li", `${who}: `, html("b", result), ` (${took} ms)`, html("code", fill(description)));
   if (!step.hidden) find("transcript").append(line);
   if (result.startsWith(fill(step.gets ?? "")) && took >= (step.least_ms ?? 0)) return true;
-  surprise = `${fill(words)} → ${result}, after ${took} ms`;
+  surprise = `${fill(description)} → ${result}, after ${took} ms`;
   return false;
 }
 

@@ -43,7 +43,7 @@ pub(crate) async fn authorize(
 ) -> Result<Rpc, Status> {
     let is_user = |server: &Server| may(server, headers, extensions, Right::User.needs());
     if headers.contains_key(KEYSPACE) && !is_user(&server) {
-        // A stranger gets the same response for all keyspaces, whether they exist or not.
+        // An unauthenticated client gets the same response for all keyspaces, whether they exist or not.
         let mut plain = headers.clone();
         plain.remove(KEYSPACE);
         let call = admit(server.clone(), method, &plain, extensions).await?;

@@ -279,7 +279,7 @@ mod tests {
         [&[0, 0, len_bytes, 1, flags, 0, 0, 0, 1], &payload[..]].concat()
     }
 
-    /// Sends `sent` in pieces of `chunk_len_bytes`, and returns the output.
+    /// Sends `sent` in chunks of `chunk_len_bytes`, and returns the output.
     async fn read(sent: &[u8], chunk_len_bytes: usize) -> Vec<u8> {
         let (mut client, server) = tokio::io::duplex(chunk_len_bytes);
         let sent = sent.to_vec();
@@ -292,7 +292,7 @@ mod tests {
     async fn check(sent: &[&[u8]], expect: &[&[u8]]) {
         let (sent, expect) = (sent.concat(), expect.concat());
         for chunk_len_bytes in [1, 2, 7, 25, 40, 1 << 20] {
-            assert_eq!(read(&sent, chunk_len_bytes).await, expect, "in pieces of {chunk_len_bytes}");
+            assert_eq!(read(&sent, chunk_len_bytes).await, expect, "in chunks of {chunk_len_bytes}");
         }
     }
 
@@ -322,7 +322,7 @@ mod tests {
     #[tokio::test]
     async fn everything_else_passes_as_it_is() {
         let well_formed = headers(4, &[BEFORE, b"\x0elocalhost:2379"]);
-        let cut = headers(4, &[BEFORE, b"\x7f"]);
+        let truncated = headers(4, &[BEFORE, b"\x7f"]);
         let long = [&[0, 0x7f, 0xff, 1, 4, 0, 0, 0, 1][..], &[b'x'; HELD_FRAME_MAX_LEN_BYTES + 1]].concat();
         for sent in [
             &[&b"GET /health HTTP/1.1\r\n\r\n"[..]][..],
@@ -330,7 +330,7 @@ mod tests {
             &[],
             &[PREFACE, SETTINGS],
             &[PREFACE, &well_formed, &well_formed],
-            &[PREFACE, &cut, &well_formed],
+            &[PREFACE, &truncated, &well_formed],
             &[PREFACE, &long],
         ] {
             check(sent, sent).await;
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_asks_for_an_answer_is_not_held_back() {
+    async fn a_frame_that_needs_a_response_is_not_held_back() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let mut server = AuthorityRewriter::new(server);
         client.write_all(&[PREFACE, SETTINGS].concat()).await.unwrap();
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_never_asks_holds_no_memory() {
+    async fn a_client_without_requests_holds_no_memory() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let mut server = AuthorityRewriter::new(server);
         client.write_all(PREFACE).await.unwrap();

@@ -295,9 +295,9 @@ impl Rpc {
             };
             let reserved = with_margin(self.claimant().measure(measure).await?, first);
             let len_bytes = memory_len_bytes(reserved) - FIRST_WRITTEN_LEN_BYTES;
-            let capacity = self.claimant().capacity(&self.server.reads, len_bytes).await?;
+            let larger = self.claimant().capacity(&self.server.reads, len_bytes).await?;
             (response, permit) =
-                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, capacity).await?;
+                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, larger).await?;
         }
         Ok((response, permit))
     }
@@ -306,13 +306,12 @@ impl Rpc {
     async fn send_large(
         &self,
         envelope: Envelope,
-        capacity: Permit,
+        permit: Permit,
     ) -> Result<(WriteResult, Option<Permit>), Status> {
         let (served, options) = (self.served.clone(), RequestOptions { timeout: None, ..self.options });
-        let sending =
-            tokio::spawn(async move { (served.keyspace.execute(envelope, options).await, capacity) });
+        let sending = tokio::spawn(async move { (served.keyspace.execute(envelope, options).await, permit) });
         match tokio::time::timeout(self.timeout(), sending).await {
-            Ok(Ok((Ok(response), capacity))) => Ok((response, Some(capacity))),
+            Ok(Ok((Ok(response), permit))) => Ok((response, Some(permit))),
             Ok(Ok((Err(failure), _))) => Err(self.write_failed(failure)),
             Ok(Err(_)) => Err(error::stopped()),
             Err(_) => Err(self.write_failed(RequestFailure::TimedOut)),
@@ -337,7 +336,7 @@ impl Rpc {
             return Err(error::refusal(Refusal::NoSpace));
         }
         let view = self.served.keyspace.local_view();
-        // Usually, the disk has room to delete everything, and nothing must be measured.
+        // Usually, the disk has enough space to delete everything, and nothing needs to be measured.
         let may_exceed = |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
         if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
             let deleted =
@@ -352,7 +351,7 @@ impl Rpc {
         Err(error::refusal(refused))
     }
 
-    /// Waits until a disk that is almost full has room for a delete of this size.
+    /// Waits until a disk that is almost full has space for a delete of this size.
     async fn wait_for_deletes(&self, len_bytes: u64) -> Result<(), Status> {
         let turn = async {
             while len_bytes > 0 && !self.server.handle.admit_delete(len_bytes) {

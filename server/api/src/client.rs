@@ -28,11 +28,11 @@ impl ClientId {
     }
 }
 
-/// What a client cannot have many of.
+/// The source of a client. Unlike connections, a client cannot have many of these.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Origin {
-    /// An IP address. For IPv6, the rest of it is zero after [`NETWORK`], because whoever has one address has all of
-    /// these.
+    /// An IP address. For IPv6, only the [`NETWORK`] bits are kept, because the owner of one address has the whole
+    /// network.
     Address(IpAddr),
     /// A certificate with a name.
     Certificate(u64),
@@ -167,7 +167,7 @@ mod tests {
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     #[test]
-    fn who_has_an_address_has_its_network() {
+    fn an_ipv6_network_is_one_origin() {
         let origin = |address: &str| Origin::from(address.parse::<IpAddr>().expect("an address"));
         assert_ne!(origin("10.0.0.1"), origin("10.0.0.2"));
         assert_eq!(origin("::ffff:10.0.0.1"), origin("10.0.0.1"));

@@ -38,7 +38,7 @@ pub(crate) struct Connection {
     shared: Arc<Shared>,
     stalled: watch::Sender<bool>,
     pub(crate) responses: PendingResponses,
-    /// See [`Claim`](crate::passwords::Claim).
+    /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
 }
 
@@ -110,7 +110,7 @@ impl Connections {
 impl Connection {
     /// For calls without a connection.
     pub(crate) fn none() -> Self {
-        Connections::new(1).enter().expect("there is room for one")
+        Connections::new(1).enter().expect("the limit allows one")
     }
 
     /// Closes the connection, because its client does not read and others need the memory.
@@ -150,7 +150,7 @@ mod tests {
     use super::Connections;
 
     #[test]
-    fn a_closed_connection_makes_room_for_another() {
+    fn a_closed_connection_frees_its_slot() {
         let connections = Connections::new(2);
         let places = [connections.enter(), connections.enter()];
         assert!(places.iter().all(Option::is_some) && connections.enter().is_none());

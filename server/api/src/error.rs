@@ -83,7 +83,7 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
 /// The status of a repeated numbered write that was applied before, but whose response was too large to keep.
 pub(crate) fn response_not_kept(revision: Revision) -> Status {
     let text = format!(
-        "the write was done before; its answer was too large to keep; the store was at revision {revision} then"
+        "the write was done before; its response was too large to keep; the store was at revision {revision} then"
     );
     Status::new(Code::AlreadyExists, text)
 }
@@ -145,7 +145,7 @@ pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> Status {
 
 pub(crate) fn defragment_failed(source: &TableError) -> Status {
     let text =
-        "the disk has no room to defragment, and nothing is lost: free a few megabytes, then try again";
+        "the disk has no space to defragment, and nothing is lost: free a few megabytes, then try again";
     if matches!(source, TableError::Full) { status(Code::ResourceExhausted, text) } else { tables(source) }
 }
 

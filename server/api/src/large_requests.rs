@@ -48,7 +48,7 @@ impl From<ReadError> for ReadFailure {
 pub(crate) trait Reading: Send + Sync + 'static {
     type Output: Send + 'static;
 
-    /// What it needs at most. Stops above `limit`.
+    /// Measures its maximum cost. Stops above `limit`.
     fn measure(&self, limit: Cost) -> Result<Cost, ReadError>;
 
     /// Reads, unless that needs more than `reserved`.
@@ -70,12 +70,12 @@ pub(crate) struct Claimant<'a> {
 impl Claimant<'_> {
     /// Waits for the client's turn to use about `len_bytes` of `budget`.
     pub(crate) async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, Status> {
-        // Mostly there is room, and a timer is expensive.
+        // Memory is usually available, and a timer is expensive.
         if let Some(permit) = budget.take_now(self.server.client.id, len_bytes) {
             return Ok(permit);
         }
-        let capacity = budget.take(self.server.client.id, len_bytes);
-        tokio::time::timeout(self.timeout, capacity).await.map_err(|_| error::overloaded())
+        let permit = budget.take(self.server.client.id, len_bytes);
+        tokio::time::timeout(self.timeout, permit).await.map_err(|_| error::overloaded())
     }
 
     /// Reads as soon as there is memory for the result, and returns it with this memory.
@@ -148,12 +148,12 @@ impl Claimant<'_> {
     }
 }
 
-/// The memory of a request on the node that answers it.
+/// The memory of a request on the node that serves it.
 pub(crate) fn memory_len_bytes(cost: Cost) -> u64 {
     cost.response_len_bytes.saturating_mul(COPIES).saturating_add(cost.written_len_bytes)
 }
 
-/// A range request, and what becomes of its response.
+/// A range request, and the function that converts its response.
 pub(crate) struct RangeReading<F> {
     pub(crate) view: Arc<View>,
     pub(crate) request: RangeRequest,
@@ -194,8 +194,8 @@ where
             RangeRequest { range: request.range.clone(), count_only: true, ..RangeRequest::default() };
         let rows =
             view.range_within(&count, SMALL).map_or(view.key_count(), |found| found.count.unsigned_abs());
-        let answered = if request.count_only { 0 } else { rows.min(limit) };
-        let response_len_bytes = len_bytes(answered).saturating_mul(2).max(THREAD_LEN_BYTES / COPIES);
+        let returned = if request.count_only { 0 } else { rows.min(limit) };
+        let response_len_bytes = len_bytes(returned).saturating_mul(2).max(THREAD_LEN_BYTES / COPIES);
         (!is_now || !is_little(rows)).then_some(Cost { response_len_bytes, ..Cost::default() })
     }
 }

@@ -7,7 +7,7 @@
 //! a small gRPC layer (`grpc`), which passes keys and values on without copying them.
 //!
 //! **Invariants.** Nothing is decided here that replicas must agree on. A write with an unknown outcome returns
-//! `Unavailable` or `DeadlineExceeded`, never a code that means "not done". Everything that clients can let wait is
+//! `Unavailable` or `DeadlineExceeded`, never a code that means "not done". Every queue that clients can fill is
 //! bounded.
 //!
 //! **Source.** etcd's API reference and the behavior of etcd 3.6. Modules name their deviations.

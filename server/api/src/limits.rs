@@ -110,10 +110,10 @@ impl Counter for Leader<'_> {
     async fn count(&mut self, key: &str, limit: &Limit, tokens: u32) -> Result<Count, Uncounted> {
         let period_s = limit.unit.duration().as_secs();
         let numbers = [limit.burst() - 1, limit.requests_per_unit].map(u64::from);
-        let mut words = vec![Bytes::from_static(b"cl.throttle"), Bytes::copy_from_slice(key.as_bytes())];
+        let mut args = vec![Bytes::from_static(b"cl.throttle"), Bytes::copy_from_slice(key.as_bytes())];
         let numbers = [numbers[0], numbers[1], period_s, tokens.into()];
-        words.extend(numbers.map(|number| number.to_string().into()));
-        let numbers = match self.session.run(self.memory, words, 0).await {
+        args.extend(numbers.map(|number| number.to_string().into()));
+        let numbers = match self.session.run(self.memory, args, 0).await {
             Reply::Array(numbers) => numbers,
             Reply::Error(text) => {
                 let reason = String::from_utf8_lossy(&text).into_owned();

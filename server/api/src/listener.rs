@@ -33,9 +33,9 @@ const STREAM_WINDOW_LEN_BYTES: u32 = 2 << 20;
 /// How much of all calls of a connection a client may send before the server reads it.
 const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
 const FRAME_LEN_BYTES: u32 = 64 << 10;
-/// A silent connection gets a keepalive ping after this time, as in etcd,
+/// A silent connection gets a keepalive ping after this time, as in etcd.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
-/// and is closed if there is no response within this time.
+/// The connection is closed if the ping gets no response within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A new client must send something within this time.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);

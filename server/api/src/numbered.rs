@@ -1,11 +1,11 @@
 //! Numbered writes: metadata that lets a client repeat a write safely.
 //!
 //! ```text
-//! quorate-write: open                           with Status: opens a session; the answer's header of that name is its id
-//! quorate-write: SESSION/NUMBER/ACKNOWLEDGED    with a write: id in hex, its number, and up to which number the client has all answers
+//! quorate-write: open                           with Status: opens a session; this header of the response has its id
+//! quorate-write: SESSION/NUMBER/ACKNOWLEDGED    with a write: id in hex, its number, and up to which number all responses arrived
 //! ```
 //!
-//! See `quorate_kv::SessionWrite`.
+//! `quorate_kv::SessionWrite` describes how the state machine uses it.
 
 use quorate_kv::SessionWrite;
 use quorate_types::SessionId;

@@ -28,7 +28,7 @@ const METRICS_CONNECTIONS_MAX: usize = 64;
 /// The cost of a write besides its own bytes, mostly time. So small writes count as well.
 pub const WRITE_OVERHEAD_LEN_BYTES: usize = 8 << 10;
 
-/// What a port is for.
+/// The purpose of a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Port {
     /// gRPC and HTTP.
@@ -72,8 +72,8 @@ pub struct ServerOptions {
     /// The memory for all other responses, and as much each for the messages of streams and for large responses of
     /// services.
     pub response_budget_len_bytes: usize,
-    /// The memory for requests that do not arrive at once, until they are answered, and as much for requests that are
-    /// large when they are decoded. Further ones wait.
+    /// The memory for requests that do not arrive at once, until they have their response, and as much for requests
+    /// that are large when they are decoded. Further ones wait.
     pub request_budget_len_bytes: usize,
     /// The memory for writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further writes wait.
     pub write_budget_len_bytes: usize,
@@ -100,7 +100,7 @@ pub struct ServerOptions {
     pub slow_call: Duration,
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
-    /// What has the node's certificates, each with the port that it is for: `clients` or `peers`.
+    /// The acceptors with the node's certificates, each with the name of its port: `clients` or `peers`.
     pub certificates: Vec<(&'static str, Acceptor)>,
     /// The origins of web pages that may use the HTTP API; `*` means all. By default, none.
     pub cors: Option<Vec<String>>,
@@ -111,7 +111,7 @@ pub struct ServerOptions {
     pub host_whitelist: Option<Vec<String>>,
     /// How users are authenticated, if access control is enabled.
     pub auth: AuthOptions,
-    /// How long open calls may continue after the server was told to stop.
+    /// How long open calls may continue after a shutdown has started.
     pub shutdown_grace: Duration,
 }
 

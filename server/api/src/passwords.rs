@@ -31,9 +31,9 @@ pub(crate) const PASSWORD_TIMEOUT: Duration = Duration::from_secs(30);
 const HASHING: usize = 2;
 /// bcrypt's limit.
 const PASSWORD_LEN_MAX_BYTES: usize = 72;
-/// The size of the cache,
+/// The maximum number of entries in the cache.
 const REMEMBERED_MAX: usize = 16_384;
-/// and how long an entry is valid after its last use.
+/// How long a cache entry is valid after its last use.
 const REMEMBERED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The turn for setting passwords, which only authenticated users do.
 const SETTING: ClientId = ClientId { origin: Origin::Certificate(0), number: 0 };
@@ -296,7 +296,7 @@ mod tests {
         (passwords, hash)
     }
 
-    /// An attempt from here, on a connection with so many failed ones.
+    /// An attempt from this address, on a connection with `failed` failed attempts.
     async fn attempt(all: &Passwords, user: String, failed: u64, text: String, hash: Option<&Bytes>) -> bool {
         let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
         all.matches(claim, text, hash.cloned(), TIMEOUT).await.unwrap()

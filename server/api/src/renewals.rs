@@ -1,9 +1,9 @@
 //! Combines lease renewals.
 //!
 //! **Problem.** Each client renews its leases every few seconds, and each renewal is a log entry. **Idea.** Renewals
-//! that arrive while an entry is being written share the next one. If an entry takes long, the next one no longer waits
-//! for it. **Invariant.** [`QUEUE_LEN`] bounds the waiting renewals. Each one gets its response only when its entry was
-//! applied.
+//! that arrive while an entry is being written share the next one. If an entry takes long, the next one starts without
+//! waiting for it. **Invariant.** [`QUEUE_LEN`] bounds the waiting renewals. Each one gets its response only when its
+//! entry was applied.
 
 use quorate_driver::{Keyspace, RequestFailure, RequestOptions};
 use quorate_kv::{Command, Envelope, Outcome};
@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 const QUEUE_LEN: usize = 1 << 16;
 /// The approximate maximum number of leases in an entry.
 const ENTRY_LEASES: usize = 4096;
-/// So long, the next entry waits for the one before.
+/// How long an entry waits for the previous one.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
 type Renewed = Result<Vec<Option<i64>>, RequestFailure>;
@@ -39,9 +39,9 @@ impl Renewals {
 
     /// Renews leases. Returns the TTL of each in seconds, in order, and `None` for those that do not exist.
     pub(crate) async fn renew(&self, ids: Vec<LeaseId>) -> Renewed {
-        let (response, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         self.queue.try_send(Renewal { ids, response }).map_err(|_| RequestFailure::Overloaded)?;
-        answered.await.unwrap_or(Err(RequestFailure::Stopped))
+        receiver.await.unwrap_or(Err(RequestFailure::Stopped))
     }
 }
 
@@ -62,7 +62,7 @@ async fn gather(keyspace: Keyspace, mut renewals: mpsc::Receiver<Renewal>) {
 
 async fn renew(keyspace: Keyspace, gathered: Vec<Renewal>) {
     let ids = gathered.iter().flat_map(|renewal| &renewal.ids).copied().collect();
-    // They are of many users, who were all let in: the node asks for them together.
+    // The renewals come from many users, who are all authorized, so the node proposes them in its own name.
     let renewals = Envelope::by_node(Command::LeaseRenew { ids });
     let response = keyspace.execute(renewals, RequestOptions::default()).await;
     let mut ttls_s = match response.map(|response| response.outcome) {

@@ -53,7 +53,7 @@ impl Drop for RequestTrace {
     fn drop(&mut self) {
         let (start, end) = (self.started, Instant::now());
         let mut span = self.tracer.span(self.context, self.parent, self.method.path(), start, end);
-        span.responses_call = true;
+        span.is_server_span = true;
         span.attributes = vec![
             ("rpc.system", SpanValue::String("grpc".to_owned())),
             ("rpc.service", SpanValue::String(self.method.service().to_owned())),

@@ -73,12 +73,12 @@ async fn exchange(
         .encoded(&parts.headers);
     let mut len_bytes = 0;
     let own = server.clone();
-    let answer = {
+    let outcome = {
         // Pinned in place, because moving it is expensive.
-        let answer = pin!(async {
+        let outcome = pin!(async {
             let begun = steps.as_ref().map(|steps| (steps, Instant::now()));
             let authorize = || authorize(server.clone(), method, &parts.headers, &parts.extensions);
-            // First, because strangers must not use memory or time for what they send.
+            // This comes first, so that unauthorized requests use no memory or time.
             let mut call = authorize().await?;
             let bytes = messages.only().await?;
             if messages.has_waited() {
@@ -99,14 +99,14 @@ async fn exchange(
             }
             handle(call, bytes).await
         });
-        answer.await
+        outcome.await
     };
-    let response_len_bytes = answer.as_ref().map_or(0, |reply| reply.frame.len());
+    let response_len_bytes = outcome.as_ref().map_or(0, |reply| reply.frame.len());
     // The others wait for their turn, which says nothing about the node.
     if !matches!(method, Method::Lock | Method::Campaign) {
         own.slow.call_ended(&own.handle, method.path(), started.elapsed(), len_bytes + response_len_bytes);
     }
-    match answer {
+    match outcome {
         Ok(Reply { frame, session, write_session, permit }) => {
             handled.sent(frame.len());
             handled.with(Code::Ok);
@@ -134,9 +134,9 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
     if operations > OPERATIONS_MAX {
         return Err(error::refusal(Refusal::TooManyOperations));
     }
-    let capacity =
+    let permit =
         call.claimant().capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES).await?;
-    let (handling, _permit) = run(is_long, move || (handle(call, bytes), capacity)).await?;
+    let (handling, _permit) = run(is_long, move || (handle(call, bytes), permit)).await?;
     handling.await
 }
 

@@ -31,7 +31,7 @@ const COMMIT_LEN_MAX_BYTES: usize = 3 << 19;
 /// The maximum size of the entries of a scan, unless there is only one.
 const PAGE_LEN_MAX_BYTES: u64 = 4 << 20;
 
-/// See the module.
+/// A record store in the default keyspace of this node.
 pub struct NodeRecordStore {
     keyspace: Keyspace,
 }

@@ -207,7 +207,7 @@ impl Server {
         &self.default
     }
 
-    /// The version in force, as far as this node has applied the log.
+    /// The active cluster version, as far as this node has applied the log.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
         self.default_keyspace().keyspace.local_view().members().version
     }

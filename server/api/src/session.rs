@@ -39,14 +39,14 @@ pub(crate) enum BadToken {
 /// What a client has seen of each keyspace, by name.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Seen {
-    /// Where a leader orders the writes.
+    /// For keyspaces with a leader.
     positions: BTreeMap<String, LogIndex>,
-    /// Where there is none.
+    /// For keyspaces without a leader.
     updates: BTreeMap<String, SeenUpdates>,
 }
 
 impl Seen {
-    /// What a token contains; nothing if it is empty.
+    /// Decodes a token. An empty token has seen nothing.
     pub(crate) fn decode(token: &[u8], cluster: ClusterId) -> Result<Seen, BadToken> {
         if token.is_empty() {
             return Ok(Seen::default());
@@ -187,8 +187,8 @@ mod tests {
             let mut changed = whole.clone();
             changed[at] = if changed[at] == b'x' { b'y' } else { b'x' };
             assert_eq!(Seen::decode(&changed, CLUSTER), Err(BadToken::Malformed), "character {at}");
-            let cut = Seen::decode(&whole[..at.max(1)], CLUSTER);
-            assert_eq!(cut, Err(BadToken::Malformed), "cut at {at}");
+            let truncated = Seen::decode(&whole[..at.max(1)], CLUSTER);
+            assert_eq!(truncated, Err(BadToken::Malformed), "truncated at {at}");
         }
         assert_eq!(Seen::decode(b"\xff", CLUSTER), Err(BadToken::Malformed));
     }

@@ -9,7 +9,7 @@ pub(crate) const HEADER: &str = "quorate-max-staleness-ms";
 /// The maximum staleness that the headers request. 0 requests none.
 ///
 /// # Errors
-/// What is wrong with the header.
+/// A description of the invalid header.
 pub(crate) fn requested(headers: &HeaderMap) -> Result<Option<Duration>, String> {
     let Some(value) = headers.get(HEADER) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.parse().ok()) {

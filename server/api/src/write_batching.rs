@@ -1,9 +1,9 @@
 //! Sends what a connection writes with as few system calls as possible.
 //!
 //! **Problem.** The HTTP/2 library writes each response as soon as it is complete, and one of 256 bytes or more in two
-//! parts. When a sync or a heartbeat answers many calls at once, a third of the CPU time went into these writes.
-//! **Idea.** While the library runs, its output is only collected. Then everything is sent at once. If other calls of
-//! the connection are open, the library runs only after all tasks that are ready now, because they may respond, too.
+//! parts. When a sync or a heartbeat completes many calls at once, these writes take a third of the CPU time. **Idea.**
+//! While the library runs, its output is only collected. Then everything is sent at once. If other calls of the
+//! connection are open, the library runs only after all tasks that are ready now, because they may respond, too.
 //!
 //! **Invariants.** The order of the bytes stays the same. At most [`GATHERED_LEN_BYTES`] are held back; more go
 //! directly to the stream, which slows down the library if the client does not read. After an upgrade (WebSocket), the
@@ -57,7 +57,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
         loop {
             let step = |context: &mut Context<'_>| Poll::Ready(self.step(connection.as_mut(), context));
             if let Poll::Ready(ended) = std::future::poll_fn(step).await? {
-                // Whoever has the stream after an upgrade may first wait for the other side.
+                // After an upgrade, the new owner of the stream may first wait for the other side.
                 std::future::poll_fn(|context| self.0.hold().poll_send(context)).await?;
                 return Ok(ended);
             }

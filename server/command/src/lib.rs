@@ -1,5 +1,5 @@
-//! What all commands of the binary share: errors with exit codes, parsers for flags, options for connections and logs,
-//! and output.
+//! Code that all commands of the binary share: errors with exit codes, parsers for flags, options for connections and
+//! logs, and output.
 
 #![forbid(unsafe_code)]
 

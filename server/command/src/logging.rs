@@ -41,8 +41,8 @@ impl LogArgs {
                 levels.parse().map_err(|error| Failure::Usage(format!("--log-level {levels:?}: {error}")))?
             }
             None => {
-                let wished = std::env::var(LOG_VARIABLE).ok().and_then(|levels| levels.parse().ok());
-                wished.unwrap_or_else(|| usual.parse().expect("a level"))
+                let requested = std::env::var(LOG_VARIABLE).ok().and_then(|levels| levels.parse().ok());
+                requested.unwrap_or_else(|| usual.parse().expect("a level"))
             }
         };
         let outputs = Outputs::open(self.log_output.as_deref().unwrap_or("stderr"))?;

@@ -191,16 +191,17 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn silent_connections_make_room() {
+    fn silent_connections_are_evicted() {
         let clients = Arc::new(Clients::default());
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         let enter = |now| clients.enter(address, address, 2, now);
         let (soon, later) = (Instant::now(), Instant::now() + SILENCE + Duration::from_secs(1));
-        let (speaking, silent) = (enter(soon).expect("room"), enter(soon).expect("room"));
+        let (speaking, silent) =
+            (enter(soon).expect("below the limit"), enter(soon).expect("below the limit"));
         speaking.connected.seen().traffic.received_len_bytes = 1;
         assert!(enter(soon).is_none(), "a new client gets time to speak");
         let newest = enter(later);
         assert!(newest.is_some() && silent.connected.is_closed() && !speaking.connected.is_closed());
-        assert!(enter(soon).is_none(), "one makes room once");
+        assert!(enter(soon).is_none(), "each one is evicted only once");
     }
 }

@@ -25,11 +25,11 @@ pub struct Config {
     pub redirects: bool,
     /// The number of threads that serve connections. Each connection stays on one thread.
     pub threads: usize,
-    /// What these threads do whenever they are about to sleep.
+    /// These threads call this whenever they are about to sleep.
     pub before_sleep: fn(),
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
-    /// How long commands in progress may continue after the server was told to stop.
+    /// How long commands in progress may continue after a shutdown has started.
     pub shutdown_grace: Duration,
 }
 

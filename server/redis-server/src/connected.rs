@@ -78,7 +78,7 @@ pub(crate) struct Connected {
     is_closed: AtomicBool,
     /// Whether it ends after the current command.
     is_ending: AtomicBool,
-    /// Notified then.
+    /// Notified when `is_ending` is set.
     ending: Notify,
     /// Memory that the node uses for it.
     pub(crate) held_len_bytes: AtomicUsize,

@@ -32,15 +32,15 @@ pub struct Info {
     pub data_memory_bytes: u64,
     /// The limits that keyspaces declare for their data, by the number of the database.
     pub evictions: Vec<Option<Eviction>>,
-    /// The number of channels with subscribers,
+    /// The number of channels with subscribers.
     pub channels: usize,
-    /// and of patterns.
+    /// The number of patterns with subscribers.
     pub patterns: usize,
     /// Which changes of keys are published.
     pub notifications: Notifications,
 }
 
-/// A shard of a keyspace, which Redis Cluster calls a shard.
+/// A shard of a keyspace, as Redis Cluster clients see it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardInfo {
     /// The hash slots of its keys.
@@ -82,7 +82,7 @@ impl Info {
 /// When a write is on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Synced {
-    /// Before they are acknowledged.
+    /// Before it is acknowledged.
     First,
     /// Soon after.
     Soon,

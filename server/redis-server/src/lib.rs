@@ -6,8 +6,8 @@
 //! Connection and server commands are handled here; data and permissions are behind the store.
 //!
 //! **Invariants.** The commands of a connection take effect in the order of their arrival, and the replies have the
-//! same order. Data commands of different connections share no lock in this crate. Everything that clients can let wait
-//! or grow is bounded.
+//! same order. Data commands of different connections share no lock in this crate. Every queue or buffer that clients
+//! can fill is bounded.
 //!
 //! **Source.** The behavior of Redis 7.0, which tests compare byte for byte. `docs/redis-compatibility.md` lists the
 //! deviations.

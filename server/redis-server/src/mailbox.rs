@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 /// The maximum size of messages that wait for a subscriber. The same as in Redis.
 const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
-/// What a message needs in the queue besides its content.
+/// The overhead of a message in the queue.
 const ENTRY_LEN_BYTES: usize = size_of::<Bytes>();
 
 /// How a message about changed keys starts.

@@ -4,10 +4,10 @@
 //! hit all replicas, because they have the same data. Redis' setting for this is `maxmemory`. From time to time, one of
 //! the connections measures the memory of the process, and all use this value.
 //!
-//! The process keeps the memory of deleted data, and uses it for new data. So once data was deleted, there is room
-//! until it is as large again as when the limit was reached.
+//! The process keeps the memory of deleted data, and uses it for new data. So after deletions, writes are accepted
+//! until the data is as large again as when the limit was reached.
 //!
-//! Caches evict keys instead of rejecting writes, also to make room for other keyspaces (see [`CacheBudget`]).
+//! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see [`CacheBudget`]).
 
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage};
@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, there is
-/// no room.
+/// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, it is
+/// full.
 const GROWTH_SHARE: u64 = 8;
 /// After this time, the measurements of all nodes show what a request has added to a shard.
 const GROWTH_PERIOD: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ struct Usage {
 }
 
 impl Usage {
-    /// Whether there is no room for more data. `at_limit` is the usage when the limit was reached, until it is below
+    /// Whether there is no memory for more data. `at_limit` is the usage when the limit was reached, until it is below
     /// the limit again.
     fn is_full(self, max: u64, at_limit: &mut Option<Usage>) -> bool {
         if max == 0 || self.resident <= max {
@@ -43,7 +43,7 @@ impl Usage {
         }
         let known = at_limit.get_or_insert(self);
         let has_grown = self.resident > known.resident + known.resident / GROWTH_SHARE;
-        // Far beyond the limit, caches must make room first.
+        // Far beyond the limit, caches must free memory first.
         let evictable = if self.resident > max + max / GROWTH_SHARE { 0 } else { self.evictable };
         let is_full = self.data - evictable >= known.data || has_grown;
         if is_full {
@@ -72,9 +72,9 @@ struct Inner {
     due_ms: AtomicU64,
     /// The memory of the process at the last measurement, in bytes.
     used: AtomicU64,
-    /// See [`Reservations::running`].
+    /// The value of [`Reservations::running`].
     running: AtomicU64,
-    /// See [`Reservations::grown`], and since when it is counted.
+    /// The value of [`Reservations::grown`], and since when it is counted.
     grown: Mutex<(u64, Instant)>,
 }
 
@@ -109,7 +109,7 @@ impl Memory {
         }))
     }
 
-    /// Whether the process uses more than it may, and caches cannot make room. Only they accept more data then.
+    /// Whether the process uses more than it may, and caches cannot free enough. Only they accept more data then.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.0.is_full.load(Ordering::Relaxed)
@@ -121,7 +121,7 @@ impl Memory {
         self.0.max.load(Ordering::Relaxed)
     }
 
-    /// It applies with the next [`Memory::look`], which is due at once.
+    /// It applies with the next [`Memory::poll`], which is due at once.
     pub(crate) fn set_max(&self, max: u64) {
         self.0.max.store(max, Ordering::Relaxed);
         self.0.due_ms.store(0, Ordering::Relaxed);
@@ -219,7 +219,7 @@ mod tests {
     use super::Usage;
 
     #[test]
-    fn deleted_data_makes_room_although_the_process_keeps_its_memory() {
+    fn deleting_data_allows_writes_although_the_process_keeps_its_memory() {
         let mut at_limit = None;
         let mut is_full =
             |resident, data| Usage { resident, data, evictable: 0 }.is_full(1_000, &mut at_limit);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn caches_make_room_for_other_data() {
+    fn caches_shrink_for_other_data() {
         let mut at_limit = None;
         let mut is_full =
             |resident, data, evictable| Usage { resident, data, evictable }.is_full(1_000, &mut at_limit);

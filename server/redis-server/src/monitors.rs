@@ -1,6 +1,6 @@
 //! `MONITOR`: clients that see every command that this port executes.
 //!
-//! Without such clients, a batch of commands costs one look at a flag.
+//! Without such clients, a batch of commands costs one check of a flag.
 
 use bytes::Bytes;
 use quorate_types::Lock;

@@ -27,9 +27,9 @@ pub(crate) struct Port {
     pub(crate) held_len_bytes: AtomicUsize,
 }
 
-/// The memory of all clients may be the memory limit divided by this,
+/// The memory of all clients may be the memory limit divided by this.
 const HELD_SHARE: u64 = 4;
-/// or this value without a memory limit.
+/// The limit for the memory of all clients, if the process has no memory limit.
 const HELD_LEN_MAX_BYTES: usize = 1 << 30;
 
 /// They start with the values in [`Config`]. Zero means none.

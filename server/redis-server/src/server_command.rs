@@ -72,11 +72,11 @@ pub(crate) enum Run {
     Informed(fn(&ConnectionState, &Info, &[Bytes]) -> Reply),
     /// Uses the subscriptions of the cluster.
     Subscribed(fn(&VisibleTopics<'_>, &[Bytes]) -> Reply),
-    /// Subscribes to topics of this kind,
+    /// Subscribes to topics of this kind.
     Subscribe(Kind),
-    /// ends these subscriptions,
+    /// Unsubscribes from topics of this kind.
     Unsubscribe(Kind),
-    /// or publishes to a channel of this kind.
+    /// Publishes to a channel of this kind.
     Publish(Kind),
     /// Uses the table of these commands.
     Listed(fn(&'static [ServerCommand], &[Bytes]) -> Reply),

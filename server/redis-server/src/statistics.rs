@@ -119,8 +119,8 @@ impl Statistics {
         self.errors.hold().iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
     }
 
-    /// The reply to `LATENCY HISTOGRAM`: for each of these commands, or for all, how many calls took at most so many
-    /// microseconds.
+    /// The reply to `LATENCY HISTOGRAM`: for each of these commands, or for all, the number of calls up to each bound
+    /// in microseconds.
     pub(crate) fn histograms(&self, names: &[Bytes]) -> Reply {
         let is_wanted = |counter: &&Counter| {
             let is_named = |name: &Bytes| {

@@ -51,7 +51,7 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Sets on all nodes which changes of keys are published. Returns when all of them know about it.
     fn set_notifications(&self, notifications: Notifications) -> impl Future<Output = ()> + Send;
 
-    /// Lets the commands of clients wait on all nodes. Returns when all of them know about it.
+    /// Pauses the commands of clients on all nodes. Returns when all of them know about it.
     fn set_pause(&self, pause: Pause) -> impl Future<Output = ()> + Send;
 
     /// How long commands that only read, or others, must wait because clients are paused.

@@ -21,9 +21,9 @@ pub(crate) struct Transaction {
     /// The database of the next command, after queued `SELECT` commands.
     pub(crate) database: u16,
     pub(crate) queued: Vec<Queued>,
-    /// The size of all arguments,
+    /// The size of all arguments.
     len_bytes: usize,
-    /// and the memory of the commands beside it.
+    /// The memory of the commands without their arguments.
     other_bytes: usize,
     /// How many commands have copies of their arguments.
     detached: usize,

@@ -22,7 +22,7 @@ const READ_LEN_MIN_BYTES: usize = 2 << 10;
 /// The maximum size of a read, unless a request is known to be longer.
 const READ_LEN_MAX_BYTES: usize = 64 << 10;
 /// A long argument gets a buffer of this size first, and more only as it arrives.
-const ARGUMENT_ROOM_LEN_BYTES: usize = 1 << 20;
+const ARGUMENT_BUFFER_LEN_BYTES: usize = 1 << 20;
 /// A larger buffer is freed when it is empty.
 const KEPT_LEN_MAX_BYTES: usize = 8 << 10;
 
@@ -141,10 +141,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         if self.has_ended {
             return Poll::Ready(Ok(false));
         }
-        let missing = self.input.missing_len_bytes().min(ARGUMENT_ROOM_LEN_BYTES);
+        let missing = self.input.missing_len_bytes().min(ARGUMENT_BUFFER_LEN_BYTES);
         let buffer = self.input.buffer();
         buffer.reserve(missing.max(self.read_len_bytes));
-        let buffer_limits = buffer.capacity() - buffer.len();
+        let free_len_bytes = buffer.capacity() - buffer.len();
         let read = ready!(pin!(self.stream.read_buf(buffer)).poll(context))?;
         self.has_ended = read == 0;
         self.received_len_bytes += read as u64;
@@ -152,7 +152,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             // The next poll happens only after the event loop has run.
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        if read == buffer_limits {
+        if read == free_len_bytes {
             self.read_len_bytes = (self.read_len_bytes * 2).min(READ_LEN_MAX_BYTES);
         }
         Poll::Ready(Ok(!self.has_ended))

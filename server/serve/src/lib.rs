@@ -1,7 +1,7 @@
 //! Assembles a running node from its settings: ports, TLS, authentication, limits, traces and signals.
 //!
 //! Each struct of settings is both a group of flags and a part of the configuration file. [`node`] starts one node.
-//! Local clusters start several ones in a process, with the same modules.
+//! Local clusters start several nodes in a process, with the same modules.
 
 #![forbid(unsafe_code)]
 

@@ -181,8 +181,8 @@ struct Settings {
     node: NodeConfig,
 }
 
-/// The hosts that sagas may call. Who reaches a client port can save a saga, so a node that strangers may reach calls
-/// only hosts that are listed.
+/// The hosts that sagas may call. Any client can define a saga, so a node that other machines can reach calls only
+/// listed hosts.
 fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Vec<String> {
     match listed {
         Some(hosts) => list(&hosts),
@@ -269,7 +269,7 @@ impl Args {
     }
 }
 
-/// What other commands need from a node's configuration.
+/// The parts of a node's configuration that other commands need.
 pub struct NodeFiles {
     pub data: PathBuf,
     /// Files that only the node may read.

@@ -7,11 +7,11 @@
 use quorate_api::Connections;
 use quorate_redis_server::Config;
 
-/// For the tables and the log of a node, its listeners and connections to members,
+/// The files reserved for a node's tables, log, listeners and connections to members.
 const RESERVED_PER_NODE: usize = 640;
-/// and the least that it needs, besides what its threads need
+/// The minimum number of files that a node needs, without those of its threads.
 const NEEDED_PER_NODE: usize = 64;
-/// for each core.
+/// The files that its threads need for each core.
 const NEEDED_PER_CORE: usize = 8;
 /// Maximum number of connections to the ports for metrics.
 const METRICS_CLIENTS_MAX: usize = 64;
@@ -27,15 +27,15 @@ pub struct OpenFiles {
     node_files_max: usize,
     clients_max: usize,
     metrics_clients_max: usize,
-    /// For each port at first,
+    /// The initial limit of each Redis port.
     redis_clients_max: usize,
-    /// and after `CONFIG SET maxclients`.
+    /// The maximum for each Redis port that `CONFIG SET maxclients` accepts.
     redis_files_max: usize,
 }
 
 impl OpenFiles {
-    /// Raises the process's soft limit as far as possible, and divides it among so many nodes and ports for Redis
-    /// clients.
+    /// Raises the process's soft limit as far as possible, and divides it among this number of nodes and ports for
+    /// Redis clients.
     pub fn raise(nodes: usize, redis_ports: usize) -> Self {
         let limit = match rlimit::increase_nofile_limit(u64::MAX) {
             Ok(limit) => usize::try_from(limit).unwrap_or(usize::MAX),
@@ -45,9 +45,9 @@ impl OpenFiles {
             }
         };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let sharded = OpenFiles::divide(limit, nodes, cores, redis_ports);
+        let files = OpenFiles::divide(limit, nodes, cores, redis_ports);
         if limit < LOW {
-            let OpenFiles { clients_max, redis_clients_max, .. } = sharded;
+            let OpenFiles { clients_max, redis_clients_max, .. } = files;
             tracing::warn!(
                 limit,
                 clients_max,
@@ -55,7 +55,7 @@ impl OpenFiles {
                 "the limit on open files is low, so few clients can connect: raise it (ulimit -n, or LimitNOFILE= in a unit file)"
             );
         }
-        sharded
+        files
     }
 
     fn divide(limit: usize, nodes: usize, cores: usize, redis_ports: usize) -> Self {

@@ -71,14 +71,14 @@ mod tests {
     use std::os::unix::net::UnixDatagram;
 
     #[test]
-    fn the_service_manager_hears_the_state() {
+    fn the_service_manager_receives_the_state() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         send(path.as_os_str(), "READY=1").expect("somebody listens");
-        let mut heard = [0; 16];
-        let len = socket.recv(&mut heard).expect("it was sent");
-        assert_eq!(&heard[..len], b"READY=1");
+        let mut received = [0; 16];
+        let len = socket.recv(&mut received).expect("it was sent");
+        assert_eq!(&received[..len], b"READY=1");
         drop(socket);
         assert!(send(path.as_os_str(), "READY=1").is_err());
     }

@@ -179,7 +179,7 @@ impl ServerTlsArgs {
     fn protocol(&self) -> Result<Protocol, Failure> {
         let version = |name: &Option<String>| {
             let name = name.as_deref().filter(|name| !name.is_empty());
-            name.map(str::parse).transpose().map_err(|error| in_words(&error))
+            name.map(str::parse).transpose().map_err(|error| tls_failure(&error))
         };
         let suites = self.cipher_suites.iter().flatten().filter(|name| !name.is_empty());
         Ok(Protocol {
@@ -188,7 +188,7 @@ impl ServerTlsArgs {
             suites: suites
                 .map(|name| name.parse())
                 .collect::<Result<_, _>>()
-                .map_err(|error| in_words(&error))?,
+                .map_err(|error| tls_failure(&error))?,
         })
     }
 }
@@ -205,7 +205,7 @@ impl Port<'_> {
             }
             (None, None, Some(fixtures)) => {
                 let hosts: Vec<String> = addresses.iter().filter_map(|address| host(address)).collect();
-                (self_signed(fixtures, &hosts).map_err(|error| in_words(&error))?, true)
+                (self_signed(fixtures, &hosts).map_err(|error| tls_failure(&error))?, true)
             }
             (None, None, None) => {
                 let is_vain = trusted_ca.is_some() || *client_cert_auth || crl.is_some();
@@ -236,7 +236,7 @@ impl Port<'_> {
     }
 }
 
-fn in_words(error: &quorate_tls::TlsError) -> Failure {
+fn tls_failure(error: &quorate_tls::TlsError) -> Failure {
     Failure::new(format!("TLS: {error}"))
 }
 

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 
 /// How long open requests may take when the process stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a node whose log has stopped looks for room on its disk.
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a node whose log has stopped checks for free disk space.
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a server's main task in its own runtime.
 ///
@@ -212,8 +212,8 @@ impl StopSignals {
             _ = self.terminate.recv() => Ok(()),
             Some(_) = async { self.hangup.as_mut()?.recv().await } => Ok(()),
             ended = first_failure => ended,
-            name = room_again(nodes) => Err(Failure::new(format!(
-                "{name}: the disk was full, and has room again: start the node again, so that it accepts writes"
+            name = until_disk_has_space(nodes) => Err(Failure::new(format!(
+                "{name}: the disk was full, and has space again: start the node again, so that it accepts writes"
             ))),
         }
     }
@@ -226,12 +226,12 @@ fn ends_with_terminal(ignored: Option<u64>) -> bool {
     ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
-/// Returns the name of the first node whose log has stopped on a full disk, as soon as there is room again. Nothing but
-/// a restart helps it then.
-async fn room_again(nodes: &[Handle]) -> &str {
+/// Returns the name of the first node whose log has stopped on a full disk, as soon as the disk has space again. The
+/// node then needs a restart.
+async fn until_disk_has_space(nodes: &[Handle]) -> &str {
     let mut were_full = vec![false; nodes.len()];
     loop {
-        tokio::time::sleep(ROOM_INTERVAL).await;
+        tokio::time::sleep(FREE_SPACE_INTERVAL).await;
         for (node, was_full) in nodes.iter().zip(&mut were_full) {
             let has_stopped = matches!(*node.failure().borrow(), Some(NodeFailure::Log { .. }));
             let is_full = has_stopped && node.own_disk_is_low();

@@ -59,7 +59,7 @@ pub struct Args {
     logs: LogArgs,
 }
 
-/// Everything that clients can ask for.
+/// The services that clients can use.
 struct Blocks<L> {
     sagas: Sagas<L>,
     limits: RecordStoreLimits<L>,
@@ -111,7 +111,7 @@ impl Args {
 }
 
 impl<L: RecordStore> Blocks<L> {
-    /// Answers a call of Envoy's rate limit service, over gRPC.
+    /// Handles a call of Envoy's rate limit service, over gRPC.
     async fn respond_to_envoy(&self, request: &Request) -> http::Response<Page> {
         let body = Some(request.body()).filter(|body| body.len() <= GRPC_LEN_MAX_BYTES);
         let message = body.and_then(|body| body.strip_prefix(&[0])).and_then(|rest| rest.get(4..));

@@ -40,7 +40,7 @@ struct Finish {
     response: Option<Value>,
 }
 
-/// Answers a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
+/// Handles a request whose path starts with [`PREFIX`]. The caller has checked that the client may send it. A client
 /// that may not read the records learns only whether it may run the request.
 pub async fn respond(keys: &Keys<impl RecordStore>, request: &Request, may_read: bool) -> Response {
     let (scope, body) = (request.uri().path(), request.body());

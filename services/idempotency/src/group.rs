@@ -1,4 +1,4 @@
-//! Commits of many requests together.
+//! Group commit: many requests share one commit.
 //!
 //! **Problem.** A commit makes every node write, sync and send, whether it changes one key or a hundred. **Idea.**
 //! Requests that arrive during commits share the next one. **Invariant.** Each request gets its own result, as if it
@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// How many requests wait at most. Further ones wait for a place.
+/// Maximum number of queued requests. Further ones wait for a free slot.
 const WAITING_MAX: usize = 1024;
 /// How many commits are under way at most. While the disks sync one, the network can carry the other.
 const COMMITS_MAX: usize = 2;
-/// A commit takes no further requests beyond so many conditions or writes. etcd allows 128 by default.
+/// A commit takes no further requests beyond this many conditions or writes. etcd allows 128 by default.
 const OPERATIONS_MAX: usize = 100;
 /// A commit takes no further requests beyond this size. etcd allows 1.5 MiB.
 const LEN_MAX_BYTES: usize = 256 << 10;
@@ -28,10 +28,11 @@ struct Waiting {
     reply: oneshot::Sender<Result<Committed, RecordStoreError>>,
 }
 
-/// See the module.
+/// Batches concurrent requests into shared commits.
 pub(crate) struct Group<L> {
     record_store: Arc<L>,
-    /// Leads to the task that commits. The first request starts it, and so does the next one if its runtime has ended.
+    /// The queue of the task that commits. The first request starts the task; a later one restarts it if its runtime
+    /// has ended.
     waiting: Mutex<Option<mpsc::Sender<Waiting>>>,
 }
 
@@ -105,7 +106,7 @@ fn respond(result: Result<Committed, RecordStoreError>, mut group: Vec<Waiting>)
         return group;
     }
     let Ok(Committed::Conflict(keys)) = result else {
-        // Whoever asked may have left; so below.
+        // The caller may be gone, so send errors are ignored, here and below.
         group.into_iter().for_each(|request| drop(request.reply.send(result.clone())));
         return Vec::new();
     };

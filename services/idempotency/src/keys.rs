@@ -17,14 +17,14 @@ use std::time::Duration;
 
 /// The longest key, and the longest scope.
 pub const KEY_LEN_MAX_BYTES: usize = 255;
-/// The shortest times of each kind. A few leases serve all keys, so each longer time is twice as long as the one
-/// before: up to 64 minutes for an attempt,
+/// The shortest timeout of an attempt. A few leases serve all keys, so each longer time is twice the one before, up to
+/// 64 minutes.
 const ATTEMPT_MIN: Duration = Duration::from_secs(30);
 const ATTEMPTS: usize = 8;
-/// and up to 32 days for a key.
+/// The shortest retention of a key. Each longer one is twice the one before, up to 32 days.
 const RETENTION_MIN: Duration = Duration::from_secs(24 * 60 * 60);
 const RETENTIONS: usize = 6;
-/// How often to look again if others change the same key.
+/// Maximum number of tries if other requests change the same key.
 const ROUNDS_MAX: u32 = 16;
 
 /// Idempotency keys in a record store.
@@ -85,7 +85,7 @@ pub struct Attempt {
     pub fingerprint: String,
     /// Grows with each attempt.
     pub epoch: i64,
-    /// An earlier attempt was interrupted. Find out how far it came before you repeat anything.
+    /// An earlier attempt was interrupted. Find out how far it got before you repeat anything.
     pub is_recovering: bool,
     /// How long the key is kept.
     #[serde(default)]
@@ -105,7 +105,7 @@ struct Record {
     fingerprint: String,
     /// A random number, by which an attempt recognizes its own record if it got no response from the record store.
     attempt: u64,
-    /// The key of its period. Once this key is gone, the attempt's time is over.
+    /// The key of its period. Once this key is gone, the attempt has timed out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     period: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -152,7 +152,7 @@ impl<L: RecordStore> Keys<L> {
     /// Decides what to do with a request. `scope` separates callers that must not see each other's responses.
     ///
     /// # Errors
-    /// If the record store does not respond. Nobody has the right to carry out the request then.
+    /// If the record store does not respond. The request must not be carried out then.
     pub async fn begin(&self, scope: &str, key: &str, fingerprint: &str) -> Result<Begun, RecordStoreError> {
         self.begin_with(self.times, scope, key, fingerprint).await
     }

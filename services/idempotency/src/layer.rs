@@ -105,7 +105,7 @@ pub fn optional_key_of(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     if headers.contains_key(HEADER) { key_of(headers).map(Some).ok_or(Problem::NoKey) } else { Ok(None) }
 }
 
-/// Who sends a request.
+/// Identifies the sender of a request.
 type Caller = dyn Fn(&Parts) -> String + Send + Sync;
 
 /// Requires an `Idempotency-Key` for POST and PATCH requests, and carries out each of them once. Other requests pass.
@@ -118,7 +118,7 @@ pub struct IdempotencyLayer<L> {
 }
 
 impl<L: RecordStore> IdempotencyLayer<L> {
-    /// `caller` returns who sends a request. Different callers can use equal keys.
+    /// `caller` identifies the sender of a request. Different callers can use equal keys.
     pub fn new(keys: Keys<L>, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
         IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller) }
     }
@@ -213,7 +213,7 @@ impl<L: RecordStore, S> Idempotent<L, S> {
         let run = async move {
             let request = Request::from_parts(parts, Either::Left(Full::new(body)));
             let (parts, body) = self.service.call(request).await?.into_parts();
-            // Without the whole response, nobody knows how far the request came. The next attempt has to find out.
+            // Without the whole response, it is unknown how far the request got. The next attempt has to find out.
             let Ok(body) = body.collect().await else { return Ok(Problem::Failed.response()) };
             Ok(finish(&self.keys, &attempt, parts, body.to_bytes()).await)
         };

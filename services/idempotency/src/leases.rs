@@ -1,11 +1,11 @@
-//! Leases that many keys share, so that a key with a limited life costs no write of its own.
+//! Leases that many keys share, so that a key with a TTL costs no write of its own.
 
 use quorate_record_store::{RecordStore, RecordStoreError};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// Each lease is handed out for this part of its life.
+/// Each lease is handed out for the first tenth of its lifetime.
 const PARTS: u32 = 10;
 
 /// Leases for the keys of a record store.
@@ -37,7 +37,8 @@ impl Leases {
         Ok(lease)
     }
 
-    /// The record store refused a write. Perhaps it no longer has the lease, so the next write gets another one.
+    /// Drops the current lease after the record store refused a write. The lease may be gone, so the next write gets a
+    /// new one.
     pub async fn forget(&self) {
         *self.current.lock().await = None;
     }

@@ -1,4 +1,4 @@
-//! Rate limits: which one applies to a request, and tokens that nodes spend without asking.
+//! Rate limits: which one applies to a request, and tokens that nodes spend locally.
 //!
 //! **Problem.** A limit of 100 requests a minute has to hold for all instances of a service together. If each request
 //! asks one place, that is exact, but costs a round trip. **Idea.** The leader of the limit counts with the generic

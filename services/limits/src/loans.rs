@@ -5,25 +5,25 @@ use quorate_types::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For how many keys a node holds tokens. Further requests ask the leader.
+/// Maximum number of keys for which a node holds tokens. Requests for further keys go to the leader.
 const LOANS_MAX: usize = 50_000;
 /// Tokens that are not spent in this time are lost, so that a node with little traffic holds none back.
 const LIFETIME: Duration = Duration::from_secs(1);
-/// A refusal is repeated for this time without asking again.
+/// How long a refusal is cached.
 const REFUSAL: Duration = Duration::from_millis(50);
-/// A leader that did not respond is not asked for this time, if a rule says what to do without it.
+/// How long a leader that did not respond is skipped, if the rule has a fallback.
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// What to do with a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// Admit it. So many tokens are left here.
+    /// Admit it. Contains the number of tokens left on this node.
     Admit {
         left: u32,
     },
     Refuse,
-    /// Ask the leader for so many tokens, and report its reply with [`Loans::on_reply`].
-    Query {
+    /// Request tokens from the leader, and report its reply with [`Loans::on_reply`].
+    RequestTokens {
         tokens: u32,
     },
 }
@@ -57,7 +57,7 @@ pub struct Loans {
 impl Loans {
     /// Decides about a request that costs `hits` tokens.
     pub fn decide(&mut self, now: Time, key: &str, limit: &Limit, hits: u32) -> Decision {
-        let exactly = Decision::Query { tokens: hits };
+        let exactly = Decision::RequestTokens { tokens: hits };
         if !limit.fast || hits > limit.block() {
             return exactly;
         }
@@ -76,7 +76,7 @@ impl Loans {
             return exactly;
         }
         loan.borrowing_until = now + LIFETIME;
-        Decision::Query { tokens: limit.block() }
+        Decision::RequestTokens { tokens: limit.block() }
     }
 
     /// The state for this key, unless there are too many.
@@ -118,8 +118,8 @@ impl Loans {
         }
     }
 
-    /// Handles the leader's reply to [`Decision::Query`]; `is_admitted` is `None` if there was none. Returns whether to
-    /// ask again for exactly `hits`, because fewer tokens than a block are left.
+    /// Handles the leader's reply to [`Decision::RequestTokens`]; `is_admitted` is `None` if there was none. Returns
+    /// whether to retry with exactly `hits`, because fewer tokens than a block are left.
     pub fn on_reply(
         &mut self,
         now: Time,
@@ -153,7 +153,7 @@ mod tests {
     const NODES: usize = 3;
     const SECOND_NS: u64 = 1_000_000_000;
 
-    /// The leader's part.
+    /// Simulates the leader.
     fn admit(due: &mut Time, now: Time, limit: &Limit, tokens: u32) -> bool {
         let (count, next) = limit.count(now, *due, tokens);
         *due = next;
@@ -173,7 +173,7 @@ mod tests {
             let is_admitted = match node.decide(now, "k", limit, 1) {
                 Decision::Admit { .. } => true,
                 Decision::Refuse => false,
-                Decision::Query { tokens } => {
+                Decision::RequestTokens { tokens } => {
                     let mut is_admitted = admit(&mut due, now, limit, tokens);
                     if node.on_reply(now, "k", tokens, 1, Some(is_admitted)) {
                         is_admitted = admit(&mut due, now, limit, 1);
@@ -214,14 +214,14 @@ mod tests {
         let limit = r#"{"unit": "second", "requests_per_unit": 100, "fast": true}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
         let (mut loans, now) = (Loans::default(), Time(1));
-        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Query { tokens: 2 });
+        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::RequestTokens { tokens: 2 });
         assert_eq!(
             loans.decide(now, "k", &limit, 1),
-            Decision::Query { tokens: 1 },
+            Decision::RequestTokens { tokens: 1 },
             "another one is borrowing"
         );
         assert!(!loans.on_reply(now, "k", 2, 1, None));
-        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Query { tokens: 2 });
+        assert_eq!(loans.decide(now, "k", &limit, 1), Decision::RequestTokens { tokens: 2 });
         assert!(!loans.on_reply(now, "k", 2, 1, Some(true)));
         assert_eq!(loans.decide(now, "k", &limit, 1), Decision::Admit { left: 0 });
     }

@@ -12,7 +12,7 @@ const RULES_MAX: usize = 10_000;
 const DEPTH_MAX: usize = 16;
 /// The longest key with its value. No request with a longer one could be counted.
 const PAIR_LEN_MAX_BYTES: usize = 1 << 10;
-/// A node borrows up to this part of the limit at a time.
+/// A node borrows up to one fiftieth of the limit at a time.
 const BLOCKS: u32 = 50;
 
 /// A pair that describes a request.
@@ -138,8 +138,8 @@ impl Rules {
         Ok(rules)
     }
 
-    /// The limit for a request, if there is one. A rule with the value is preferred to one with the longest beginning,
-    /// and that to one for all values. A rule applies only to requests with exactly as many pairs.
+    /// The limit for a request, if there is one. An exact match of the value is preferred to the longest prefix, and
+    /// that to a rule for all values. A rule applies only to requests with exactly as many pairs.
     #[must_use]
     pub fn find(&self, entries: &[Entry]) -> Option<&Limit> {
         let (mut level, mut found) = (&self.descriptors, None);
@@ -154,7 +154,7 @@ impl Rules {
     }
 }
 
-/// Of the rules for a beginning of this value, the one with the longest.
+/// The rule with the longest prefix of this value.
 fn longest<'a>(rules: &'a [Descriptor], key: &str, value: &str) -> Option<&'a Descriptor> {
     let beginning = |rule: &Descriptor| {
         let beginning = rule.value.as_deref().filter(|_| rule.key == key)?.strip_suffix('*')?;

@@ -6,7 +6,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Transaction};
 
-/// How long a repetition waits for an earlier attempt that is still running.
+/// How long a retry waits for an earlier attempt that is still running.
 const WAIT: &str = "SET LOCAL lock_timeout = '5s'";
 
 /// The right to carry out a request. Make all changes in its transaction. If it is dropped, nothing has happened.
@@ -58,7 +58,7 @@ pub(crate) async fn execute(
     transaction.execute_typed(statement, &typed.collect::<Vec<_>>()).await
 }
 
-/// What an insert means that waited for an earlier attempt in vain.
+/// Interprets the error of an insert that may have timed out waiting for an earlier attempt.
 pub(crate) fn in_progress<'a>(error: tokio_postgres::Error) -> Result<Begun<Attempt<'a>>, DatabaseError> {
     match error.code() {
         Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(Begun::InProgress),

@@ -28,7 +28,7 @@ const SESSION: &str =
 /// The server ends statements that take longer.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why PostgreSQL did not do what it was asked for.
+/// Why a request to PostgreSQL failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
     /// It did not respond, or the connection broke.
@@ -58,7 +58,7 @@ impl From<tokio_postgres::Error> for DatabaseError {
 /// come, and later ones come after it: close the connection.
 ///
 /// # Errors
-/// That of the response, or [`DatabaseError::Unavailable`].
+/// The error of the response, or [`DatabaseError::Unavailable`].
 pub async fn in_time<T, E: Into<DatabaseError>>(
     limit: Duration,
     response: impl Future<Output = Result<T, E>>,

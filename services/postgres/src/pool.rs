@@ -1,4 +1,4 @@
-//! Connections that are used again.
+//! A connection pool.
 //!
 //! **Invariant.** A connection is used again only after the server has responded to everything that was sent over it.
 
@@ -53,7 +53,7 @@ impl Pool {
     }
 
     /// Waits until a connection is free. If the caller gives up while a new one is being opened, the next caller gets
-    /// it. Otherwise, callers that are less patient than a busy server would never get one.
+    /// it. Otherwise, callers with a short timeout would never get a connection to a busy server.
     ///
     /// # Errors
     /// [`DatabaseError`], if a new connection fails.

@@ -98,7 +98,7 @@ fn is_refusal(error: &SqlState) -> bool {
 
 #[expect(clippy::needless_pass_by_value, reason = "`map_err` passes it so")]
 fn invalid(error: tokio_postgres::Error) -> RecordStoreError {
-    RecordStoreError::Unknown(format!("an invalid answer: {error}"))
+    RecordStoreError::Unknown(format!("an invalid response: {error}"))
 }
 
 fn entry(row: &Row) -> Result<Entry, RecordStoreError> {
@@ -141,7 +141,7 @@ impl RecordStore for PostgresRecordStore {
             }
         }
         let rows = self.query(COMMIT, &[&keys, &revisions, &new, &values, &leases, &deleted]).await?;
-        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no answer".to_owned()))?;
+        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
         match row.try_get::<_, Option<i64>>(0).map_err(invalid)? {
             Some(revision) => Ok(Committed::At(revision)),
             None => Ok(Committed::Conflict(row.try_get(1).map_err(invalid)?)),
@@ -150,7 +150,7 @@ impl RecordStore for PostgresRecordStore {
 
     async fn lease(&self, lifetime: Duration) -> Result<i64, RecordStoreError> {
         let rows = self.query(GRANT, &[&lifetime.as_secs_f64()]).await?;
-        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no answer".to_owned()))?;
+        let row = rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
         row.try_get(0).map_err(invalid)
     }
 

@@ -14,7 +14,7 @@ use tokio_postgres::Config;
 /// How long a response may take before the server is checked, and between checks.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// Detects a hung server while a statement runs.
 #[derive(Clone)]
 pub struct Server {
     config: Config,
@@ -32,7 +32,7 @@ impl Server {
     /// [`DatabaseError::Unavailable`], close the connection, as with [`in_time`].
     ///
     /// # Errors
-    /// That of the response, or [`DatabaseError::Unavailable`].
+    /// The error of the response, or [`DatabaseError::Unavailable`].
     pub async fn in_time<T, E: Into<DatabaseError>>(
         &self,
         limit: Duration,

@@ -49,7 +49,7 @@ impl FaultyRecordStore {
         faults.late.drain(..).for_each(|commit| drop(self.store.apply(commit)));
     }
 
-    /// Does something later, after others had their turn. Or the request is refused.
+    /// Runs an operation after other tasks had their turn, or refuses the request.
     fn later<'a, T>(
         &'a self,
         act: impl FnOnce() -> Result<T, RecordStoreError> + Send + 'a,

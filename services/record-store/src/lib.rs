@@ -119,7 +119,7 @@ pub trait RecordStore: Send + Sync + 'static {
     fn renew(&self, lease: i64) -> impl Future<Output = Result<bool, RecordStoreError>> + Send;
 }
 
-/// A store in memory, for tests. Its leases expire only when told so.
+/// A store in memory, for tests. Its leases expire only through [`MemoryRecordStore::expire`].
 #[derive(Default, Debug)]
 pub struct MemoryRecordStore {
     state: Mutex<Contents>,

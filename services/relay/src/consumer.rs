@@ -35,11 +35,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// A consumer takes over if the saved position stays the same for so long.
+/// A consumer takes over if the saved position stays the same for this long.
 const STANDBY: Duration = Duration::from_secs(3);
-/// So a consumer that sends messages changes the position this often.
+/// How often a consumer that sends messages renews its claim, which changes the saved position.
 const CLAIM_EVERY: Duration = Duration::from_secs(1);
-/// How often new partitions are looked for.
+/// How often to check for new partitions.
 const PARTITIONS_EVERY: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
 
@@ -89,9 +89,9 @@ impl ConsumerMetrics {
 /// Why nothing more can be read or applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Failure {
-    /// It can work later.
+    /// A transient error.
     Passing(String),
-    /// Somebody must change something.
+    /// A permanent error that needs an operator.
     Final(String),
 }
 

@@ -5,7 +5,7 @@ use quorate_postgres::{DatabaseError, Server};
 use quorate_tls::TlsOptions;
 use tokio_postgres::{Client, Config};
 
-/// What a text is searched in.
+/// The SQL expression that searches a dead letter for a text.
 const SEARCHED: &str = "strpos(concat_ws(' ', id, aggregatetype, aggregateid, type, reason), $1) > 0";
 /// The columns that both tables have, except those that PostgreSQL computes, and their values for the outbox.
 const SHARED: &str = "SELECT coalesce(string_agg(quote_ident(event.attname), ', ' ORDER BY event.attnum), ''),
@@ -71,7 +71,8 @@ impl DeadLetters {
         Ok((count.unsigned_abs(), rows.iter().map(letter).collect::<Result<_, DatabaseError>>()?))
     }
 
-    /// Puts those with this text back into the outbox, in the order in which they died. Returns how many.
+    /// Moves the dead letters with this text back into the outbox, in the order in which they failed. Returns their
+    /// number.
     ///
     /// # Errors
     /// If the database refuses one of them. Nothing was changed then.

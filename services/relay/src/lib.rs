@@ -1,9 +1,9 @@
 //! Publishes the events of an outbox table in PostgreSQL, and applies the messages of a topic ([`Consumer`]).
 //!
-//! **Problem.** A service changes its database and tells others about it. If it crashes in between, nobody hears of the
-//! change. So it writes the event into a table, in the same transaction, and somebody else publishes it. Many programs
-//! that do this read the rows after the last one that they have seen. They lose events, because a slow transaction
-//! commits a lower number later. **Idea.** The relay reads all committed rows, and deletes those that were published.
+//! **Problem.** A service changes its database and notifies other services. If it crashes in between, the notification
+//! is lost. So it writes the event into a table, in the same transaction, and a relay publishes it. Many relays read
+//! the rows after the last one that they have seen. They lose events, because a slow transaction commits a lower number
+//! later. **Idea.** The relay reads all committed rows, and deletes those that were published.
 //!
 //! **Invariant.** Each event is published at least once, and only after the earlier ones of its aggregate.
 //!

@@ -17,9 +17,9 @@ pub const INBOX_SQL: &str = include_str!("../sql/inbox.sql");
 /// The columns that a table must have.
 const COLUMNS: [&str; 6] = ["id", "aggregatetype", "aggregateid", "type", "payload", "seq"];
 const TRACE: &str = "traceparent";
-/// Those that a dead letter has, too, beside the further columns,
+/// The columns that are copied to a dead letter, besides the extra columns.
 const COPIED: [&str; 5] = ["id", "aggregatetype", "aggregateid", "type", "payload"];
-/// and those that only a dead letter has.
+/// The columns that only a dead letter has.
 const OWN: [&str; 2] = ["reason", "died_at"];
 /// The types of columns in the table of dead letters, and whether these take everything that an event can contain.
 const TYPES: &str = "SELECT format_type(dead.atttypid, -1),

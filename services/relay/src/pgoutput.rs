@@ -10,7 +10,7 @@ const RELATION: u8 = b'R';
 const INSERT: u8 = b'I';
 const COMMIT: u8 = b'C';
 
-/// A place in PostgreSQL's write-ahead log.
+/// A position in PostgreSQL's write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Lsn(pub(crate) u64);
 
@@ -62,7 +62,7 @@ impl Parser {
             }
             INSERT => event(&self.columns, &mut fields).map(Message::Event),
             COMMIT => {
-                // Flags, and the place of the commit itself.
+                // Flags, and the position of the commit itself.
                 fields.bytes(1 + 8)?;
                 Some(Message::Commit(Lsn(fields.number::<8>()?)))
             }

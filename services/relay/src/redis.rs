@@ -62,8 +62,8 @@ fn accepted(reply: Reply) -> io::Result<()> {
     }
 }
 
-/// Whether a server refuses a command for good. Other errors pass: it loads its data, has no leader, or is full.
-/// `SPREAD`: scripts cannot use this leaderboard.
+/// Whether a server refuses a command permanently. Other errors are transient: it is loading its data, has no leader,
+/// or is full. `SPREAD`: scripts cannot use this leaderboard.
 pub(crate) fn is_rejection(error: &str) -> bool {
     matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "SPREAD"))
         && !error.starts_with("ERR max number of clients reached")

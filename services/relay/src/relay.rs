@@ -22,9 +22,9 @@ const STANDBY: Duration = Duration::from_secs(1);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 /// The pause between two reads that find nothing grows up to a limit.
 const IDLE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(320));
-/// About as much is read at once. Nobody knows the next payloads, so they are assumed to be like the last ones,
+/// Approximate size of one read. The next payloads are assumed to be as large as the last ones.
 const READ_LEN_BYTES: usize = 32 << 20;
-/// and the first ones to be large.
+/// The assumed size of a payload before the first read.
 const PAYLOAD_LEN_BYTES: usize = 256 << 10;
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 const RECONNECT: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
@@ -40,7 +40,7 @@ pub struct Options {
     /// When to move an event to the dead letters. Without it, an event that the receiver does not accept is sent again
     /// and again, and the later events of its aggregate wait.
     pub give_up: Option<GiveUp>,
-    /// How many events are on their way at once.
+    /// Maximum number of events in flight.
     pub concurrency: usize,
     /// Ends when there are no events left.
     pub until_empty: bool,
@@ -75,7 +75,7 @@ pub enum RelayError {
     Unfit(String),
 }
 
-/// Publishes events until `stop` is ready. Then it waits for the events that are on their way.
+/// Publishes events until `stop` is ready. Then it waits for the events in flight.
 ///
 /// # Errors
 /// If the table cannot be used, or the first connection is refused. Later errors are logged, and it tries again.
@@ -229,7 +229,7 @@ enum Done {
     Sent(Vec<Arc<Event>>, Outcome),
     Exchanged {
         exchange: Exchange,
-        /// As many events could be read.
+        /// How many events the read could have returned.
         capacity: usize,
         /// Whether the read left out no aggregate.
         is_whole: bool,

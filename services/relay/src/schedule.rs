@@ -1,6 +1,6 @@
 //! Decides which event is sent next.
 //!
-//! **Idea.** Each aggregate has a lane. Only the first batch of a lane is on its way, so the order is kept, and a
+//! **Idea.** Each aggregate has a lane. Only the first batch of a lane is in flight, so the order is kept, and a
 //! failing event holds up no other aggregate. After a failure, events are sent one by one. A lane exists until the
 //! table no longer contains its published events. Until then, no further events of this aggregate are read.
 //!
@@ -21,7 +21,7 @@ const OUTAGE_FAILURES: u32 = 16;
 const OUTAGE: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
 
-/// Whose events have an order.
+/// The entity whose events are ordered.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Aggregate {
     /// For example `order`.
@@ -32,7 +32,7 @@ pub struct Aggregate {
 /// A row of the outbox table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// Its place in the order.
+    /// Its position in the order.
     pub seq: i64,
     pub id: String,
     pub aggregate: Aggregate,
@@ -97,7 +97,7 @@ pub struct Removal {
 struct Lane {
     /// When its oldest event was read.
     since: Time,
-    /// The first ones are on their way, or wait for their next attempt.
+    /// The first ones are in flight, or wait for their next attempt.
     events: VecDeque<Arc<Event>>,
     failures: u32,
     /// When the failures began.
@@ -110,7 +110,7 @@ struct Lane {
     unremoved: usize,
 }
 
-/// See the module.
+/// Schedules events, in order within each aggregate.
 #[derive(Debug)]
 pub struct Schedule {
     lanes: BTreeMap<Arc<Aggregate>, Lane>,
@@ -119,9 +119,9 @@ pub struct Schedule {
     give_up: Option<GiveUp>,
     /// Whether events that were read and not published are read again later.
     is_reread: bool,
-    /// How many batches may be on their way at once,
+    /// Maximum number of batches in flight.
     concurrency: usize,
-    /// and how many events a batch can have.
+    /// Maximum number of events in a batch.
     batch_max: usize,
     sending: usize,
     held: usize,
@@ -219,7 +219,7 @@ impl Schedule {
         let aggregate = Arc::new(batch[0].aggregate.clone());
         let (has_arrived, is_rejected) =
             (!matches!(outcome, Outcome::Unreached { .. }), matches!(outcome, Outcome::Rejected { .. }));
-        let (failure, wished) = match outcome {
+        let (failure, requested_pause) = match outcome {
             Outcome::Published => (None, None),
             Outcome::Unreached { reason } | Outcome::Rejected { reason } => (Some(reason), None),
             Outcome::Unavailable { reason, retry_after } => (Some(reason), retry_after),
@@ -227,7 +227,7 @@ impl Schedule {
         let is_alone = batch.len() == 1;
         let is_dead =
             failure.is_some() && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
-        let pause = (failure.is_some() && !is_dead).then(|| wished.unwrap_or_default());
+        let pause = (failure.is_some() && !is_dead).then(|| requested_pause.unwrap_or_default());
         let reason = failure.filter(|_| is_dead);
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
         if let Some(pause) = pause {

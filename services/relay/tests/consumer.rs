@@ -20,15 +20,15 @@ use tokio::net::TcpListener;
 
 const PLAYERS: usize = 10;
 
-fn send_request(connection: &mut Connection, words: &str) -> Reply {
-    let words: Vec<Bytes> = words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    connection.send_request(&words)
+fn send_request(connection: &mut Connection, args: &str) -> Reply {
+    let args: Vec<Bytes> = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    connection.send_request(&args)
 }
 
 /// A consumer that adds scores from a stream.
 fn consumer(redis: &Server, dead_letters: Option<&str>, metrics: &Arc<ConsumerMetrics>) -> Consumer {
-    let words = ["ZINCRBY", "board", "{value.score}", "{value.player}"].map(str::to_owned);
-    consumer_with(redis, Action::command(&words).expect("valid placeholders"), dead_letters, metrics)
+    let args = ["ZINCRBY", "board", "{value.score}", "{value.player}"].map(str::to_owned);
+    consumer_with(redis, Action::command(&args).expect("valid placeholders"), dead_letters, metrics)
 }
 
 fn consumer_with(
@@ -101,9 +101,9 @@ async fn an_invalid_command_makes_no_dead_letters() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     send_request(&mut connection, "XADD scores * score 1");
-    for words in [&["ZINCRBBY", "board"][..], &["ZINCRBY", "board", "{value.score}"]] {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let action = Action::command(&words).unwrap();
+    for args in [&["ZINCRBBY", "board"][..], &["ZINCRBY", "board", "{value.score}"]] {
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
+        let action = Action::command(&args).unwrap();
         let consumer = consumer_with(&redis, action, Some("dead"), &Arc::default());
         let error = consumer.run(pending()).await.unwrap_err();
         assert!(error.contains("Correct the command"), "{error}");

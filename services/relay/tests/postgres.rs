@@ -243,10 +243,10 @@ async fn a_redis_server_gets_lists_and_streams() {
         start_to(&database, target, options()).task.await.unwrap().unwrap();
     }
     let mut connection = redis.connect(Protocol::Resp2);
-    let mut send_request = |words: &[&'static str]| {
+    let mut send_request = |args: &[&'static str]| {
         format!(
             "{:?}",
-            connection.send_request(&words.iter().map(|word| Bytes::from(*word)).collect::<Vec<_>>())
+            connection.send_request(&args.iter().map(|arg| Bytes::from(*arg)).collect::<Vec<_>>())
         )
     };
     let item = send_request(&["LPOP", "events.order"]).replace('\\', "");

@@ -4,7 +4,7 @@
 //! callers return at the same moment. **Idea.** If too many of the last calls failed, the breaker *opens* and refuses
 //! all calls for a while. Then it is *half open*: it allows one call, and after each round of successful calls twice as
 //! many at once. If a round fails, it opens again, for longer. **Invariant.** Only calls that began in the current
-//! state change it: a late answer from before the failure proves nothing.
+//! state change it: a late response from before the failure proves nothing.
 
 use crate::backoff::Backoff;
 use crate::policy::BreakerPolicy;
@@ -12,7 +12,7 @@ use crate::window::{Tally, Window};
 use quorate_types::{Rng, Time};
 use std::time::Duration;
 
-/// After a successful round with so many calls at once, the breaker closes.
+/// The breaker closes after a successful round with this many concurrent calls.
 const LAST_ROUND: u32 = 32;
 
 /// What the breaker does with calls.
@@ -22,7 +22,7 @@ pub enum BreakerState {
     Closed,
     /// Refuses all until then.
     Open { until: Time },
-    /// Allows so many at once.
+    /// Allows `calls_max` concurrent calls.
     HalfOpen { calls_max: u32 },
 }
 
@@ -61,7 +61,7 @@ impl Breaker {
         }
     }
 
-    /// Takes over a new policy, and keeps the state.
+    /// Applies a new policy, and keeps the state.
     pub(crate) fn set_policy(&mut self, policy: BreakerPolicy) {
         self.window.set_length(policy.window_ms);
         self.policy = policy;
@@ -236,9 +236,9 @@ mod tests {
         let now = Time::from_millis(bench.now_ms);
         let first = bench.breaker.admit(now).expect("half open");
         assert!(bench.breaker.admit(now).is_err());
-        // A canceled call makes room, and proves nothing.
+        // A canceled call frees its slot, and proves nothing.
         bench.breaker.on_end(now, first, None, &mut bench.rng);
-        let first = bench.breaker.admit(now).expect("there is room");
+        let first = bench.breaker.admit(now).expect("there is capacity");
         bench.breaker.on_end(now, first, Some(false), &mut bench.rng);
         assert!(bench.breaker.admit(now).is_ok() && bench.breaker.admit(now).is_ok());
         assert!(bench.breaker.admit(now).is_err());
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn late_answers_from_before_the_failure_change_nothing() {
+    fn late_responses_from_before_the_failure_change_nothing() {
         let mut bench = Bench::new();
         let now = Time::from_millis(bench.now_ms);
         let late = bench.breaker.admit(now).expect("closed");

@@ -1,6 +1,6 @@
 //! One host of an upstream: its breakers, its limit, and the calls that it is working on.
 //!
-//! The host has a breaker, and so has each [`crate::Operation`]. That of the host refuses operations that do not
+//! The host has a breaker, and so has each [`crate::Operation`]. The host's breaker refuses operations that do not
 //! succeed at the moment, if most others fail or the host cannot be reached.
 
 use crate::breaker::{Breaker, Pass};
@@ -19,7 +19,7 @@ pub(crate) struct Host {
     pub(crate) id: u64,
     pub(crate) name: Arc<str>,
     pub(crate) in_flight: u32,
-    /// Those of them whose clients are still sending, or were when they began.
+    /// The calls in flight whose clients are still sending, or were when the calls began.
     uploads: u32,
     /// It fails its health check.
     pub(crate) is_down: bool,
@@ -56,7 +56,7 @@ impl Host {
         }
     }
 
-    /// Takes over a new policy, and keeps the state.
+    /// Applies a new policy, and keeps the state.
     pub(crate) fn set_policy(&mut self, policy: &Policy) {
         match (&mut self.breaker, &policy.breaker) {
             (Some(breaker), Some(policy)) => breaker.set_policy(policy.clone()),

@@ -15,24 +15,24 @@ use crate::policy::{LimitPolicy, Priority};
 use quorate_types::Time;
 use std::time::Duration;
 
-/// The limit is adapted after at least this time,
+/// Minimum time between two changes of the limit.
 const PERIOD: Duration = Duration::from_millis(100);
-/// and this number of calls,
+/// Minimum number of calls between two changes of the limit.
 const PERIOD_CALLS: u64 = 10;
-/// or after this time, however few there were.
+/// After this time, the limit is adapted however few calls there were.
 const PERIOD_MAX: Duration = Duration::from_secs(1);
 /// In percent of the usual latency: up to this, there is no queue. Halving the limit must change the latency by more.
 const TOLERANCE_PERCENT: u64 = 150;
 /// In percent of the latency before the limit was halved: below this, it has helped.
 const HELPED_PERCENT: u64 = 80;
-/// A period with more overloaded calls than one of so many halves the limit.
+/// The limit is halved if more than a tenth of the calls in a period were overloaded.
 const OVERLOADED_SHARE: u64 = 10;
-/// The limit grows in each period by one of so many parts, and by [`GROWTH_MIN`].
+/// In each period, the limit grows by itself divided by this, plus [`GROWTH_MIN`].
 const GROWTH_SHARE: u64 = 25;
 const GROWTH_MIN: u64 = UNIT / 2;
-/// How quickly the usual latency falls,
+/// The smoothing divisor for a falling usual latency: it falls quickly.
 const FALL_SHARE: u64 = 4;
-/// and how slowly it rises.
+/// The smoothing divisor for a rising usual latency: it rises slowly.
 const RISE_SHARE: u64 = 600;
 /// The limit is calculated in thousandths of a call.
 const UNIT: u64 = 1_000;
@@ -75,7 +75,7 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Takes over a new policy, and keeps what was learned.
+    /// Applies a new policy, and keeps what was learned.
     pub(crate) fn set_policy(&mut self, policy: LimitPolicy) {
         self.policy = policy;
         self.limit = self.bounded(self.limit);
@@ -158,7 +158,7 @@ mod tests {
     use quorate_types::Time;
     use std::time::Duration;
 
-    /// A service that works on `workers` calls at once, each for `service_ms`, and is always asked for as much as the
+    /// Simulates a service that works on `workers` calls at once, each for `service_ms`, and always gets as many as the
     /// limit allows. Returns the limit after `rounds` of calls.
     fn settled(limit: &mut ConcurrencyLimit, workers: u64, service_ms: u64, rounds: u64) -> u32 {
         let mut now_ms = limit.period.start.0 / 1_000_000;

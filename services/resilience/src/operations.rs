@@ -17,9 +17,9 @@ use std::time::Duration;
 const CELLS: usize = 128;
 /// How long overloaded calls count.
 const OVERLOAD_MS: u64 = 10_000;
-/// An operation is overloaded if so many per 100 calls are.
+/// An operation is overloaded if this percentage of its calls is.
 const OVERLOADED_PERCENT: u32 = 10;
-/// For the breaker of the host, an operation counts with one of so many calls that it needs to open.
+/// One operation contributes at most a quarter of the calls that the host's breaker needs to open.
 const VOTES_SHARE: u32 = 4;
 
 /// What a call does, for example a hash of its path. Calls with the same number fail together.
@@ -49,7 +49,7 @@ struct Cell {
     in_flight: u32,
 }
 
-/// See the module.
+/// The breakers and the load of a host's operations, in fixed memory.
 #[derive(Clone, Debug)]
 pub(crate) struct Operations {
     policy: Option<BreakerPolicy>,
@@ -62,7 +62,7 @@ impl Operations {
         Operations { policy, cells: Vec::new() }
     }
 
-    /// Takes over a new policy, and keeps the state.
+    /// Applies a new policy, and keeps the state.
     pub(crate) fn set_policy(&mut self, policy: Option<BreakerPolicy>) {
         for cell in &mut self.cells {
             match (&mut cell.breaker, &policy) {

@@ -5,13 +5,13 @@ use std::time::Duration;
 /// Why an attempt was not made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// The caller has stopped waiting, or will have before there can be an answer.
+    /// The caller has stopped waiting, or will have before there can be a response.
     #[error("the deadline has passed")]
     DeadlineExceeded,
     /// Too many calls failed.
     #[error("the circuit breaker is open")]
     BreakerOpen {
-        /// For so long, it will refuse all calls.
+        /// How long it will refuse all calls.
         retry_after: Duration,
     },
     /// Too many calls are in flight.
@@ -22,13 +22,13 @@ pub enum Refusal {
 /// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The upstream did its work, even if the answer is that the request was wrong.
+    /// The upstream did its work, even if the response is that the request was wrong.
     Succeeded,
     /// The upstream is at fault.
     Failed,
     /// There was no connection. The request had no effect, so it is safe to repeat it.
     Unreached,
-    /// There was no answer in time.
+    /// There was no response in time.
     TimedOut,
     /// The upstream, or something behind it, has too much to do, or refuses calls. A retry would add to it.
     Rejected,

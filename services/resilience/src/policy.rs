@@ -1,9 +1,9 @@
 //! The settings of all policies for one upstream, as a file or a program gives them.
 //!
-//! **Problem.** Policies that are good alone do harm in the wrong order: a retry outside of its budget is a storm, and
-//! one that a breaker cannot see goes on against a dead service. **Idea.** There is one order, and only the values are
-//! settings. From the outside: deadline, retries and hedges with their budget, breaker, limit with priorities, timeout
-//! of the attempt. **Invariant.** [`Policy::check`] rejects values that work against each other.
+//! **Problem.** Policies that are good alone do harm in the wrong order: retries outside of a budget cause a retry
+//! storm, and retries that a breaker cannot see continue against a dead service. **Idea.** There is one order, and only
+//! the values are settings. From the outside: deadline, retries and hedges with their budget, breaker, limit with
+//! priorities, timeout of the attempt. **Invariant.** [`Policy::check`] rejects values that work against each other.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -87,7 +87,7 @@ impl Default for RetryPolicy {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HedgePolicy {
-    /// A request is slow if it takes longer than so many of 100 calls.
+    /// The latency percentile above which a request is slow.
     pub slower_than_percent: u32,
 }
 
@@ -101,11 +101,11 @@ impl Default for HedgePolicy {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BreakerPolicy {
-    /// Only calls of this time count,
+    /// The length of the sliding window in which calls are counted.
     pub window_ms: u64,
-    /// and only if there were as many.
+    /// Minimum number of calls in the window before the breaker can open.
     pub calls_min: u32,
-    /// The breaker opens if so many per 100 calls failed.
+    /// The breaker opens if this percentage of calls failed.
     pub failures_percent: u32,
     /// How long it refuses all calls, at most. It doubles each time that the first calls afterwards fail.
     pub open_ms: u64,
@@ -162,7 +162,7 @@ pub enum HarmfulPolicy {
     HedgesTooEarly,
 }
 
-/// See [`HarmfulPolicy::TooManyAttempts`].
+/// Maximum number of attempts for a request.
 const ATTEMPTS_MAX: u32 = 5;
 
 impl Policy {

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-/// Before so many calls, there is no estimate.
+/// Minimum number of calls for an estimate.
 const CALLS_MIN: u32 = 50;
-/// A step is this part of the estimate, times up to 100.
+/// A step is the estimate divided by this, times up to 100.
 const STEPS: u64 = 2_048;
 
 /// The time within which `percent` of the calls end.

@@ -9,6 +9,6 @@ pub struct Request {
     pub priority: Priority,
     /// Calls of one operation do not open the breaker for others. Without it, all calls fail together.
     pub operation: Option<Operation>,
-    /// A part of the request is still on its way.
+    /// The request's body is still arriving.
     pub is_upload: bool,
 }

@@ -1,8 +1,8 @@
-//! Which hosts to avoid for a moment, because they do not answer.
+//! Which hosts to avoid for a moment, because they do not respond.
 //!
 //! **Problem.** Errors are quick, but a host that is silent costs each caller all of its time. A breaker needs many
 //! calls to see that. Until then, every second caller of two hosts waits for the silent one. **Idea.** After one call
-//! without an answer, other hosts are preferred for a moment. Then a single call tries the host again. If that fails,
+//! without a response, other hosts are preferred for a moment. Then a single call tries the host again. If that fails,
 //! the next pause is twice as long. A wrong guess does no harm: the host still gets the calls that no other one can
 //! take. **Invariant.** Calls that waited together count once.
 
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// What is known about the silence of a host.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Silence {
-    /// Calls in a row that got no answer.
+    /// Calls in a row that got no response.
     calls: u32,
     /// When the last pause or the last trial began. Calls from before prove nothing.
     since: Time,
@@ -79,7 +79,7 @@ mod tests {
         assert!(is_avoided(&silence, 801));
         silence.on_end(at(1_300), at(800), Outcome::TimedOut);
         assert!(is_avoided(&silence, 1_799) && !is_avoided(&silence, 1_800));
-        // A late answer proves nothing.
+        // A late response proves nothing.
         silence.on_end(at(1_400), at(0), Outcome::Succeeded);
         assert!(is_avoided(&silence, 1_500));
         silence.on_start(at(1_900));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_count_only_if_they_were_patient() {
+    fn callers_count_only_if_they_waited_long_enough() {
         let at = Time::from_millis;
         for (left_ms, expect) in [(900, false), (1_100, true)] {
             let mut silence = Silence::default();

@@ -1,8 +1,8 @@
 //! All policies of one upstream together, in their order.
 //!
-//! **Problem.** See [`Policy`]. **Idea.** The caller asks before each attempt, reports how it ended, and asks whether
-//! to try again. **Invariant.** Every admitted attempt is ended exactly once. An attempt that is refused costs the
-//! upstream nothing.
+//! **Problem.** Policies do harm in the wrong order (see [`Policy`]). **Idea.** The caller requests admission before
+//! each attempt, reports how it ended, and checks whether to retry. **Invariant.** Every admitted attempt is ended
+//! exactly once. An attempt that is refused costs the upstream nothing.
 
 use crate::backoff::Backoff;
 use crate::breaker::{Breaker, BreakerState};
@@ -46,10 +46,10 @@ pub struct Counts {
     pub failed: u64,
     pub unreached: u64,
     pub timed_out: u64,
-    /// Answers that said that the upstream has too much to do.
+    /// Responses that reported an overloaded upstream.
     pub rejected: u64,
     pub canceled: u64,
-    /// Refused by these policies:
+    /// Attempts that were refused because of their deadline.
     pub refused_by_deadline: u64,
     pub refused_by_breaker: u64,
     pub refused_by_limit: u64,
@@ -73,7 +73,8 @@ pub struct HostState {
 }
 
 impl Attempt {
-    /// The request took until now to arrive. The upstream can only answer from now on, so its latency begins.
+    /// Records that the request has arrived completely. The upstream can only respond from now on, so its latency
+    /// starts here.
     pub fn on_sent(&mut self, now: Time) {
         self.started = now;
     }
@@ -145,7 +146,7 @@ impl Upstream {
         host.is_some_and(|host| std::mem::replace(&mut host.is_down, is_down) != is_down)
     }
 
-    /// Begins a request. Returns by when it must be answered: the caller's own deadline, or an earlier one.
+    /// Begins a request. Returns its deadline: the caller's own, or an earlier one.
     pub fn on_request(&mut self, now: Time, deadline: Option<Time>) -> Time {
         self.counts.requests += 1;
         if let Some(budget) = &mut self.budget {
@@ -364,9 +365,9 @@ mod tests {
         let mut upstream = upstream(&["a", "b", "c"]);
         let mut counts: BTreeMap<Arc<str>, u32> = BTreeMap::new();
         for _ in 0..900 {
-            let attempt = begin(&mut upstream, None).expect("there is room");
+            let attempt = begin(&mut upstream, None).expect("there is capacity");
             *counts.entry(attempt.host.clone()).or_default() += 1;
-            // Host `a` never answers.
+            // Host `a` never responds.
             if &*attempt.host == "a" {
                 drop(attempt);
             } else {
@@ -380,10 +381,10 @@ mod tests {
     fn a_retry_goes_to_another_host_while_there_is_one() {
         let mut upstream = upstream(&["a", "b"]);
         for _ in 0..20 {
-            let first = begin(&mut upstream, None).expect("there is room");
+            let first = begin(&mut upstream, None).expect("there is capacity");
             let host = first.host.clone();
             upstream.on_end(Time::from_millis(1), first, Outcome::Canceled);
-            let second = begin(&mut upstream, Some(&host)).expect("there is room");
+            let second = begin(&mut upstream, Some(&host)).expect("there is capacity");
             assert_ne!(second.host, host);
             upstream.on_end(Time::from_millis(1), second, Outcome::Canceled);
         }
@@ -409,7 +410,7 @@ mod tests {
         // One request every 100 ms, for ten seconds. Callers leave after two.
         let waited = (0..100).filter(|step| {
             let now = Time::from_millis(step * 100);
-            let attempt = upstream.admit(now, DEADLINE, Request::default(), None).expect("there is room");
+            let attempt = upstream.admit(now, DEADLINE, Request::default(), None).expect("there is capacity");
             let is_silent = &*attempt.host == "silent";
             let (took_ms, outcome) =
                 if is_silent { (2_000, Outcome::Canceled) } else { (1, Outcome::Succeeded) };
@@ -429,7 +430,7 @@ mod tests {
             }
             let mut counts = names.map(|_| false);
             for _ in 0..100 {
-                let attempt = begin(&mut upstream, None).expect("there is room");
+                let attempt = begin(&mut upstream, None).expect("there is capacity");
                 names.iter().zip(&mut counts).for_each(|(name, used)| *used |= *attempt.host == **name);
                 upstream.on_end(Time::from_millis(1), attempt, Outcome::Succeeded);
             }
@@ -459,11 +460,11 @@ mod tests {
         assert!(upstream.set(harmful, &names(&["b"])).is_err() && upstream.hosts().len() == 2);
     }
 
-    /// A shop with a path that hangs, one that works, and one that is called rarely. Returns how many calls of each
-    /// were answered, of a hundred, a hundred and ten.
+    /// A shop with a path that hangs, one that works, and one that is called rarely. Returns how many calls of each got
+    /// a response, out of a hundred, a hundred and ten.
     fn shop() -> ([u32; 3], Upstream) {
         let mut upstream = upstream(&["a"]);
-        let (mut answered, mut hanging) = ([0; 3], Vec::new());
+        let (mut served, mut hanging) = ([0; 3], Vec::new());
         for step in 0..1_000 {
             let now = Time::from_millis(step * 100);
             for (path, every) in [(0, 1), (1, 10), (2, 100)] {
@@ -477,7 +478,7 @@ mod tests {
                 if path == 0 {
                     hanging.push((now + Duration::from_secs(5), attempt));
                 } else {
-                    answered[path as usize] += 1;
+                    served[path as usize] += 1;
                     upstream.on_end(now, attempt, Outcome::Succeeded);
                 }
             }
@@ -486,13 +487,13 @@ mod tests {
                 upstream.on_end(end, attempt, Outcome::TimedOut);
             }
         }
-        (answered, upstream)
+        (served, upstream)
     }
 
     #[test]
     fn one_slow_path_does_not_take_down_the_others() {
-        let (answered, upstream) = shop();
-        assert_eq!(answered, [0, 100, 10]);
+        let (served, upstream) = shop();
+        assert_eq!(served, [0, 100, 10]);
         let host = &upstream.hosts()[0];
         assert_eq!((host.breaker, host.blocked_operations), (Some(BreakerState::Closed), 1));
         assert!(host.limit >= Some(LimitPolicy::default().start), "{host:?}");
@@ -545,7 +546,7 @@ mod tests {
         let now = Time::from_millis(1);
         let [fails, new] = [0, 1].map(|path| Some(Operation(path | path << 32)));
         for _ in 0..10 {
-            let attempt = upstream.admit(now, DEADLINE, of(fails), None).expect("there is room");
+            let attempt = upstream.admit(now, DEADLINE, of(fails), None).expect("there is capacity");
             upstream.on_end(now, attempt, Outcome::Failed);
         }
         let mut retries = |operation| {

@@ -2,7 +2,7 @@
 
 use quorate_types::Time;
 
-/// The window consists of so many parts, and forgets them one by one.
+/// Number of slices in the window. They expire one by one.
 const SLICES: usize = 10;
 
 /// A number of calls.
@@ -18,7 +18,7 @@ impl Tally {
         self.failures += u32::from(has_failed);
     }
 
-    /// Whether so many per 100 calls failed. That also holds without any call.
+    /// Whether at least `percent` percent of the calls failed. Also true without any call.
     pub(crate) fn fails(self, percent: u32) -> bool {
         u64::from(self.failures) * 100 >= u64::from(percent) * u64::from(self.calls)
     }

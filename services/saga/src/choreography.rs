@@ -37,10 +37,10 @@ pub struct Choreography {
 #[serde(deny_unknown_fields)]
 struct Expected {
     name: String,
-    /// It should follow this event,
+    /// The event that it should follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     after: Option<String>,
-    /// in this time. Without it, it is never late.
+    /// How soon after that event it is due. Without this, it is never late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     within_s: Option<u64>,
     /// After one of these events, it is no longer expected.

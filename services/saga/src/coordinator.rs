@@ -1,8 +1,8 @@
 //! Drives the sagas of one node: it saves each change, makes the next call, and tries again when the outcome is
 //! unknown.
 //!
-//! Every saga has one thing under way at a time: a change that is being saved, a call, or a pause. All changes that are
-//! ready while a commit is under way are saved together by the next one.
+//! Every saga has one thing in progress at a time: a change that is being saved, a call, or a pause. All changes that
+//! become ready during a commit are saved together by the next one.
 
 mod focus;
 mod live;
@@ -39,7 +39,7 @@ pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
 
 /// How long to wait after the store has refused a record.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
-/// See the module.
+/// The pure state machine that drives the sagas of one node.
 pub struct Coordinator {
     node: String,
     epoch: i64,
@@ -76,7 +76,7 @@ impl Coordinator {
         }
     }
 
-    /// Sets who records the saga at which this node may crash.
+    /// Sets the recorder that saves the id of the current saga, in case this node crashes.
     pub(crate) fn set_recorder(&mut self, recorder: Arc<dyn SagaRecorder>) {
         self.focus = Focus::new(recorder);
     }
@@ -133,9 +133,9 @@ impl Coordinator {
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
             Input::Driven { ids } => self.on_driven(&ids, out),
-            Input::Answered { saga, call, response } => {
+            Input::Responded { saga, call, response } => {
                 let host = self.services.end(now, call, Some(&response));
-                self.on_answered(now, &saga, call, response, out);
+                self.on_response(now, &saga, call, response, out);
                 host.into_iter().for_each(|host| self.call_next(now, &host, out));
             }
             Input::Committed { revision } => self.on_committed(now, revision, out),
@@ -221,7 +221,7 @@ impl Coordinator {
         let mut may_have_arrived = true;
         if let Some(live) = own {
             may_have_arrived = live.may_have_arrived || live.is_called() || !live.siblings.is_empty();
-            // This node may have come further than the record says.
+            // This node may be further along than the record says.
             saga = live.saga.clone();
             saga.plan_later_steps();
         } else if saga.runs_ahead() {
@@ -260,18 +260,18 @@ impl Coordinator {
         }
     }
 
-    /// An operator may have moved a saga to another node. While its calls fail, nothing else tells this one.
+    /// An operator may have moved a saga to another node. While its calls fail, this node has no other way to notice.
     fn on_driven(&mut self, ids: &BTreeSet<String>, out: &mut Vec<Effect>) {
         let may_be_lost = |(id, live): &(&String, &Live)| live.is_stuck() && !ids.contains(*id);
         let lost: Vec<String> = self.sagas.iter().filter(may_be_lost).map(|(id, _)| id.clone()).collect();
         lost.into_iter().for_each(|id| self.load(id, out));
     }
 
-    fn on_answered(&mut self, now: Time, id: &str, call: u64, response: CallResult, out: &mut Vec<Effect>) {
+    fn on_response(&mut self, now: Time, id: &str, call: u64, response: CallResult, out: &mut Vec<Effect>) {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         if live.phase != Phase::Calling(call) {
-            return live.siblings.on_answered(call, response);
+            return live.siblings.on_response(call, response);
         }
         let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
         let at_ms = unix_ms(now);
@@ -434,7 +434,7 @@ impl Coordinator {
             live.phase = Phase::Calling(number);
             return response
                 .into_iter()
-                .for_each(|response| self.on_answered(now, id, number, response, out));
+                .for_each(|response| self.on_response(now, id, number, response, out));
         }
         self.last_call += 1;
         let number = self.last_call;
@@ -475,7 +475,7 @@ impl Coordinator {
         }
     }
 
-    /// Lets the sagas call that have waited for this service, as far as it can take more.
+    /// Starts the calls of sagas that have waited for this service, as far as it has capacity.
     fn call_next(&mut self, now: Time, host: &str, out: &mut Vec<Effect>) {
         while let Some((number, id, turn)) = self.services.next(now, host, |number, id| {
             self.sagas.get(id).is_some_and(|live| live.phase == Phase::Waiting(number))

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// How many reasons a summary tells apart. Reasons can contain ids, so there can be as many as sagas.
+/// Maximum number of distinct reasons in a summary. Reasons can contain ids, so there can be as many as sagas.
 const GROUPS_MAX: usize = 100;
 /// Stands for the reasons beyond that.
 const OTHER_REASONS: &str = "(other reasons)";
@@ -26,15 +26,15 @@ pub struct Filter {
     /// The step that it is at.
     pub step: Option<String>,
     pub status: Option<Status>,
-    /// Only those that have not ended.
+    /// Only sagas that have not ended.
     pub is_active: bool,
-    /// Only those that an operator should look at.
+    /// Only sagas that need an operator.
     pub needs_operator: bool,
-    /// A part of what [`Saga::remark`] says, or a reason from a [`Summary`].
+    /// A substring of [`Saga::remark`], or a reason from a [`Summary`].
     pub because: Option<String>,
     /// It was created before this Unix time.
     pub created_before_ms: Option<u64>,
-    /// A part of the id, of a lock, or of a value in the input, such as an order number.
+    /// A substring of the id, of a lock, or of a value in the input, such as an order number.
     pub search: Option<String>,
 }
 

@@ -204,8 +204,8 @@ impl Saga {
 
     /// Whether it needs another driver. `drivers` are the epochs of all drivers, and `own` is that of the caller.
     ///
-    /// If the commit that creates a saga takes effect late, its driver may have forgotten it. So it looks again at
-    /// those that it has driven for long. Sagas that it still knows are not orphans.
+    /// If the commit that creates a saga takes effect late, its driver may have forgotten it. So a driver rechecks the
+    /// sagas that it has driven for long. Sagas that it still knows are not orphans.
     #[must_use]
     pub fn may_be_orphan(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
         self.driver().is_none_or(|driver| driver.may_be_gone(drivers, own, now_ms))
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_is_asked_for_before_anything_is_undone() {
+    fn an_unknown_outcome_is_resolved_before_anything_is_undone() {
         let (definition, mut saga) = order();
         act(&definition, &mut saga, (0, Operation::Action));
         saga.abandon(&definition, "too late".to_owned(), false, 9);
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_was_never_called_needs_no_answer() {
+    fn a_step_that_was_never_called_needs_no_response() {
         let (definition, mut saga) = order();
         act(&definition, &mut saga, (0, Operation::Action));
         saga.abandon(&definition, "too late".to_owned(), true, 9);

@@ -3,11 +3,11 @@
 //! | response | meaning |
 //! |---|---|
 //! | 2xx | done; the body is the step's result |
-//! | 202 | not done yet: ask again |
+//! | 202 | not done yet: retry |
 //! | 4xx that the definition lists in `refusals` | refused: the saga is undone |
-//! | 409 | an earlier attempt is still in progress: ask again |
-//! | 408, 425, 429, 5xx, no response | unknown: ask again |
-//! | anything else | a bug in the service or the definition: an operator has to look, and meanwhile ask again |
+//! | 409 | an earlier attempt is still in progress: retry |
+//! | 408, 425, 429, 5xx, no response | unknown: retry |
+//! | anything else | a bug in the service or the definition: report it to an operator, and meanwhile retry |
 
 use crate::sizes::{is_longer, shortened};
 use quorate_resilience::Outcome;
@@ -45,7 +45,7 @@ impl CallResult {
     }
 }
 
-/// Why the service is to blame for this answer, if it is.
+/// Why the service is to blame for this response, if it is.
 pub(crate) fn failure(response: &CallResult) -> Option<String> {
     match response {
         CallResult::Response { status: status @ 500.., body, .. } => Some(describe(*status, body)),
@@ -86,7 +86,7 @@ impl Unknown {
     }
 }
 
-/// What the answer means. `refusals` is empty for calls that may not be refused.
+/// What the response means. `refusals` is empty for calls that may not be refused.
 pub(crate) fn meaning(response: CallResult, refusals: &[String], result_len_max_bytes: usize) -> Meaning {
     let unknown = |why, retry_after, is_unreached, is_bug| {
         Meaning::Unknown(Unknown { why, retry_after, is_unreached, is_bug, is_blocked: false })

@@ -41,7 +41,7 @@ pub enum StepState {
     Undone,
 }
 
-/// What a service is asked for.
+/// The operation that a service is called for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Operation {
     Action,

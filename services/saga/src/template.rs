@@ -7,7 +7,7 @@ use std::fmt::Write;
 /// The placeholder for the id of the saga.
 pub(crate) const SAGA_ID: &str = "saga.id";
 
-/// The values for placeholders, by the first word of their path.
+/// The values for placeholders, by the first segment of their path.
 pub(crate) trait Scope {
     fn root(&self, name: &str) -> Option<&Value>;
 
@@ -16,7 +16,7 @@ pub(crate) trait Scope {
     }
 }
 
-/// The first word of a path.
+/// The first segment of a path.
 pub(crate) fn root_of(path: &str) -> &str {
     path.split('.').next().unwrap_or(path)
 }
@@ -46,7 +46,7 @@ impl Scope for Only<'_> {
     }
 }
 
-/// One piece of a template.
+/// One part of a template.
 #[derive(PartialEq, Debug)]
 enum Part<'a> {
     Text(&'a str),

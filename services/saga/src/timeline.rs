@@ -1,4 +1,4 @@
-//! What happened to a saga, in order and in words.
+//! A readable timeline of a saga.
 
 use crate::record::{Saga, Status};
 use crate::step::{StepRecord, StepState};
@@ -59,7 +59,7 @@ mod tests {
     use crate::record::Saga;
 
     #[test]
-    fn events_are_told_in_order() {
+    fn events_are_listed_in_order() {
         let text = r#"{
             "id": "1", "definition": "order", "version": 1, "status": "compensated",
             "reason": "charge refused: no money", "created_at_ms": 1000, "ended_at_ms": 1900,

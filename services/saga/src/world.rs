@@ -91,7 +91,7 @@ fn bundle() -> String {
 const OPERATOR: u64 = 1_000;
 
 enum Event {
-    /// A client starts this saga, or asks again.
+    /// A client starts this saga, or retries.
     Start(usize),
     /// An operator cancels one of the running sagas, at any node.
     Cancel,
@@ -114,7 +114,7 @@ enum Event {
         incarnation: u64,
         id: String,
     },
-    /// A request reaches its service. Only one copy is answered.
+    /// A request reaches its service. Only one copy gets a response.
     Request {
         node: usize,
         incarnation: u64,
@@ -132,7 +132,7 @@ enum Event {
 
 struct Node {
     coordinator: Coordinator,
-    /// Counts its restarts: what belongs to an earlier life is lost.
+    /// Counts its restarts: everything that belongs to an earlier incarnation is lost.
     incarnation: u64,
     /// It does nothing until then.
     stalled_until: Time,
@@ -283,7 +283,7 @@ impl World {
                         Event::Input {
                             node,
                             incarnation,
-                            input: Input::Answered { saga, call: number, response },
+                            input: Input::Responded { saga, call: number, response },
                         },
                     );
                 }
@@ -400,7 +400,7 @@ impl World {
     }
 
     fn on_call(&mut self, node: usize, incarnation: u64, call: crate::coordinator::ServiceCall) {
-        let respond = |response| Input::Answered { saga: call.saga.clone(), call: call.number, response };
+        let respond = |response| Input::Responded { saga: call.saga.clone(), call: call.number, response };
         if self.fails(6) {
             let input = respond(CallResult::Unreached("refused".to_owned()));
             return self.after(1, Event::Input { node, incarnation, input });

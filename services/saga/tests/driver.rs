@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 
 const WAIT: Option<Duration> = Some(Duration::from_secs(30));
 
-/// What the service was asked for.
+/// The requests that the service got.
 type Calls = Arc<Mutex<Vec<String>>>;
 
 async fn service() -> (SocketAddr, Calls) {

@@ -6,7 +6,7 @@ use quorate_types::bug;
 /// How often the decision is saved or read again, if the store does not respond.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// What a database says about its part.
+/// The vote of a database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Prepared {
     Yes,
@@ -191,7 +191,7 @@ impl Coordinator {
 
     fn on_loaded(&mut self, found: Option<&(Record, i64)>, out: &mut Vec<Effect>) {
         match found {
-            // Somebody else has decided, or the answer to an own attempt was lost.
+            // Another process has decided, or the response to this coordinator's own attempt was lost.
             Some((Record { decision: Some(decision), .. }, revision)) => {
                 self.revision = *revision;
                 self.finish(*decision, out);

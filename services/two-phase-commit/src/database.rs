@@ -48,7 +48,7 @@ const EXECUTE: &str = "DO 'BEGIN EXECUTE current_setting(''quorate.statements'')
 
 const ENDED_EARLY: &str = "an SQL statement has ended the transaction, and what was committed by it stays";
 
-/// The part of a transaction in one database. If it is dropped, this part is rolled back.
+/// The branch of a transaction in one database. If it is dropped, this branch is rolled back.
 pub struct Participant<'a> {
     client: &'a mut Client,
     database: Database,
@@ -91,7 +91,7 @@ impl<'a> Participant<'a> {
         &self.database
     }
 
-    /// Ends the transaction, and returns the answer with the reason of a failure.
+    /// Ends the transaction, and returns the response with the reason of a failure.
     pub(crate) async fn prepare(&self, branch: &Branch) -> (Prepared, Option<String>) {
         let (response, reason) = self.try_prepare(branch).await;
         // Otherwise, there may still be a transaction to roll back.

@@ -2,8 +2,8 @@
 //!
 //! **Problem.** In two-phase commit, each database first prepares, and then waits for the coordinator's decision. If
 //! the coordinator is lost in between, the databases keep their locks until it returns. **Idea.** The decision is a
-//! record in a replicated store. Whoever finds a prepared transaction can read it there, or record the decision to
-//! abort.
+//! record in a replicated store. Any process that finds a prepared transaction can read it there, or record the
+//! decision to abort.
 //!
 //! **Invariant.** No database finishes a prepared transaction before the decision is recorded, and a recorded decision
 //! never changes. **Source.** Two-phase commit with presumed abort (Mohan, Lindsay and Obermarck, 1986), except that a
@@ -11,7 +11,7 @@
 //!
 //! ```no_run
 //! # async fn transfer(
-//! #     store: &std::sync::Arc<impl quorate_record_store::Record store>,
+//! #     store: &std::sync::Arc<impl quorate_record_store::RecordStore>,
 //! #     mut bank: tokio_postgres::Client,
 //! #     mut shop: tokio_postgres::Client,
 //! # ) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,4 @@
-//! The record of a transaction, and the names of its parts.
+//! The record of a transaction, and the names of its branches.
 //!
 //! ```text
 //! transactions/ID        in the store: the databases, and the decision as soon as there is one

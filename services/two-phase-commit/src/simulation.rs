@@ -40,9 +40,9 @@ enum Event {
         decision: Decision,
         has_response: bool,
     },
-    /// A sweeper reads the records,
+    /// A sweeper reads the records.
     ReadRecords(usize),
-    /// and then the databases.
+    /// A sweeper reads the databases, after the records.
     ReadDatabases(usize, BTreeMap<String, (Record, i64)>),
     Write(Commit),
 }
@@ -68,7 +68,7 @@ struct World {
     hidden_until: Option<Time>,
     /// The longest time for which a database held locks for a prepared transaction.
     in_doubt_max: Duration,
-    /// Loses the coordinator after it has handled so many inputs.
+    /// Loses the coordinator after it has handled this many inputs.
     lost_after: Option<u32>,
 }
 

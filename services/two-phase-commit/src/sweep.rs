@@ -9,7 +9,8 @@ use quorate_types::{Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A program that was interrupted for so long could still prepare. Records of aborted transactions are kept until then.
+/// A program that was interrupted for this long could still prepare. Records of aborted transactions are kept until
+/// then.
 const LATE: Duration = Duration::from_secs(3600);
 
 /// What a sweeper has read. The records must be read before the databases.
@@ -97,7 +98,7 @@ impl Sweeper {
 }
 
 impl Snapshot {
-    /// Whether no database holds a part of this transaction anymore.
+    /// Whether no database holds a branch of this transaction anymore.
     fn has_finished(&self, id: &str, record: &Record) -> bool {
         record.databases.iter().all(|database| {
             let prepared = self.databases.get(&database.id);

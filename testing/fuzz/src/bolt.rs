@@ -9,12 +9,12 @@ use quorate_types::{LogIndex, Term};
 
 const PAGE_LEN_BYTES: usize = 4096;
 const PAGE_END: &[u8] = b"<END>";
-/// What the checksum of a meta page covers. It follows directly.
+/// The bytes that the checksum of a meta page covers. The checksum follows directly.
 const META: std::ops::Range<usize> = 16..72;
 
 pub(crate) fn run(input: &[u8]) {
     let file = tempfile::NamedTempFile::new().expect("there is a temporary directory");
-    std::fs::write(file.path(), pages(input)).expect("it has room");
+    std::fs::write(file.path(), pages(input)).expect("the disk has space");
     let Ok(backup) = Backup::open(file.path(), true) else { return };
     drop((backup.status(), backup.keyspace()));
     if let Ok((kv, _)) = backup.fill(Box::new(MemoryTables::new()), None, None, (LogIndex(1), Term(1))) {

@@ -22,14 +22,14 @@ mod saga;
 /// The stack that a target needs: as large as that of a thread of a node.
 pub const STACK_LEN_BYTES: usize = 16 << 20;
 
-/// A function that takes any bytes, and what helps a fuzzer to find interesting ones.
+/// A function that takes any bytes, with seeds and a dictionary for the fuzzer.
 pub struct Target {
     pub name: &'static str,
     /// Panics if the input shows a bug.
     pub run: fn(&[u8]),
     /// Valid inputs to start with.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Words that the fuzzer inserts.
+    /// The dictionary: tokens that the fuzzer inserts.
     pub words: fn() -> Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What a node receives from other nodes. The first byte selects the layer.
+//! Messages that a node receives from other nodes. The first byte selects the layer.
 //!
 //! Messages are only decoded: Raft trusts its members, and stops a node that is sent an impossible one.
 

@@ -10,7 +10,7 @@ const VERSION: [u8; 2] = [10, 0];
 const FOOTER_LEN_BYTES: usize = 10;
 static SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
-/// What is done with a restored value. Those for other types fail.
+/// The commands that run on a restored value. Commands for other types fail.
 const COMMANDS: [&str; 10] = [
     "APPEND k a",
     "RPOP k",
@@ -45,7 +45,7 @@ pub(crate) fn run(input: &[u8]) {
     replicas.check();
 }
 
-/// What only Redis writes: packed values, compressed strings and numbers, and a library.
+/// Encodings that only Redis writes: packed values, compressed strings and numbers, and a library.
 const VALUES: [&[u8]; 9] = [
     b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x01\0\x02\0",
     b"\x10\x0c\x0c\0\0\0\x02\0\x81a\x02\x01\x01\xff",

@@ -10,7 +10,7 @@ use quorate_types::codec::Reader;
 use std::sync::Arc;
 
 const DATABASES: u16 = 2;
-/// So few that an endless script does not slow the fuzzer down.
+/// Low enough that an endless script does not slow the fuzzer down.
 const SCRIPT_STEPS_MAX: u64 = 100_000;
 /// The time between two commands.
 const PAUSE_MS: i64 = 300;
@@ -53,7 +53,7 @@ impl Replicas {
         Some(reply)
     }
 
-    /// The same for borrowed arguments.
+    /// Like `execute`, with borrowed arguments.
     pub(crate) fn call(&mut self, arguments: &[&[u8]]) -> Option<Reply> {
         self.execute(arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect())
     }

@@ -52,7 +52,7 @@ fn drive(definition: Definition, input: Value, mut responses: impl Iterator<Item
                 Effect::Commit(_) => inputs.push_back(Input::Committed { revision }),
                 Effect::Call(call) => {
                     let response = responses.next().unwrap_or_else(|| respond("200 {}"));
-                    inputs.push_back(Input::Answered { saga: call.saga, call: call.number, response });
+                    inputs.push_back(Input::Responded { saga: call.saga, call: call.number, response });
                 }
                 Effect::Ended(saga) => check_record(&saga),
                 _ => {}

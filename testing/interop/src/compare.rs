@@ -166,7 +166,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 struct Setup<'a> {
     subject: Subject,
     system: System,
-    /// What the servers run.
+    /// The binaries of the servers.
     binaries: &'a Binaries,
     /// The binary that generates the load for all of them.
     generator: &'a Path,
@@ -275,7 +275,8 @@ pub fn build(root: &Path) -> Result<PathBuf, String> {
 
 fn measure_loads(setup: &Setup<'_>, options: &Options, figures: &mut Figures) -> Result<(), String> {
     let servers = setup.start()?;
-    // A single connection takes another way at the leader than at a follower. So chance must not choose its server.
+    // A request takes a different path at the leader than at a follower. So a single connection must not use a random
+    // server.
     let ([leader, follower], all) = (servers.leader_and_follower(setup.generator)?, servers.endpoints());
     let shapes = [
         (("1", "1"), &leader, ", leader"),
@@ -437,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_options_are_told() {
+    fn invalid_options_are_reported() {
         let check = |arguments: &[&str]| {
             let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
             parse(&arguments).err().expect("it is wrong")

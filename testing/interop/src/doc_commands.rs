@@ -29,7 +29,7 @@ use xtask::binary;
 
 /// How long a block may take until it ends, or until its server is ready.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// and how long after Ctrl-C.
+/// How long a block may take to end after Ctrl-C.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// Files of the repository that commands in documents use.
@@ -66,7 +66,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     } else if let Some(reason) = enclosure::obstacle() {
         println!("the usual ports must be free, because {reason}");
     } else {
-        // There, the usual ports are free.
+        // In new namespaces, the usual ports are free.
         let mut all: Vec<OsString> = vec!["--binary".into(), binary.into()];
         all.extend(only.iter().map(OsString::from));
         return match enclosure::enter("doc-commands", &all)? {

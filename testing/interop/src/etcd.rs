@@ -22,9 +22,7 @@ const EXIT_NO_SUCH_KEY: i32 = 5;
 /// The system of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum System {
-    /// etcd's.
     Etcd,
-    /// Ours.
     Quorate,
 }
 
@@ -140,10 +138,10 @@ impl Servers {
     }
 
     /// Shuts down one server, and starts `program` in its place, with the same arguments and data. Returns once it
-    /// answers a read.
+    /// serves a read.
     ///
     /// # Errors
-    /// A sentence; the other servers run on.
+    /// The error text; the other servers keep running.
     pub fn replace(&mut self, at: usize, program: &Path) -> Result<(), String> {
         let node = &mut self.nodes[at];
         node.shut_down();
@@ -157,7 +155,7 @@ impl Servers {
     /// Shuts down one server, and checks that `program` refuses to start on its data, for the reason given.
     ///
     /// # Errors
-    /// That it did something else.
+    /// If the program does not refuse for this reason.
     pub fn check_refusal(&mut self, at: usize, program: &Path, reason: &str) -> Result<(), String> {
         let node = &mut self.nodes[at];
         node.shut_down();
@@ -172,12 +170,12 @@ impl Servers {
         Ok(())
     }
 
-    /// The client addresses, separated by commas.
+    /// The comma-separated client addresses.
     pub fn endpoints(&self) -> String {
         self.nodes.iter().map(|node| node.client_address.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// The process IDs, separated by commas.
+    /// The comma-separated process IDs.
     pub fn pids(&self) -> String {
         let running = self.nodes.iter().filter_map(|node| node.process.as_ref());
         running.map(|process| process.id().to_string()).collect::<Vec<_>>().join(",")

@@ -19,7 +19,7 @@ const WARM_UP: &str = "2s";
 const DURATION: &str = "10s";
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Policies of the gateway in each run. Those that are not named are switched off.
+/// Policies of the gateway in each run. All others are switched off.
 const POLICIES: [(&str, &str); 6] = [
     ("gateway, plain", ""),
     ("  + retry budget", "retry = true"),
@@ -29,7 +29,7 @@ const POLICIES: [(&str, &str); 6] = [
     ("  + hedges", "retry = true\nbreaker = true\nlimit = true\nhedge = true"),
 ];
 
-/// What was measured.
+/// The results of one run.
 struct Measured {
     requests_per_s: f64,
     p99: String,

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 /// Runs a command to its end, and returns what it prints.
 ///
 /// # Errors
-/// If it failed: what it printed as errors.
+/// If it failed: its error output.
 pub fn output(command: &mut Command) -> Result<String, String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.map_err(|source| format!("cannot run {command:?}: {source}"))?;

@@ -110,7 +110,7 @@ fn upgrade(servers: &mut Servers, new: &Path, endpoints: &str, before: u64) -> R
     Ok(())
 }
 
-/// The versions that the nodes say are in force. Nodes that do not answer are left out.
+/// The cluster versions that the nodes report. Nodes that do not respond are omitted.
 fn versions(quorate: &Path, endpoints: &str) -> Result<BTreeSet<u64>, String> {
     let output = Command::new(quorate).args(["status", "--json", "--endpoints", endpoints]).output();
     let output = output.map_err(|source| format!("cannot run {}: {source}", quorate.display()))?;

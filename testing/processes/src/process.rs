@@ -82,7 +82,7 @@ impl Process {
         assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success(), "{line}");
     }
 
-    /// Asks it to shut down, and waits until it has exited.
+    /// Sends `SIGTERM`, and waits until it has exited.
     ///
     /// # Panics
     /// If it takes too long.

@@ -1,4 +1,4 @@
-//! Several clients that publish and subscribe: what each of them receives after each line, byte by byte.
+//! Compares what several pub/sub clients receive after each line of a script, byte by byte.
 
 use quorate_resp::{Protocol, put_request, split_inline};
 use std::collections::BTreeMap;
@@ -8,15 +8,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const SCRIPT: &str = include_str!("pubsub.txt");
-/// How long an answer may take.
+/// How long a reply may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server has to forget the subscriptions of a closed connection.
 const CLOSING: Duration = Duration::from_millis(100);
 
-/// Compares what the clients of both receive.
+/// Compares what the clients of both servers receive.
 ///
 /// # Errors
-/// The lines after which a client receives something else.
+/// The lines after which a client receives different bytes.
 pub fn compare_clients(redis: SocketAddr, endpoint: SocketAddr, protocol: Protocol) -> Result<(), String> {
     let mut wrong = Vec::new();
     for block in SCRIPT.split("\n\n") {
@@ -55,7 +55,7 @@ impl<'a> Clients<'a> {
             put_request(&mut out, &split_inline(command.as_bytes()).unwrap());
         }
         client.write_all(&out).unwrap();
-        // The sender first: what it has published has reached the others when it gets its answer.
+        // Read from the sender first: once it has its reply, its messages have reached the others.
         let mut received = BTreeMap::new();
         let others = self.open.keys().copied().filter(|other| *other != name);
         for name in std::iter::once(name).chain(others).collect::<Vec<_>>() {
@@ -96,7 +96,7 @@ fn connect(server: SocketAddr, protocol: Protocol) -> TcpStream {
     stream
 }
 
-/// Everything up to the answer to a PING with this text, and whether the connection is still open.
+/// Everything up to the reply to a PING with this text, and whether the connection is still open.
 fn until_marked(stream: &mut TcpStream, mark: &str) -> (String, bool) {
     let _ = stream.write_all(format!("PING {mark}\r\n").as_bytes());
     let (mut received, mut chunk) = (Vec::new(), [0; 4096]);

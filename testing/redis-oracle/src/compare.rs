@@ -1,10 +1,10 @@
-//! When two answers are the same: if their bytes are, except for what [`FREE`] lists.
+//! Compares two replies. They must have the same bytes, except for the commands in [`FREE`].
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
 use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser};
 
-/// How far two clocks that are read one after the other may be apart.
+/// The maximum difference between two clocks that are read one after the other.
 const CLOCK_SLACK_MS: i64 = 10_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -13,7 +13,7 @@ enum Freedom {
     Order,
     /// Any order, unless the key's value is small, so that Redis keeps its order.
     OrderIfLarge,
-    /// Any choice among the key's members: as many, of the same shape, and all of them there.
+    /// Any selection of the key's members, with the same count and shape. All of them must exist.
     Choice,
     /// Any of the keys.
     AnyKey,
@@ -21,13 +21,13 @@ enum Freedom {
     Number,
     /// A number that may be larger than ours.
     More,
-    /// Numbers that lie so many apart.
+    /// Numbers that differ by at most this much.
     Near(i64),
-    /// The same but for times, and for numbers about a tree that only Redis has.
+    /// Equal except for times, and for statistics of a tree that only Redis has.
     Times,
 }
 
-/// Where Redis itself is not certain of its answer, and why.
+/// The commands whose replies are not deterministic in Redis, with the reasons.
 const FREE: [(&str, Freedom, &str); 25] = [
     ("keys", Freedom::Order, "Redis walks a hash table whose seed is random"),
     ("scan", Freedom::Order, "as `KEYS`"),
@@ -60,7 +60,7 @@ const FREE: [(&str, Freedom, &str); 25] = [
     ("xinfo", Freedom::Times, "as `TTL`"),
 ];
 
-/// Why Redis is not certain of its answer to this command; `None` if it is.
+/// Why the reply to this command is not deterministic in Redis; `None` if it is.
 #[must_use]
 pub fn reason(command: &str) -> Option<&'static str> {
     FREE.iter().find(|(free, ..)| *free == command).map(|(.., why)| *why)
@@ -70,7 +70,7 @@ pub struct Responses<'a> {
     pub args: &'a [Bytes],
     pub theirs: &'a [u8],
     pub ours: &'a [u8],
-    /// As it was when the command was evaluated, or since then.
+    /// The dataset when the command was evaluated, or later.
     pub dataset: &'a Dataset,
     pub now: UnixMs,
 }
@@ -116,7 +116,7 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
         },
         Freedom::Times => timeless(&theirs) == timeless(&ours),
     };
-    if is_same { Ok(()) } else { Err(format!("the answers differ in more than may be ({why})")) }
+    if is_same { Ok(()) } else { Err(format!("the replies differ more than permitted ({why})")) }
 }
 
 fn send_request(responses: &Responses<'_>, args: &[&[u8]]) -> Reply {
@@ -128,7 +128,7 @@ fn send_request(responses: &Responses<'_>, args: &[&[u8]]) -> Reply {
     }
 }
 
-/// Whether the key's value has left its small representation.
+/// Whether the key's value no longer has its compact encoding.
 fn is_large(responses: &Responses<'_>) -> bool {
     let encoding = send_request(responses, &[b"OBJECT", b"ENCODING", &responses.args[1]]);
     ["hashtable", "skiplist"].map(Reply::text).contains(&encoding)
@@ -185,7 +185,7 @@ fn timeless(reply: &Reply) -> Reply {
     }
 }
 
-/// The reply with all that may vary by chance made equal.
+/// The reply with all random parts replaced by constants.
 fn shape(reply: &Reply) -> Reply {
     match reply {
         Reply::Bulk(_) => Reply::Bulk(Bytes::new()),
@@ -196,7 +196,7 @@ fn shape(reply: &Reply) -> Reply {
     }
 }
 
-/// The reply with its items in an order of their own, pairs kept together.
+/// The reply with its items sorted. Pairs stay together.
 fn sorted(reply: &Reply) -> Reply {
     let sort = |items: &[Reply]| -> Vec<Reply> {
         let mut items: Vec<Reply> = items.iter().map(sorted).collect();

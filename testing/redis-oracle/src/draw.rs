@@ -1,4 +1,4 @@
-//! Sequences of commands, drawn from a seed over a few keys, so that commands meet values of every kind.
+//! Generates command sequences from a seed. They use few keys, so that each command meets values of every type.
 
 use crate::compare::reason;
 use bytes::Bytes;
@@ -6,22 +6,22 @@ use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
 use quorate_resp::Reply;
 use quorate_types::Rng;
 
-/// What is sent.
+/// A step of a sequence.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// One command.
     One(Vec<Bytes>),
-    /// Between `MULTI` and `EXEC`.
+    /// Commands between `MULTI` and `EXEC`.
     Together(Vec<Vec<Bytes>>),
 }
 
 const STEPS: u64 = 20;
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Commands with holes: K key, V value, F field, M member, I small integer, N any integer, C count, X number with a
-/// fraction, E span to expiry, B bound of one, T time of expiry, G pattern, L side, S score, R end of a range of
-/// scores, A end of one of members, Z lowest or highest, P a score and a member, D an id of a stream, J an end of a
-/// range of ids. A star after a hole repeats it.
+/// Command templates with placeholders: K key, V value, F field, M member, I small integer, N any integer, C count, X
+/// number with a fraction, E time to live, B bound of a time to live, T time of expiry, G pattern, L side, S score, R
+/// end of a range of scores, A end of a range of members, Z lowest or highest, P a score and a member, D a stream id, J
+/// an end of a range of ids. A star after a placeholder repeats it.
 const COMMANDS: &str = "\
 SET K V|SET K V|SET K N|SET K X|SET K V NX|SET K V XX|SET K V GET|SET K V XX GET|SET K V NX GET|SET K V EX E|SET K V PX E|SET K V EXAT T
 SET K V KEEPTTL|SET K V KEEPTTL EX E|SET K V PXAT T|SET K V EX E EX E|SET K V EX E PX E|SET K V EXAT 1|SET K V EX B
@@ -42,7 +42,7 @@ LPUSH K V*|RPUSH K V*|RPUSH K M*|LPUSHX K V*|RPUSHX K V*|LPOP K|RPOP K|LPOP K C|
 LRANGE K 0 -1|LTRIM K I I|LREM K I V|LREM K C M|LINSERT K BEFORE M V|LINSERT K AFTER V M|LINSERT K L M V|LPOS K M|LPOS K M RANK I|LPOS K V COUNT C
 LPOS K M COUNT C RANK I|LPOS K M MAXLEN C COUNT 0|LMOVE K K L L|LMOVE K K L L|RPOPLPUSH K K|RPOPLPUSH K K|LMPOP 2 K K L|LMPOP 1 K L COUNT C|LMPOP C K K L";
 
-/// Those of sorted sets, which have many options.
+/// Templates for sorted sets, which have many options.
 const SORTED_SETS: &str = "\
 ZADD K P*|ZADD K P*|ZADD K P*|ZADD K P|ZADD K I M I M I M I M I M|ZADD K 0 M 0 M 0 M 0 M|ZADD K NX P*|ZADD K XX P*|ZADD K GT P*|ZADD K LT CH P*
 ZADD K CH P*|ZADD K XX GT CH P*|ZADD K INCR P|ZADD K INCR XX P|ZADD K NX INCR P|ZADD K GT INCR P|ZADD K LT INCR P|ZADD K NX XX P|ZADD K GT LT P|ZADD K INCR P P
@@ -59,7 +59,7 @@ ZINTER 2 K K WEIGHTS S S AGGREGATE MIN WITHSCORES|ZINTER 2 K K WEIGHTS S S WITHS
 ZUNIONSTORE K 2 K K|ZUNIONSTORE K 2 K K WEIGHTS S S|ZUNIONSTORE K C K K AGGREGATE MIN|ZINTERSTORE K 2 K K|ZINTERSTORE K 2 K K AGGREGATE MAX WEIGHTS S S
 ZDIFFSTORE K 2 K K|ZUNION 2 K K WEIGHTS S|ZDIFF 1 K WEIGHTS 1|SCAN 0 COUNT 1000 TYPE zset|TYPE K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K";
 
-/// Those of streams. Ids are given, because clocks differ.
+/// Templates for streams. Ids are explicit, because clocks differ.
 const STREAMS: &str = "\
 XADD K 5-* F V|XADD K 5-* F V|XADD K 5-* F V F V|XADD K 6-* F V|XADD K 7-* f V|XADD K D F V|XADD K D F V F|XADD K NOMKSTREAM 7-* F V|XADD K MAXLEN C 7-* F V
 XADD K MAXLEN = C 7-* F V|XADD K MAXLEN ~ C 7-* F V|XADD K MINID D 7-* F V|XADD K MAXLEN ~ 0 LIMIT C 8-* F V|XADD K MAXLEN C LIMIT C 8-* F V|XADD K LIMIT C 7-* F V
@@ -77,8 +77,8 @@ XCLAIM K G2 M 0 D TIME T|XAUTOCLAIM K G1 M 0 J|XAUTOCLAIM K G1 M 0 - COUNT C|XAU
 XINFO STREAM K|XINFO STREAM K|XINFO STREAM K FULL|XINFO STREAM K FULL COUNT C|XINFO GROUPS K|XINFO GROUPS K|XINFO CONSUMERS K G1|XINFO CONSUMERS K G2
 TYPE K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K|SCAN 0 COUNT 1000 TYPE stream|DEL K|SET K V";
 
-/// Those of bits, positions and HyperLogLogs. U is the type of a bit field, O the number of a bit, Q a position, W a
-/// unit. `PFCOUNT` with one key makes Redis store the result in it, so there is none here.
+/// Templates for bitmaps, geo positions and HyperLogLogs. U is the type of a bit field, O a bit offset, Q a position, W
+/// a unit. `PFCOUNT` with one key is omitted, because Redis stores the result in the key.
 const OTHERS: &str = "\
 SETBIT K O 1|SETBIT K O 0|SETBIT K O C|SETBIT K N 1|GETBIT K O|GETBIT K N|BITCOUNT K|BITCOUNT K I I|BITCOUNT K I I BIT|BITCOUNT K I I BYTE|BITCOUNT K I
 BITCOUNT K I I x|BITPOS K 1|BITPOS K 0|BITPOS K C|BITPOS K 1 I|BITPOS K 0 I|BITPOS K 1 I I|BITPOS K 0 I I|BITPOS K 1 I I BIT|BITPOS K 0 I I BIT|BITPOS K 0 I I BYTE
@@ -93,14 +93,14 @@ GEORADIUS K Q E W|GEORADIUS K Q E km WITHDIST WITHCOORD ASC|GEORADIUS K Q E km S
 GEORADIUSBYMEMBER K M E W|GEORADIUSBYMEMBER K M E km STORE K|GEORADIUSBYMEMBER_RO K M E km DESC WITHDIST|GEORADIUS_RO K Q E km STORE K|ZRANGE K 0 -1 WITHSCORES
 PFADD K V*|PFADD K M* V*|PFADD K|PFCOUNT K K K|PFMERGE K K*|PFADD K N I C F V V V|PFCOUNT K K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K";
 
-/// Those for `SORT`. It makes Redis store a sorted set in its large form, so there is none here. Without an order, a
-/// set has that of a hash table.
+/// Templates for `SORT`. Sorted sets are omitted, because `SORT` makes Redis convert them to the large encoding.
+/// Without sorting, a set has the order of a hash table.
 const SORTS: &str = "\
 SORT K|SORT K ALPHA|SORT K DESC|SORT K ALPHA DESC LIMIT C C|SORT K LIMIT I I|SORT K GET # GET *|SORT K STORE K
 SORT K BY *->f GET *->g|SORT K ALPHA STORE K LIMIT C C|SORT K BY nosort STORE K|SORT_RO K ALPHA|SORT_RO K STORE K|SORT K GET x LIMIT 0 C
 RPUSH K I I I|RPUSH K M M I|SADD K I I I I|SADD K M M M|HSET K f I g I|DEL K|TYPE K|TYPE K";
 
-/// These wait if nothing is there, so they are sent in transactions only.
+/// These commands block if there is no data, so they are sent only in transactions.
 const WAITING: &str = "\
 BLPOP K 0|BLPOP K K E|BRPOP K K 0|BRPOP K X|BLMOVE K K L L 0|BRPOPLPUSH K K 0|BLMPOP 0 2 K K L|BLMPOP 0 1 K L COUNT C
 BZPOPMIN K 0|BZPOPMAX K K 0|BZPOPMIN K K X|BZMPOP 0 2 K K Z|BZMPOP 0 1 K Z COUNT C|XREAD BLOCK 0 STREAMS K $|XREAD BLOCK E COUNT C STREAMS K K 0 D";
@@ -114,8 +114,8 @@ const SCRIPTS: [&str; 5] = [
     "local done, reply = pcall(redis.call, unpack(ARGV)) return {tostring(done), reply}",
 ];
 
-/// What tells the whole state, at a sequence's end.
-const LOOKS: [&str; 11] = [
+/// Commands that read the whole state at the end of a sequence.
+const FINAL_READS: [&str; 11] = [
     "TYPE K",
     "OBJECT ENCODING K",
     "GET K",
@@ -131,15 +131,15 @@ const LOOKS: [&str; 11] = [
 
 struct Draw {
     rng: Rng,
-    /// What single commands are drawn from.
+    /// The templates for single commands.
     commands: String,
 }
 
-/// The sequence that a seed stands for.
+/// The sequence for a seed.
 #[must_use]
 pub fn sequence(seed: u64) -> Vec<Step> {
     let mut rng = Rng::new(seed);
-    // Many of one kind, so that they meet values of theirs, or all mixed.
+    // Either mostly commands of one type, so that they meet values of this type, or a mix of all.
     let commands = match rng.below(7) {
         0 | 1 => COMMANDS.to_owned(),
         2 => SORTED_SETS.to_owned(),
@@ -152,7 +152,7 @@ pub fn sequence(seed: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     if draw.rng.chance(1, 10) && draw.commands != SORTS {
         steps.push(Step::One(draw.large()));
-        // Of large sorted sets with different scores, Redis says that such ranges hold anything.
+        // In large sorted sets with different scores, Redis leaves the result of lexicographic ranges unspecified.
         let is_certain = |command: &&str| !command.contains("LEX");
         draw.commands = draw.commands.split(['|', '\n']).filter(is_certain).collect::<Vec<_>>().join("|");
     }
@@ -166,7 +166,7 @@ pub fn sequence(seed: u64) -> Vec<Step> {
         });
     }
     for key in KEYS {
-        steps.extend(LOOKS.map(|look| Step::One(args(&look.replace('K', key)))));
+        steps.extend(FINAL_READS.map(|read| Step::One(args(&read.replace('K', key)))));
     }
     steps
 }
@@ -191,7 +191,7 @@ impl Draw {
         from[self.rng.below(from.len() as u64) as usize]
     }
 
-    /// A command that makes its value leave its small representation, or nearly.
+    /// A command that grows its value beyond the compact encoding, or nearly.
     fn large(&mut self) -> Vec<Bytes> {
         let key = self.pick(&KEYS).to_owned();
         if self.rng.chance(1, 5) {
@@ -212,7 +212,7 @@ impl Draw {
         [name.to_owned(), key].into_iter().chain(items).map(Bytes::from).collect()
     }
 
-    /// The same command in a script, if its reply is certain. Scripts cannot use other databases.
+    /// The same command in a script, if its reply is deterministic. Scripts cannot use other databases.
     fn scripted(&mut self, command: Vec<Bytes>) -> Vec<Bytes> {
         let name = String::from_utf8_lossy(&command[0]).to_lowercase();
         let is_other = reason(&name).is_some() || ["object", "move", "copy"].contains(&&name[..]);
@@ -231,12 +231,12 @@ impl Draw {
         loop {
             let from = if self.rng.chance(1, 2) { WAITING.to_owned() } else { self.commands.clone() };
             let command = self.command(&from);
-            // A command with a wrong number of arguments ends the transaction before it starts; what is drawn by chance
-            // has its own test.
+            // A command with a wrong number of arguments aborts the transaction before it starts. Commands with random
+            // replies have their own test.
             let is_chance = |name: &[u8]| {
                 [&b"SPOP"[..], b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER", b"RANDOMKEY"].contains(&name)
             };
-            // So does a subcommand's, which a dataset sees later.
+            // The same applies to a subcommand, whose arguments a dataset checks later.
             let is_object = &command[0][..] == b"OBJECT"
                 && (command.len() != 3 || ![&b"ENCODING"[..], b"REFCOUNT"].contains(&&command[1][..]));
             let is_known =
@@ -270,7 +270,7 @@ impl Draw {
             match self.rng.below(3) {
                 0 => drop(arguments.pop()),
                 1 => arguments.push("extra".to_owned()),
-                // A cursor that no server gave means nothing.
+                // A cursor that no server returned is meaningless.
                 _ if template.contains("SCAN") => arguments[at] = "junk".to_owned(),
                 _ => arguments[at] = self.pick(&["junk", "", "-1", "0", "\u{e9}"]).to_owned(),
             }
@@ -338,7 +338,7 @@ impl Draw {
                     "3",
                 ])
                 .to_owned(),
-            // Nothing so short that it ends while the sequence runs.
+            // Long enough that no key expires while the sequence runs.
             "B" => self
                 .pick(&["9223372036854775807", "-9223372036854775808", "0", "-7", "9223372036854775"])
                 .to_owned(),

@@ -1,12 +1,12 @@
-//! The same commands to a Redis 7.0, to a dataset and to any endpoint that speaks its protocol: the answers are the
-//! same, byte for byte.
+//! Differential testing: sends the same commands to Redis 7.0, to a dataset and to any Redis endpoint. The replies must
+//! be equal, byte for byte.
 //!
-//! **Problem.** Clients rely on what Redis does, not on what its documentation says. **Idea.** Sequences of commands
-//! are drawn from a seed and sent to a Redis of one's own; a [`Pair`] evaluates them on a dataset beside it, which also
-//! knows what an answer may be where Redis itself leaves it open (`compare.rs` lists that, with reasons). An endpoint
-//! is asked the same and judged in the same way.
+//! **Problem.** Clients rely on what Redis does, not on what its documentation says. **Idea.** Command sequences are
+//! generated from a seed and sent to a dedicated Redis server. A [`Pair`] also evaluates them on a dataset, which shows
+//! which replies are valid where Redis is not deterministic (`compare.rs` lists these cases, with reasons). An endpoint
+//! gets the same commands and is checked in the same way.
 //!
-//! This is for tests and for `cargo xtask redis-diff`: whatever keeps a comparison from going on ends it by a panic.
+//! This crate is for tests and for `cargo xtask redis-diff`. It panics if a comparison cannot continue.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "what cannot go on has failed, and the place says why")]

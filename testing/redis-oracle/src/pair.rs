@@ -1,5 +1,5 @@
-//! A Redis and a dataset that are told the same, and what the dataset's replica makes of the log. Beside them may stand
-//! an endpoint that is told the same, too.
+//! Sends the same commands to Redis and to a dataset, and checks a replica that applies the dataset's log. An optional
+//! endpoint gets the same commands, too.
 
 use crate::compare::{Responses, compare};
 use crate::draw::Step;
@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Pair<'a> {
     connection: &'a mut Connection,
     endpoint: Option<&'a mut Connection>,
-    /// Commands whose answers were not the same bytes, and need not be.
+    /// Commands whose replies differed in a permitted way.
     free: Vec<String>,
     protocol: Protocol,
     dataset: Dataset,
@@ -42,7 +42,7 @@ fn is_spop(step: &Step) -> bool {
     matches!(step, Step::One(args) if args[0].eq_ignore_ascii_case(b"SPOP"))
 }
 
-/// What an answer to `SPOP` took.
+/// The members that a reply to `SPOP` removed.
 fn members(reply: &Reply) -> Vec<Bytes> {
     match reply {
         Reply::Bulk(member) => vec![member.clone()],
@@ -60,7 +60,7 @@ impl<'a> Pair<'a> {
         Pair { connection, endpoint: None, free: Vec::new(), protocol, dataset, replica, history: Vec::new() }
     }
 
-    /// Has this endpoint tell the same; it is emptied, too.
+    /// Also sends all commands to this endpoint, and empties it first.
     #[must_use]
     pub fn beside(mut self, endpoint: &'a mut Connection) -> Pair<'a> {
         assert_eq!(endpoint.send_request(&[Bytes::from_static(b"FLUSHALL")]), Reply::OK);
@@ -68,13 +68,13 @@ impl<'a> Pair<'a> {
         self
     }
 
-    /// Sends all steps, and compares the answers one by one. Gives the names of commands whose answers differed as they
-    /// may.
+    /// Sends all steps, and compares the replies one by one. Returns the names of commands whose replies differed in a
+    /// permitted way.
     ///
     /// # Errors
-    /// The first difference that may not be, with all that went before.
+    /// The first difference that is not permitted, with all earlier commands.
     pub fn run(mut self, steps: &[Step]) -> Result<Vec<String>, String> {
-        // What is drawn by chance is made the same before anything else is asked.
+        // After a command with a random effect, the states are made equal before the next command is sent.
         for chunk in steps.split_inclusive(is_spop) {
             self.send(chunk);
             for step in chunk {
@@ -91,7 +91,7 @@ impl<'a> Pair<'a> {
         Ok(self.free)
     }
 
-    /// Sends steps in one piece.
+    /// Sends steps in one pipeline.
     fn send(&mut self, steps: &[Step]) {
         let (multi, exec) = ([Bytes::from_static(b"MULTI")], [Bytes::from_static(b"EXEC")]);
         let mut requests: Vec<&[Bytes]> = Vec::new();
@@ -139,7 +139,7 @@ impl<'a> Pair<'a> {
         evaluated
     }
 
-    /// What Redis took by chance is taken from the dataset, too.
+    /// Removes the members that Redis popped at random from the dataset, too.
     fn pop_the_same(&mut self, args: &[Bytes], theirs: &Reply) {
         let members = members(theirs);
         if !members.is_empty() {
@@ -149,7 +149,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Gives back to the endpoint's set what it took by chance, and takes what Redis took.
+    /// Restores the members that the endpoint popped at random, and removes those that Redis popped.
     fn put_right(&mut self, args: &[Bytes], taken: Vec<Bytes>, instead: Vec<Bytes>) {
         let Some(endpoint) = self.endpoint.as_mut().filter(|_| taken != instead) else { return };
         for (name, members) in [("SADD", taken), ("SREM", instead)] {
@@ -174,7 +174,7 @@ impl<'a> Pair<'a> {
         let theirs = array(self.connection.receive())?;
         let endpoint = self.endpoint.as_mut().map(|endpoint| array(endpoint.receive())).transpose()?;
         if endpoint.as_ref().is_some_and(|endpoint| endpoint.len() != theirs.len()) {
-            return Err("EXEC gave another number of answers".to_owned());
+            return Err("EXEC returned a different number of replies".to_owned());
         }
         let parsed = commands.iter().map(|args| Command::parse(args.clone(), 0).unwrap()).collect();
         let transaction = Transaction { watched: Vec::new(), commands: parsed };
@@ -203,7 +203,8 @@ impl<'a> Pair<'a> {
         reader.finish().unwrap();
     }
 
-    /// The dataset with Redis, and the endpoint with both: what Redis leaves open must also be possible.
+    /// Compares the dataset with Redis, and the endpoint with both. A reply that is not deterministic must still be
+    /// possible.
     fn compare_all(
         &mut self,
         args: &[Bytes],
@@ -216,7 +217,7 @@ impl<'a> Pair<'a> {
         if endpoint != theirs {
             self.compare(args, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"))?;
             self.compare(args, endpoint, ours)
-                .map_err(|why| format!("the endpoint cannot answer so: {why}"))?;
+                .map_err(|why| format!("the endpoint's reply is not possible: {why}"))?;
             self.free.push(String::from_utf8_lossy(&args[0]).to_lowercase());
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Commands of the connection and the server: the same lines to Redis and to an endpoint.
+//! Connection and server commands: sends the same lines to Redis and to an endpoint.
 
 use crate::server::Connection;
 use quorate_resp::{Protocol, Reply, split_inline};
@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 /// Lines that are sent to both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Script {
-    /// To servers that serve anybody.
+    /// For servers without a password.
     Connection,
-    /// To servers that want the password "secret".
+    /// For servers that require the password "secret".
     Stranger,
 }
 
@@ -22,10 +22,10 @@ impl Script {
     }
 }
 
-/// Compares the answers to each line. Gives the lines whose answers differed as they may, with the reasons.
+/// Compares the replies to each line. Returns the lines whose replies differed in a permitted way, with the reasons.
 ///
 /// # Errors
-/// All differences that may not be.
+/// All differences that are not permitted.
 pub fn compare(
     script: Script,
     redis: SocketAddr,

@@ -1,5 +1,4 @@
-//! A Redis of a comparison's own, on a free port, gone when the comparison is; and connections, to it or to any
-//! endpoint.
+//! A temporary Redis server on a free port, and connections to it or to any other endpoint.
 
 use bytes::Bytes;
 use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser, put_request};
@@ -11,7 +10,7 @@ use std::time::Duration;
 /// How long a connection that should end may stay open.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A `redis-server` that runs.
+/// A running `redis-server`.
 #[derive(Debug)]
 pub struct Server {
     process: Child,
@@ -32,7 +31,7 @@ impl Server {
         Server::start_with(&[])
     }
 
-    /// Starts a server with settings, as its command line takes them.
+    /// Starts a server with these command-line settings.
     #[must_use]
     pub fn start_with(settings: &[&str]) -> Option<Server> {
         let version = Command::new("redis-server").arg("--version").output();
@@ -61,20 +60,20 @@ impl Server {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// Its process.
+    /// Its process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// All that a new connection gets for `input`, until the server ends it.
+    /// Sends `input` on a new connection, and returns all bytes received until the server closes it.
     #[must_use]
     pub fn all_for(&self, input: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(self.address()).unwrap();
         stream.set_read_timeout(Some(END_TIMEOUT)).unwrap();
         stream.write_all(input).unwrap();
         let mut got = Vec::new();
-        // A connection that ends while input is left over may be reset; what came before counts.
+        // A connection that closes with unread input may be reset. The bytes received before that still count.
         let _ = stream.read_to_end(&mut got);
         got
     }
@@ -94,7 +93,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// To whatever listens there.
+    /// Connects to `address`.
     #[must_use]
     pub fn open(address: SocketAddr, protocol: Protocol) -> Connection {
         let stream = TcpStream::connect(address).unwrap();
@@ -109,7 +108,7 @@ impl Connection {
         connection
     }
 
-    /// Sends requests in one piece.
+    /// Sends requests in one pipeline.
     pub fn send(&mut self, requests: &[&[Bytes]]) {
         let mut out = Vec::new();
         for request in requests {
@@ -118,7 +117,7 @@ impl Connection {
         self.stream.write_all(&out).unwrap();
     }
 
-    /// Waits for the next answer.
+    /// Waits for the next reply.
     pub fn receive(&mut self) -> Reply {
         let mut chunk = [0; 64 * 1024];
         loop {
@@ -131,7 +130,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its reply.
     pub fn send_request(&mut self, request: &[Bytes]) -> Reply {
         self.send(&[request]);
         self.receive()

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-/// How often to look at the process's memory.
+/// How often to poll the process's memory.
 const MEMORY_POLL_INTERVAL_MS: u64 = 20;
 /// How much a process that is already over its limit may grow during a phase. The allocator returns memory of earlier
 /// phases late.
 const RETAINED_SLACK_BYTES: u64 = 64 << 20;
-/// A history may take this part of the memory: sorting and checking it take about as much again.
+/// A history may take half of the memory: sorting and checking it take about as much again.
 const READING_PARTS: u64 = 2;
 /// If other phases follow, a phase may take the remaining time divided by this.
 const PARTS: u64 = 2;
@@ -70,7 +70,7 @@ impl Meter {
         self.phase_end_ms.store(self.end_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Whether the process exceeds its memory limit. It looks only now and then, because that costs a system call.
+    /// Whether the process exceeds its memory limit. It polls only now and then, because that costs a system call.
     fn is_over_memory(&self, now_ms: u64, limit_bytes: u64) -> bool {
         if now_ms < self.memory_poll_ms.load(Ordering::Relaxed) {
             return false;

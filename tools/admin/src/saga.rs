@@ -166,7 +166,7 @@ enum Command {
         /// The result of the step, as JSON
         #[arg(default_value = "null")]
         result: String,
-        /// The answer is no, for this reason: the saga is undone
+        /// Refuse for this reason: the saga is undone
         #[arg(long, value_name = "REASON", conflicts_with = "result")]
         refused: Option<String>,
     },

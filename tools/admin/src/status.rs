@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long each node may take. They are asked at the same time.
+/// How long each node may take. They are queried at the same time.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A status is at most this long.
 const STATUS_LEN_MAX_BYTES: usize = 4 << 20;
@@ -103,7 +103,7 @@ async fn status_of(connection: &ConnectionArgs, endpoint: &str) -> Result<Value,
 /// A page of a node.
 ///
 /// # Errors
-/// Why there is none, in words. They begin with [`SILENT`] if the node does not respond.
+/// The reason why there is none. It begins with [`SILENT`] if the node does not respond.
 pub(super) async fn page_of(
     connection: &ConnectionArgs,
     endpoint: &str,
@@ -188,7 +188,7 @@ fn in_order(mut nodes: Vec<Node>) -> Vec<Node> {
         let member = members.iter().find(|member| is_member(node, member));
         member.map(|member| text(&member["name"])).ok_or_else(|| node.0.clone())
     };
-    // A member may have been asked at several endpoints: the one that has responded comes first.
+    // A member may have been queried at several endpoints: the one that has responded comes first.
     nodes.sort_by_key(|node| (name(node).is_err(), name(node), node.1.is_err()));
     nodes.dedup_by_key(|node| name(node));
     nodes
@@ -315,7 +315,7 @@ fn newest_commit(keyspace: &Value, nodes: &[Node]) -> u64 {
     reports(keyspace, nodes).filter_map(|report| report["commit_index"].as_u64()).max().unwrap_or_default()
 }
 
-/// How many updates of a keyspace without a leader are on other nodes, but not among `updates`. In a divided keyspace,
+/// How many updates of a keyspace without a leader are on other nodes, but not among `updates`. In a sharded keyspace,
 /// writers are named `SHARD/WRITER`, and other nodes also have shards that this one does not keep.
 fn missing_updates(keyspace: &Value, updates: &Map<String, Value>, nodes: &[Node]) -> u64 {
     let mut newest = BTreeMap::new();
@@ -393,7 +393,7 @@ fn copying_replicas(status: &Value) -> Vec<String> {
     status["keyspaces"].as_array().into_iter().flatten().filter_map(line).collect()
 }
 
-/// Which member keeps or leads how much of each divided keyspace, according to the first node that responds.
+/// How many shards of each sharded keyspace each member keeps or leads, according to the first node that responds.
 fn placements(nodes: &[Node]) -> Vec<String> {
     let status = nodes.iter().find_map(|(_, status)| status.as_ref().ok());
     let keyspaces = status.and_then(|status| status["keyspaces"].as_array());

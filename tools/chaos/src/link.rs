@@ -11,9 +11,9 @@ use quorate_types::{Bytes, Rng, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A link takes no more input while so many bytes wait in it,
+/// A link takes no more input while this many bytes wait in it.
 const BUFFERED_LEN_BYTES: usize = 64 << 10;
-/// or so many if a toxic delays them: otherwise, the delay would limit the throughput.
+/// The limit instead if a toxic delays the bytes: otherwise, the delay would limit the throughput.
 const DELAYED_LEN_BYTES: usize = 4 << 20;
 /// A limited bandwidth passes data on in these intervals.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,9 +26,9 @@ pub(crate) enum Item {
     Data(Bytes),
     /// The sender will send no more.
     End,
-    /// A toxic closes the whole connection,
+    /// A toxic closes the whole connection.
     Close,
-    /// or resets it.
+    /// A toxic resets the connection.
     Reset,
 }
 
@@ -49,7 +49,7 @@ struct Stage {
     closes_at: Time,
 }
 
-/// See the module.
+/// One direction of a connection, as a state machine.
 pub(crate) struct Link {
     stages: Vec<Stage>,
     out: VecDeque<Item>,
@@ -66,7 +66,7 @@ impl Link {
     /// Changes the toxics. Those that stay the same keep their state. Data that wait in removed ones continue at once.
     pub(crate) fn set_toxics(&mut self, now: Time, toxics: impl Iterator<Item = Toxic>) {
         let mut old: Vec<Option<Stage>> = std::mem::take(&mut self.stages).into_iter().map(Some).collect();
-        // The new places of those that stay.
+        // The new positions of the toxics that stay.
         let mut places = vec![None; old.len()];
         for (new_place, toxic) in toxics.enumerate() {
             let is_same = |stage: &Option<Stage>| {
@@ -172,7 +172,7 @@ impl Stage {
         }
     }
 
-    /// Counts that it did something to so many bytes.
+    /// Counts the bytes that the toxic acted on.
     fn act(&mut self, bytes: usize) {
         let is_first = !std::mem::replace(&mut self.has_acted, true);
         self.toxic.effects.add(is_first, bytes);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_bandwidth_passes_parts_in_intervals() {
+    fn a_limited_bandwidth_passes_chunks_in_intervals() {
         let (mut link, data) =
             (link(&[toxic("bandwidth", &json!({ "rate": 1 }))]), Bytes::from(vec![0; 250]));
         link.push(Time::default(), Item::Data(data));

@@ -38,7 +38,7 @@ pub enum PacketFault {
 pub struct DroppedPackets {
     pub hosts: Vec<IpAddr>,
     pub ports: Vec<u16>,
-    /// How many of a hundred.
+    /// The percentage of matching packets to drop.
     pub percent: u8,
     pub direction: Direction,
 }
@@ -74,7 +74,7 @@ pub struct Running {
 }
 
 impl PacketFault {
-    /// Begins.
+    /// Starts the fault.
     ///
     /// # Errors
     /// [`PacketError`].

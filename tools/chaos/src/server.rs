@@ -1,4 +1,4 @@
-//! Answers requests to the API.
+//! Serves the API.
 
 use crate::api::Proxies;
 use quorate_http::{Request, Response, TEXT, response};
@@ -29,7 +29,7 @@ impl Chaos {
         self.0.configure(text).await.map_err(|error| ConfigError(error.to_string()))
     }
 
-    /// Answers a request to the API. The caller must refuse those of web pages: a page in a browser must not change
+    /// Handles a request to the API. The caller must refuse those of web pages: a page in a browser must not change
     /// proxies on the machine of its reader.
     pub async fn respond(&self, request: &Request) -> Response {
         self.0.respond(request).await.unwrap_or_else(|error| {

@@ -20,7 +20,7 @@ pub(crate) enum Stream {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "type", content = "attributes", rename_all = "snake_case")]
 pub(crate) enum Kind {
-    /// Each part arrives later.
+    /// Each chunk arrives later.
     Latency {
         #[serde(default)]
         latency: u64,
@@ -52,7 +52,7 @@ pub(crate) enum Kind {
         #[serde(default)]
         timeout: u64,
     },
-    /// The data arrive in small parts, with a pause of `delay` µs between them.
+    /// The data arrive in small chunks, with a pause of `delay` µs between them.
     Slicer {
         #[serde(default)]
         average_size: u64,
@@ -61,7 +61,7 @@ pub(crate) enum Kind {
         #[serde(default)]
         delay: u64,
     },
-    /// The connection is closed after so many bytes.
+    /// The connection is closed after this many bytes.
     LimitData {
         #[serde(default)]
         bytes: u64,

@@ -112,7 +112,7 @@ impl Violation {
         self
     }
 
-    /// The corresponding violation of a stronger level, where this is one of `weaker`.
+    /// Converts this violation of `weaker` to the corresponding violation of a stronger level.
     #[must_use]
     pub fn implied_by(&self, weaker: Level) -> Violation {
         Violation { refutation: Refutation::Implied(weaker), ..self.clone() }

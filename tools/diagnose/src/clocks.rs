@@ -8,7 +8,7 @@
 use crate::span::{Name, Span};
 use std::collections::HashMap;
 
-/// So many per 100 calls must begin after their callers have ended.
+/// Percentage of calls that must begin after their callers have ended, for a clock to count as ahead.
 const LATE_PERCENT: usize = 95;
 /// Fewer calls say nothing about a clock.
 const CALLS_MIN: usize = 20;

@@ -12,19 +12,19 @@ use serde::Serialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
-/// So many requests are needed before the incident and during it.
+/// Minimum number of requests before the incident and during it.
 const REQUESTS_MIN: usize = 20;
-/// A span is slow if it takes so many times as long as 95 % of those before,
+/// A span is slow if it exceeds the 95th percentile from before the incident by this factor.
 const SLOW_FACTOR: u64 = 2;
-/// and at least this much longer.
+/// A slow span must also be at least this much longer.
 const SLOW_MIN_NS: u64 = 2_000_000;
-/// A place is in trouble from the first bad span of so many in a row,
+/// A place is in trouble from the first bad span in a run of this length with [`RUN_BAD`] bad spans.
 const RUN: usize = 8;
-/// of which at least so many are bad.
+/// Minimum number of bad spans in such a run.
 const RUN_BAD: usize = 6;
-/// The latency is that of so many bad spans.
+/// Number of bad spans from which the latency is computed.
 const FIRST: usize = 50;
-/// Calls are repeated if there are so many percent of the usual number for each request.
+/// Calls count as amplified if their number per request reaches this percentage of the usual one.
 const AMPLIFIED_PERCENT: u64 = 150;
 /// Candidates and traces in the result.
 const SHOWN_MAX: usize = 5;

@@ -25,7 +25,7 @@ pub enum ReadError {
 impl ReadError {
     /// Whether only the end of the file is missing, as after a crash of the program that wrote it.
     #[must_use]
-    pub fn is_cut(&self) -> bool {
+    pub fn is_truncated(&self) -> bool {
         matches!(self, ReadError::Json { source, .. } if source.is_eof())
     }
 }
@@ -307,13 +307,13 @@ mod tests {
     #[test]
     fn a_file_without_its_end_is_told_from_a_wrong_one() {
         let line = r#"[{"traceId":"a","id":"b","name":"GET /","timestamp":1,"duration":5}]"#;
-        let is_cut = |text: &str| {
+        let is_truncated = |text: &str| {
             let mut spans = Spans::default();
             let error = spans.read(text.as_bytes()).expect_err("not complete");
-            (error.is_cut(), spans.read_count())
+            (error.is_truncated(), spans.read_count())
         };
-        assert_eq!(is_cut(&format!("{line}\n{line}\n{}", &line[..30])), (true, 2));
-        assert_eq!(is_cut(&format!("{line}\n{line}\n[x")), (false, 2));
+        assert_eq!(is_truncated(&format!("{line}\n{line}\n{}", &line[..30])), (true, 2));
+        assert_eq!(is_truncated(&format!("{line}\n{line}\n[x")), (false, 2));
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl Spans {
                 scope.spawn(move || parse(&receiver, Spans::with_limit(kept_max), is_zipkin))
             };
             let workers: Vec<_> = (0..threads).map(worker).collect();
-            // Only the workers keep it, so that nobody sends to nobody.
+            // Only the workers keep the receiver, so that sending fails once they have all ended.
             drop(receiver);
             let mut next = first;
             let end = loop {

@@ -56,7 +56,7 @@ pub(crate) struct Span {
     pub(crate) is_error: bool,
 }
 
-/// A span that a program has sent, in the words of OpenTelemetry.
+/// A span that a program has sent, in OpenTelemetry's terms.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'a> {
     pub trace: u128,
@@ -92,7 +92,7 @@ impl Default for Spans {
 }
 
 impl Spans {
-    /// Keeps at most so many spans.
+    /// Keeps at most `kept_max` spans.
     #[must_use]
     pub fn with_limit(kept_max: usize) -> Spans {
         let kept_max = kept_max.max(1);
@@ -105,7 +105,7 @@ impl Spans {
         self.read
     }
 
-    /// One of so many traces was kept.
+    /// The sampling rate: one in this many traces was kept.
     #[must_use]
     pub fn one_of(&self) -> u64 {
         1 << self.halvings

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// So often, the file is opened again, because it may have been renamed.
+/// How often the file is reopened, because it may have been renamed.
 const REOPEN: Duration = Duration::from_secs(1);
 
 /// Where requests are logged.

@@ -7,7 +7,7 @@ use quorate_resilience::{BreakerState, HostState};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 
-/// Answers a request on the port for operators.
+/// Handles a request on the port for operators.
 pub(crate) fn respond(table: &Table, request: &Request) -> Response {
     match (request.method(), request.uri().path()) {
         (&Method::GET, "/v1/gateway") => response(StatusCode::OK, JSON, format!("{:#}\n", state(table))),

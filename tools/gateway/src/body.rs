@@ -29,9 +29,9 @@ pub(crate) struct Streamed {
     idle: Option<Pin<Box<Sleep>>>,
     /// Whether that timeout is running.
     is_waiting: bool,
-    /// See [`Body::upload`].
+    /// The progress of a streamed request body; see [`Body::upload`].
     upload: Option<Arc<Upload>>,
-    /// The body ends after so many bytes, although its connection goes on.
+    /// The body ends after this many bytes, although its connection stays open.
     left_len_bytes: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ impl Body {
         Ok(Body::Whole(Some(whole.map_err(|_| BodyError::Idle)?.map_err(BodyError::Incomplete)?.to_bytes())))
     }
 
-    /// If the body is passed on as it arrives: how far it has come.
+    /// The progress of the body, if it is streamed.
     pub(crate) fn upload(&mut self) -> Option<Arc<Upload>> {
         match self {
             Body::Whole(_) => None,
@@ -88,7 +88,7 @@ impl Body {
     }
 
     /// Ends the body after this length. Its connection is not used again.
-    pub(crate) fn cut(&mut self, len_bytes: u64) {
+    pub(crate) fn truncate(&mut self, len_bytes: u64) {
         if let Body::Streamed(body) = self {
             body.left_len_bytes = Some(len_bytes);
         }
@@ -104,7 +104,7 @@ impl Body {
 }
 
 impl Streamed {
-    /// The next part, or an error if it does not come in time.
+    /// The next frame, or an error if it does not come in time.
     fn poll_in_time(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.left_len_bytes == Some(0) {
             return Poll::Ready(None);
@@ -143,7 +143,7 @@ impl HttpBody for Body {
                 let frame = body.poll_in_time(context);
                 match (&frame, &body.upload) {
                     (Poll::Pending | Poll::Ready(Some(Err(_))), Some(upload)) => upload.on_owed(),
-                    (Poll::Ready(_), Some(upload)) => upload.on_part(),
+                    (Poll::Ready(_), Some(upload)) => upload.on_chunk(),
                     (_, None) => {}
                 }
                 frame

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! A connected client.
 
 use crate::headers::Origin;
 use crate::place::ConnectionSlot;
@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct Client {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) origin: Origin,
-    pub(crate) place: Arc<ConnectionSlot>,
+    pub(crate) slot: Arc<ConnectionSlot>,
     /// What the connection becomes if its protocol changes.
     pub(crate) tunnel: OnceLock<Tunnel>,
 }

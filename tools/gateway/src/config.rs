@@ -132,7 +132,7 @@ pub struct UpstreamConfig {
     /// The hosts use TLS: `true`, or a table with files.
     #[serde(default, deserialize_with = "switch")]
     pub tls: Option<ClientTlsConfig>,
-    /// A path that is requested from each host every second. A host that does not answer with a status from 200 to 399
+    /// A path that is requested from each host every second. A host that does not respond with a status from 200 to 399
     /// gets no requests, unless most hosts fail.
     pub health: Option<String>,
     #[serde(default)]
@@ -157,7 +157,7 @@ pub struct RouteConfig {
     /// Equal GET requests at the same time are sent once.
     #[serde(default)]
     pub coalesce: bool,
-    /// So many percent of the clients may use the route. Others get status 503.
+    /// Percentage of clients allowed on this route. Others get status 503.
     #[serde(default = "everybody")]
     pub admit_percent: u8,
     /// What the upstream gets instead of the client's headers.

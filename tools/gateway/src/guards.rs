@@ -1,4 +1,4 @@
-//! What happens to a request before it is sent: it may be repeated, over a limit, or equal to one that is on its way.
+//! What happens to a request before it is sent: it may be repeated, over a limit, or equal to one in flight.
 
 use crate::access_log::Entry;
 use crate::body::Body;
@@ -31,7 +31,7 @@ const CLOSED_RETRY: Duration = Duration::from_secs(29);
 const NOT_SHARED: [&str; 6] =
     ["traceparent", "tracestate", "x-request-id", "x-forwarded-for", "request-timeout-ms", "grpc-timeout"];
 
-/// Answers a request from `client`. Errors are responses, too. Also returns the entry in the access log, which is
+/// Handles a request from `client`. Errors are responses, too. Also returns the entry in the access log, which is
 /// written at the end of the response.
 pub(crate) async fn respond(
     client: &Client,
@@ -90,8 +90,8 @@ async fn receive(client: &Client, route: &Arc<Route>, mut request: Box<Request<B
             }
         }
     }
-    // A client that does not finish its request must not take the place of another one.
-    let _waiting = client.place.enter().await;
+    // A client that does not finish its request must not take the slot of another one.
+    let _waiting = client.slot.enter().await;
     let Client { proxy, origin, .. } = client;
     if !route.has_guards() {
         return proxy.forward(route, request, origin).await;
@@ -109,7 +109,7 @@ struct Guarded {
 }
 
 impl Guarded {
-    /// Answers a request.
+    /// Handles a request.
     async fn respond(self, request: Request<Body>) -> Response<Body> {
         let is_once = [Method::POST, Method::PATCH].contains(request.method());
         let once = self.route.once.clone().filter(|_| is_once);

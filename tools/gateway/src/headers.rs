@@ -150,18 +150,18 @@ fn is_claim(name: &[u8]) -> bool {
     }
 }
 
-/// Who sends a request, and how.
+/// The sender of a request, and how it is connected.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) address: HeaderValue,
     pub(crate) has_tls: bool,
-    /// It is a proxy that tells the truth about its own clients. Otherwise, what a client claims is removed.
+    /// It is a trusted proxy. Otherwise, what a client claims about itself is removed.
     pub(crate) is_proxy: bool,
 }
 
 impl Origin {
-    /// Tells the upstream what the gateway knows. `present` are the claims of a proxy before it, which stay, and
-    /// `earlier` the addresses that this one has named.
+    /// Adds the forwarding headers for the upstream. `present` are the claims of a proxy before the gateway, which
+    /// stay, and `earlier` the addresses that this proxy has named.
     fn introduce(
         &self,
         host: &[u8],
@@ -254,7 +254,7 @@ pub(crate) fn end(response: &mut Response<Body>) -> bool {
     match (coding, lengths.first().copied().flatten()) {
         (Coding::Chunked, _) => drop(response.headers_mut().remove(CONTENT_LENGTH)),
         // The library would wait until the service closes the connection.
-        (Coding::Identity, Some(length)) => response.body_mut().cut(length),
+        (Coding::Identity, Some(length)) => response.body_mut().truncate(length),
         (Coding::Identity, None) => {}
     }
     true

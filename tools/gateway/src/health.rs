@@ -1,4 +1,4 @@
-//! Asks the hosts of upstreams whether they can work, so that a broken one gets no requests.
+//! Health checks for the hosts of upstreams, so that a broken one gets no requests.
 
 use crate::body::Body;
 use crate::proxy::Proxy;
@@ -11,12 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A host that takes longer to answer has failed.
+/// A host that takes longer to respond has failed.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks all hosts of all upstreams that have a path for it, until the gateway is gone.
 pub(crate) async fn run(proxy: Weak<Proxy>) {
-    // One lost answer is no reason to avoid a host, two in a row are.
+    // One lost response is no reason to avoid a host, two in a row are.
     let mut suspects = BTreeSet::new();
     while let Some(table) = proxy.upgrade().map(|proxy| proxy.table()) {
         let mut checks = JoinSet::new();

@@ -1,8 +1,8 @@
 //! Limits how many connections are open.
 //!
 //! **Problem.** If a server only limited the number of its connections, anybody could open that many, send nothing, and
-//! keep all others out. **Idea.** A connection takes a place with its first request, and loses it when no others
-//! follow. If too many connections have no place, the oldest of them is closed.
+//! keep all others out. **Idea.** A connection takes a slot with its first request, and loses it when no others follow.
+//! If too many connections have no slot, the oldest of them is closed.
 
 use crate::access_log::Entry;
 use http_body::{Body, Frame, SizeHint};
@@ -24,7 +24,7 @@ pub(crate) struct ConnectionSlot {
     is_taken: Notify,
     /// The requests without a response.
     waiting: AtomicUsize,
-    /// Whether anything has happened since [`ConnectionSlot::idle`] last looked.
+    /// Whether anything has happened since [`ConnectionSlot::idle`] last checked.
     is_used: AtomicBool,
 }
 
@@ -39,13 +39,13 @@ impl Drop for Waiting<'_> {
 }
 
 impl ConnectionSlot {
-    /// A connection that gets its place from `all`.
+    /// A connection that gets its slot from `all`.
     pub(crate) fn new(all: Arc<Semaphore>) -> ConnectionSlot {
         let (taken, is_taken) = (OnceCell::new(), Notify::new());
         ConnectionSlot { all, taken, is_taken, waiting: AtomicUsize::new(0), is_used: AtomicBool::new(false) }
     }
 
-    /// A request begins. The first one waits until there is room for its connection.
+    /// A request begins. The first one waits for a free slot for its connection.
     pub(crate) async fn enter(&self) -> Waiting<'_> {
         if !self.taken.initialized() {
             self.taken.get_or_init(async || self.all.clone().acquire_owned().await.ok()).await;
@@ -55,13 +55,13 @@ impl ConnectionSlot {
         Waiting(self)
     }
 
-    /// The client takes a part of a response.
+    /// Records that the client has read a chunk of a response.
     pub(crate) fn touch(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the connection should be closed: for a while, no request has waited for its response, and the client
-    /// has taken no part of a response.
+    /// has read no chunk of a response.
     pub(crate) async fn idle(&self) {
         loop {
             sleep(IDLE_TIMEOUT).await;
@@ -72,10 +72,10 @@ impl ConnectionSlot {
     }
 }
 
-/// The body of a response. Its connection is in use while the client takes parts of it.
+/// The body of a response. Its connection is in use while the client reads it.
 pub(crate) struct Taken<B> {
     pub(crate) body: B,
-    pub(crate) place: Arc<ConnectionSlot>,
+    pub(crate) slot: Arc<ConnectionSlot>,
     /// The request in the access log.
     pub(crate) entry: Option<Box<Entry>>,
 }
@@ -88,7 +88,7 @@ impl<B: Body + Unpin> Body for Taken<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
-        self.place.touch();
+        self.slot.touch();
         let frame = Pin::new(&mut self.body).poll_frame(context);
         if let (Some(entry), Poll::Ready(Some(Ok(frame)))) = (&mut self.entry, &frame)
             && let Some(data) = frame.data_ref()
@@ -107,28 +107,28 @@ impl<B: Body + Unpin> Body for Taken<B> {
     }
 }
 
-/// The places of all connections.
-pub(crate) struct Places {
+/// The slots of all connections.
+pub(crate) struct Slots {
     all: Arc<Semaphore>,
-    /// The connections without a place.
+    /// The connections without a slot.
     waiting: Arc<Incomplete>,
 }
 
-impl Places {
+impl Slots {
     /// `max` connections may have requests, and as many again may be open without one.
-    pub(crate) fn new(max: usize) -> Places {
-        Places { all: Arc::new(Semaphore::new(max)), waiting: Arc::new(Incomplete::new(max)) }
+    pub(crate) fn new(max: usize) -> Slots {
+        Slots { all: Arc::new(Semaphore::new(max)), waiting: Arc::new(Incomplete::new(max)) }
     }
 
-    /// The place of a new connection.
-    pub(crate) fn place(&self) -> Arc<ConnectionSlot> {
+    /// The slot of a new connection.
+    pub(crate) fn slot(&self) -> Arc<ConnectionSlot> {
         Arc::new(ConnectionSlot::new(self.all.clone()))
     }
 
-    /// Serves a connection. It is closed if it has not taken its place when too many others are open.
+    /// Serves a connection. It is closed if it has not taken its slot when too many others are open.
     pub(crate) fn serve<F: Future<Output = ()>>(
         &self,
-        place: Arc<ConnectionSlot>,
+        slot: Arc<ConnectionSlot>,
         served: F,
     ) -> impl Future<Output = ()> + use<F> {
         let waiting = self.waiting.clone();
@@ -136,7 +136,7 @@ impl Places {
             tokio::select! {
                 biased;
                 () = served => {}
-                None = waiting.run(place.is_taken.notified()) => {
+                None = waiting.run(slot.is_taken.notified()) => {
                     tracing::debug!("closed a waiting connection to make room");
                 }
             }

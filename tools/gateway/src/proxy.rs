@@ -174,7 +174,7 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
     }
 }
 
-/// Returns the answer of an upstream.
+/// Returns the response of an upstream.
 ///
 /// # Errors
 /// If there is none.
@@ -182,16 +182,16 @@ fn explain(
     route: &Route,
     response: Result<Result<Response<Body>, HttpError>, NoResponse>,
 ) -> Result<Response<Body>, Explanation> {
-    let unanswered = match response {
+    let no_response = match response {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => {
-            tracing::debug!(upstream = route.config.upstream, ?error, "an upstream did not answer");
+            tracing::debug!(upstream = route.config.upstream, ?error, "an upstream did not respond");
             let text = "the service cannot be reached, or closed the connection";
             return Err((StatusCode::BAD_GATEWAY, text.to_owned(), None));
         }
-        Err(unanswered) => unanswered,
+        Err(no_response) => no_response,
     };
-    let (status, retry_after) = match unanswered {
+    let (status, retry_after) = match no_response {
         NoResponse::TimedOut | NoResponse::Refused(Refusal::DeadlineExceeded) => {
             (StatusCode::GATEWAY_TIMEOUT, None)
         }
@@ -200,7 +200,7 @@ fn explain(
             (StatusCode::SERVICE_UNAVAILABLE, Some(retry_after))
         }
     };
-    Err((status, unanswered.to_string(), retry_after))
+    Err((status, no_response.to_string(), retry_after))
 }
 
 /// A response of the gateway itself. gRPC clients get a status of gRPC.

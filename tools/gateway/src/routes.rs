@@ -83,7 +83,7 @@ impl Route {
         }
     }
 
-    /// Whether this client may use the route. Who was admitted stays so while the share grows, at all gateways.
+    /// Whether this client may use the route. An admitted client stays admitted while the share grows, at all gateways.
     pub(crate) fn admits(&self, client: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();
         hasher.write(client);

@@ -7,7 +7,7 @@ use crate::config::{Config, ConfigError, TlsConfig};
 use crate::guards;
 use crate::headers::Origin;
 use crate::health;
-use crate::place::{Places, Taken};
+use crate::place::{Slots, Taken};
 use crate::proxy::Proxy;
 use http::{HeaderValue, Request};
 use http_body_util::Full;
@@ -137,15 +137,14 @@ impl Gateway {
             }));
         }
         let (stopping, stop) = watch::channel(false);
-        let places = Places::new(connections_max);
+        let slots = Slots::new(connections_max);
         let serve = |socket, address: SocketAddr| {
             let address = HeaderValue::try_from(address.ip().to_canonical().to_string());
             let address = address.expect("addresses are ASCII");
             let origin = Origin { address, has_tls: tls.is_some(), is_proxy: is_behind_proxy };
-            let place = places.place();
-            let client =
-                Client { proxy: proxy.clone(), origin, place: place.clone(), tunnel: OnceLock::new() };
-            places.serve(place, serve(socket, client, tls.clone(), stop.clone()))
+            let slot = slots.slot();
+            let client = Client { proxy: proxy.clone(), origin, slot: slot.clone(), tunnel: OnceLock::new() };
+            slots.serve(slot, serve(socket, client, tls.clone(), stop.clone()))
         };
         let clients = accept(listener, stop.clone(), serve);
         let stop = async {
@@ -179,8 +178,8 @@ where
                 // A connection changes its protocol only once.
                 drop(client.tunnel.set(tunnel));
             }
-            let place = client.place.clone();
-            Ok::<_, Infallible>(response.map(|body| Taken { body, place, entry }))
+            let slot = client.slot.clone();
+            Ok::<_, Infallible>(response.map(|body| Taken { body, slot, entry }))
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());
@@ -196,7 +195,7 @@ where
     let ending = async {
         tokio::select! {
             () = stopped(&mut stop) => {}
-            () = client.place.idle() => {}
+            () = client.slot.idle() => {}
         }
     };
     let ended = tokio::select! {
@@ -207,7 +206,7 @@ where
             connection.as_mut().graceful_shutdown();
             tokio::select! {
                 ended = connection => ended,
-                () = client.place.idle() => return tracing::debug!("closed a connection that takes no response"),
+                () = client.slot.idle() => return tracing::debug!("closed a connection that takes no response"),
             }
         }
     };
@@ -272,10 +271,10 @@ mod tests {
     fn connect() -> (TokioIo<DuplexStream>, JoinHandle<()>) {
         let text = "listen = \"127.0.0.1:0\"\nupstream.a.hosts = [\"127.0.0.1:1\"]\n[[route]]\nupstream = \"a\"\nhost = \"a\"";
         let proxy = Proxy::new(&Config::parse(text).expect("valid")).expect("valid");
-        let place = Arc::new(ConnectionSlot::new(Arc::new(Semaphore::new(1))));
+        let slot = Arc::new(ConnectionSlot::new(Arc::new(Semaphore::new(1))));
         let address = HeaderValue::from_static("10.0.0.1");
         let origin = Origin { address, has_tls: false, is_proxy: false };
-        let client = Client { proxy: Arc::new(proxy), origin, place, tunnel: OnceLock::new() };
+        let client = Client { proxy: Arc::new(proxy), origin, slot, tunnel: OnceLock::new() };
         let (near, far) = duplex(1 << 16);
         let served = async move {
             let (_running, stop) = watch::channel(false);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// An upstream that answers each request with its head and body as text, and a trailer.
+/// An upstream that responds to each request with its head and body as text, and a trailer.
 async fn echo() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it listens");
@@ -69,7 +69,7 @@ async fn send(address: SocketAddr, head: &str, body: &str) -> String {
     );
     socket.write_all(request.as_bytes()).await.expect("it reads");
     let mut response = String::new();
-    socket.read_to_string(&mut response).await.expect("it answers");
+    socket.read_to_string(&mut response).await.expect("it responds");
     response
 }
 
@@ -222,7 +222,7 @@ async fn grpc_calls_pass_with_their_trailers() {
             .header("te", "trailers")
             .header("grpc-timeout", "800m")
             .body(Full::new(Bytes::from_static(b"message")));
-        let response = sender.send_request(request.expect("valid")).await.expect("an answer");
+        let response = sender.send_request(request.expect("valid")).await.expect("a response");
         let (parts, body) = response.into_parts();
         let body = body.collect().await.expect("complete");
         let status = body.trailers().or(Some(&parts.headers)).and_then(|all| all.get("grpc-status")).cloned();
@@ -231,7 +231,7 @@ async fn grpc_calls_pass_with_their_trailers() {
     let (status, text) = call(&mut sender, "/a/Method").await;
     assert_eq!(status.expect("a status"), "0");
     assert!(text.contains("message") && text.contains("grpc-timeout"), "{text}");
-    // Without a route, the gateway answers in the terms of gRPC.
+    // Without a route, the gateway responds with a gRPC status.
     assert_eq!(call(&mut sender, "/none").await.0.expect("a status"), "12");
 }
 
@@ -342,7 +342,7 @@ async fn connections_to_upstreams_are_used_again() {
 }
 
 #[tokio::test]
-async fn bodies_arrive_in_parts_and_at_any_length() {
+async fn bodies_arrive_in_chunks_and_at_any_length() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it listens");
     let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
@@ -436,7 +436,7 @@ async fn every_request_is_read_by_the_same_rules() {
                 let request = format!("GET /a HTTP/1.1\r\n{hosts}{way}\r\nconnection: close\r\n\r\n");
                 socket.write_all(request.as_bytes()).await.expect("it reads");
                 let mut response = String::new();
-                socket.read_to_string(&mut response).await.expect("it answers");
+                socket.read_to_string(&mut response).await.expect("it responds");
                 assert!(response.starts_with("HTTP/1.1 400"), "{way} {hosts}: {response}");
             }
             let response = send(old, &format!("GET /a HTTP/1.1\r\n{way}\r\nx-rest:"), "").await;

@@ -35,7 +35,7 @@ pub struct Summary {
     pub seeds_run: u64,
     /// Sums over all seeds.
     pub counts: Counts,
-    pub marks: BTreeMap<&'static str, u64>,
+    pub coverage: BTreeMap<&'static str, u64>,
     /// In order of seeds.
     pub failures: Vec<Failure>,
     /// The seeds without a result and the reason, in order.
@@ -61,7 +61,7 @@ pub enum How {
         digests: [u64; 2],
     },
     /// The simulator itself panicked.
-    Panicked { words: String },
+    Panicked { description: String },
 }
 
 /// The progress of a campaign, including results that are not merged yet.
@@ -75,7 +75,7 @@ pub struct Progress<'a> {
 /// The result of one seed.
 struct SeedResult {
     counts: Counts,
-    marks: BTreeMap<&'static str, u64>,
+    coverage: BTreeMap<&'static str, u64>,
     how: Option<How>,
     inconclusive: Option<String>,
 }
@@ -156,18 +156,18 @@ impl Summary {
     fn add(&mut self, seed: u64, ran: SeedResult) {
         self.seeds_run += 1;
         self.counts.add(&ran.counts);
-        for (name, count) in ran.marks {
-            *self.marks.entry(name).or_default() += count;
+        for (name, count) in ran.coverage {
+            *self.coverage.entry(name).or_default() += count;
         }
         self.failures.extend(ran.how.map(|how| Failure { seed, how }));
         self.inconclusive.extend(ran.inconclusive.map(|why| (seed, why)));
     }
 
-    /// The marks in these lists that no run has reached, in order.
+    /// The coverage points in these lists that no run has reached, in order.
     #[must_use]
     pub fn never_reached(&self, listed: &[&[CoveragePoint]]) -> Vec<&'static str> {
-        let names = listed.iter().flat_map(|marks| marks.iter().map(|mark| mark.0));
-        names.filter(|name| !self.marks.contains_key(name)).collect()
+        let names = listed.iter().flat_map(|coverage| coverage.iter().map(|point| point.0));
+        names.filter(|name| !self.coverage.contains_key(name)).collect()
     }
 }
 
@@ -175,12 +175,12 @@ impl Summary {
 fn run_seed(seed: u64, job: &(dyn Fn(u64) -> Outcome + Sync)) -> SeedResult {
     let outcome = match guarded(seed, job) {
         Ok(outcome) => outcome,
-        Err(words) => return SeedResult::panicked(words),
+        Err(description) => return SeedResult::panicked(description),
     };
     let digest = outcome.trace.digest();
-    let Outcome { violation, inconclusive, counts, marks, .. } = outcome;
+    let Outcome { violation, inconclusive, counts, coverage, .. } = outcome;
     let how = violation.map(|violation| match guarded(seed, job) {
-        Err(words) => How::Panicked { words },
+        Err(description) => How::Panicked { description },
         Ok(again) if again.trace.digest() == digest && again.violation.as_ref() == Some(&violation) => {
             How::Broken(violation)
         }
@@ -189,25 +189,25 @@ fn run_seed(seed: u64, job: &(dyn Fn(u64) -> Outcome + Sync)) -> SeedResult {
             How::NotDeterministic { found: [Some(violation), again.violation], digests }
         }
     });
-    SeedResult { counts, marks, how, inconclusive }
+    SeedResult { counts, coverage, how, inconclusive }
 }
 
 /// Runs a seed. A panic fails only this seed, not the campaign.
 fn guarded(seed: u64, job: &(dyn Fn(u64) -> Outcome + Sync)) -> Result<Outcome, String> {
     // The state that the panic may have broken is dropped.
-    catch_unwind(AssertUnwindSafe(|| job(seed))).map_err(|panic| words_of(&*panic))
+    catch_unwind(AssertUnwindSafe(|| job(seed))).map_err(|panic| panic_message(&*panic))
 }
 
-fn words_of(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied().map(str::to_owned);
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
     text.unwrap_or_else(|| "it panicked without a message".to_owned())
 }
 
 impl SeedResult {
-    fn panicked(words: String) -> Self {
-        let how = Some(How::Panicked { words });
-        SeedResult { counts: Counts::default(), marks: BTreeMap::new(), how, inconclusive: None }
+    fn panicked(description: String) -> Self {
+        let how = Some(How::Panicked { description });
+        SeedResult { counts: Counts::default(), coverage: BTreeMap::new(), how, inconclusive: None }
     }
 }
 
@@ -219,7 +219,7 @@ impl fmt::Display for How {
                 let found = found.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join("; ");
                 write!(f, "not deterministic: run twice it gave {first:016x} and {second:016x} ({found})")
             }
-            How::Panicked { words } => write!(f, "the simulator panicked: {words}"),
+            How::Panicked { description } => write!(f, "the simulator panicked: {description}"),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use quorate_types::CoveragePoint;
 
-/// The marks of all crates that the simulator runs, and its own.
+/// The coverage points of the simulator and of all crates that it runs.
 pub const COVERAGE_POINTS: [&[CoveragePoint]; 9] = [
     quorate_consensus::raft::COVERAGE_POINTS,
     quorate_leaderless::COVERAGE_POINTS,
@@ -15,10 +15,10 @@ pub const COVERAGE_POINTS: [&[CoveragePoint]; 9] = [
     crate::client::COVERAGE_POINTS,
 ];
 
-/// Marks that simulated nodes cannot reach, or only in much longer runs. No campaign requires them.
+/// Coverage points that simulated nodes cannot reach, or only in much longer runs. No campaign requires them.
 pub const BEYOND: [&str; 11] = [
-    // Both need more data than a short run writes. Here all rows fit into one piece.
-    "leaderless: a piece of rows was asked for again",
+    // Both need more data than a short run writes. Here all rows fit into one chunk.
+    "leaderless: a chunk of rows was requested again",
     "leaderless: rows were requested again because they came from two states",
     // A member without its log does not start.
     "raft: a follower had lost what it had acknowledged",
@@ -32,13 +32,13 @@ pub const BEYOND: [&str; 11] = [
     "node: the effects of Redis commands did not fit into one entry",
     // Simulated clients disconnect only at the end of a run.
     "node: an element was put back because its client had disconnected",
-    // Simulated scripts declare all their keys.
+    // Simulated scripts rarely use a key that they do not declare.
     "node: a script was undone because it used a locked key",
     // Simulated clients read only the newest revision.
     "kv: a read was refused because its revision is compacted",
 ];
 
-/// Marks that fewer than 1 in 100 seeds reach. Only long campaigns require them.
+/// Coverage points that fewer than 1 in 100 seeds reach. Only long campaigns require them.
 pub const RARE: [&str; 23] = [
     "leaderless: a replica lacked updates that were on every disk",
     "sim: leaderless replicas started from an old copy of their disk",
@@ -49,17 +49,17 @@ pub const RARE: [&str; 23] = [
     "raft: a leader stepped down for its slow disk",
     "raft: a snapshot was begun anew because the machine lost it",
     "raft: a snapshot was installed and the log after it was kept",
-    "node: a snapshot that began again was cut from the view that was kept",
+    "node: a snapshot that began again was read from the view that was kept",
     "node: only the tables knew the newest term",
     "node: the group's clock was written to an idle log",
     "node: the cancellation of a Redis request arrived before the request",
     "node: a follower renewed a blocking Redis command",
     "node: clients stopped waiting at the leader because their node did not respond",
-    "node: a transaction across shards was committed",
-    "node: a transaction across shards began again because a key was locked",
+    "node: a cross-shard transaction was committed",
+    "node: a cross-shard transaction began again because a key was locked",
     "node: keys in several shards were read at one moment",
-    "node: a shard asked what became of a transaction that it had promised",
-    "node: a backup read the rows of a shard as they were at its cut",
+    "node: a shard queried the outcome of a transaction that it had prepared",
+    "node: a backup read the rows of a shard as they were at its barrier",
     "node: a shard had continued before the others reached the moment of a backup",
     "wal: recovery cut off a torn tail",
     "members: a learner was removed",
@@ -71,9 +71,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_two_marks_have_the_same_name() {
+    fn no_two_coverage_points_have_the_same_name() {
         let names: Vec<&str> =
-            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
+            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|point| point.0)).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(names.len() > 100);
     }
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn all_exceptions_exist() {
         let names: BTreeSet<&str> =
-            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|mark| mark.0)).collect();
+            COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|point| point.0)).collect();
         let excused = BEYOND.iter().chain(&RARE);
         assert!(excused.clone().all(|name| names.contains(name)));
         assert_eq!(excused.collect::<BTreeSet<_>>().len(), BEYOND.len() + RARE.len());

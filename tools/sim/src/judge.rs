@@ -39,21 +39,22 @@ impl Allowance for Steps {
 #[must_use]
 pub fn judge(histories: &[(Guarantee, History)]) -> Judged {
     let mut judged = Judged::default();
-    for (promise, history) in histories {
-        let level = promise.level();
+    for (guarantee, history) in histories {
+        let level = guarantee.level();
         let settings = Settings { level: Some(level), allowance: &Steps, runner: &InTurn };
-        let report = judge::judge(history, promise.subject(), settings)
+        let report = judge::judge(history, guarantee.subject(), settings)
             .expect("clients record only operations that their model supports");
         match report.verdict(level).expect("the report contains the requested level") {
             Verdict::Holds(_) => {}
             Verdict::Violated(violation) => {
-                let words = explain::text(history, violation);
-                judged.violation = Some(format!("{} are not {level}: {}", promise.name(), words.trim_end()));
+                let description = explain::text(history, violation);
+                judged.violation =
+                    Some(format!("{} are not {level}: {}", guarantee.name(), description.trim_end()));
                 return judged;
             }
             Verdict::Unknown(unknown) if judged.inconclusive.is_none() => {
                 judged.inconclusive =
-                    Some(format!("whether {} are {level} was not decided: {unknown}", promise.name()));
+                    Some(format!("whether {} are {level} was not decided: {unknown}", guarantee.name()));
             }
             Verdict::Unknown(_) => {}
         }

@@ -11,8 +11,8 @@ pub struct Outcome {
     /// Why the result is unknown: the checker reached its limits before it could decide.
     pub inconclusive: Option<String>,
     pub counts: Counts,
-    /// How often the run reached each mark.
-    pub marks: BTreeMap<&'static str, u64>,
+    /// How often the run reached each coverage point.
+    pub coverage: BTreeMap<&'static str, u64>,
     pub trace: Trace,
     /// The histories of the clients. Empty if a violation ended the run early.
     pub histories: Vec<History>,

@@ -70,8 +70,8 @@ fn run_product(scenario: &Scenario, keep_events: bool) -> Outcome {
     let mut world = World::new(scenario.clone(), keep_events);
     let failed = failed_assertion(&mut || world.run());
     let mut violation = world.violation().cloned();
-    if let Some(words) = failed {
-        violation = Some(Violation { invariant: Invariant::Assertion, words, at: world.now() });
+    if let Some(description) = failed {
+        violation = Some(Violation { invariant: Invariant::Assertion, description, at: world.now() });
     }
     conclude(world, violation)
 }
@@ -86,14 +86,14 @@ fn conclude(world: World, violation: Option<Violation>) -> Outcome {
         violation,
         inconclusive: None,
         counts,
-        marks: coverage_point::take_reached(),
+        coverage: coverage_point::take_reached(),
         trace,
         histories: Vec::new(),
     };
     if outcome.violation.is_none() {
         let histories = clients.finish();
         let judged = crate::judge::judge(&histories);
-        let broken = |words| Violation { invariant: Invariant::History, words, at: now };
+        let broken = |description| Violation { invariant: Invariant::History, description, at: now };
         outcome.violation = judged.violation.map(broken);
         outcome.inconclusive = judged.inconclusive;
         outcome.histories = histories.into_iter().map(|(_, history)| history).collect();

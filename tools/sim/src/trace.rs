@@ -38,7 +38,7 @@ pub enum EventKind {
         kind: &'static str,
         term: Term,
         /// A summary of the contents.
-        words: String,
+        description: String,
     },
     Delivered {
         message: u64,
@@ -71,19 +71,19 @@ pub enum EventKind {
     },
     Started {
         /// What the node found on its disk.
-        words: String,
+        description: String,
     },
     Crashed {
         how: &'static str,
     },
     Refused {
         /// The node's error message.
-        words: String,
+        description: String,
     },
     /// A fault began. `fault` is its position in the scenario.
     FaultBegan {
         fault: usize,
-        words: String,
+        description: String,
     },
     FaultEnded {
         fault: usize,
@@ -92,16 +92,16 @@ pub enum EventKind {
     Invoked {
         /// The position in the scenario.
         operation: usize,
-        words: String,
+        description: String,
     },
     Returned {
         operation: usize,
         outcome: CallOutcome,
-        words: String,
+        description: String,
     },
     /// Anything else, for example that a phase begins or an invariant is violated.
     Note {
-        words: String,
+        description: String,
     },
 }
 
@@ -170,7 +170,7 @@ impl Trace {
         self.count += 1;
         event.at.hash(&mut self.digest);
         event.actor.hash(&mut self.digest);
-        event.what.hash_info(&mut self.digest);
+        event.what.hash_without_texts(&mut self.digest);
         if let Some(events) = &mut self.events {
             events.push(event);
         }
@@ -206,7 +206,7 @@ impl Trace {
 
 impl EventKind {
     /// Hashes everything except texts.
-    fn hash_info(&self, to: &mut impl Hasher) {
+    fn hash_without_texts(&self, to: &mut impl Hasher) {
         std::mem::discriminant(self).hash(to);
         match self {
             EventKind::Sent { message, to: node, kind, term, .. } => (message, node, kind, term).hash(to),
@@ -244,8 +244,8 @@ impl fmt::Display for Event {
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EventKind::Sent { message, to, kind, term, words } => {
-                write!(f, "sends #{message} to {to}: {kind} in term {term} {words}")
+            EventKind::Sent { message, to, kind, term, description } => {
+                write!(f, "sends #{message} to {to}: {kind} in term {term} {description}")
             }
             EventKind::Delivered { message, from } => write!(f, "gets #{message} from {from}"),
             EventKind::Lost { message, why } => write!(f, "#{message} is lost: {why}"),
@@ -258,16 +258,16 @@ impl fmt::Display for EventKind {
             EventKind::Persisted { last } => write!(f, "has synced its log up to {last}"),
             EventKind::Applied { index, term } => write!(f, "applied up to {index} of term {term}"),
             EventKind::Installed { index } => write!(f, "installed a snapshot at {index}"),
-            EventKind::Started { words } => write!(f, "starts: {words}"),
+            EventKind::Started { description } => write!(f, "starts: {description}"),
             EventKind::Crashed { how } => write!(f, "crashes: {how}"),
-            EventKind::Refused { words } => write!(f, "refuses to start: {words}"),
-            EventKind::FaultBegan { fault, words } => write!(f, "fault {fault} begins: {words}"),
+            EventKind::Refused { description } => write!(f, "refuses to start: {description}"),
+            EventKind::FaultBegan { fault, description } => write!(f, "fault {fault} begins: {description}"),
             EventKind::FaultEnded { fault } => write!(f, "fault {fault} ends"),
-            EventKind::Invoked { operation, words } => write!(f, "calls {operation}: {words}"),
-            EventKind::Returned { operation, outcome, words } => {
-                write!(f, "call {operation} ends {outcome:?}: {words}")
+            EventKind::Invoked { operation, description } => write!(f, "calls {operation}: {description}"),
+            EventKind::Returned { operation, outcome, description } => {
+                write!(f, "call {operation} ends {outcome:?}: {description}")
             }
-            EventKind::Note { words } => f.write_str(words),
+            EventKind::Note { description } => f.write_str(description),
         }
     }
 }
@@ -279,5 +279,5 @@ pub struct Explanation<'a> {
     pub events: &'a [Event],
     /// The command that repeats the run.
     pub command: &'a str,
-    pub marks: &'a BTreeMap<&'static str, u64>,
+    pub coverage: &'a BTreeMap<&'static str, u64>,
 }

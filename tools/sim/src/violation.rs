@@ -8,7 +8,7 @@ use std::fmt;
 pub struct Violation {
     pub invariant: Invariant,
     /// What was observed, with the log indexes, terms, keys and values involved.
-    pub words: String,
+    pub description: String,
     /// When the violation was detected, in simulated time.
     pub at: Time,
 }
@@ -17,7 +17,7 @@ quorate_types::named! {
     /// The invariants. Minimizing a scenario preserves the violated invariant.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case")]
-    pub enum Invariant (promise) {
+    pub enum Invariant (guarantee) {
         /// At most one leader in a term (Raft §5.2).
         ElectionSafety = "a term has at most one leader",
         /// If two logs have an entry with the same index and term, all earlier entries are equal (Raft §5.3).
@@ -34,7 +34,7 @@ quorate_types::named! {
         SyncBeforeSend = "a node syncs its votes and entries before it acknowledges them",
         /// Acknowledged writes are never lost.
         Durability = "acknowledged writes are never lost",
-        /// A request is applied at most once, and never if the client was told that it failed.
+        /// A request is applied at most once, and never if the response said that it failed.
         ExactlyOnce = "a request is applied at most once, and not at all if it was rejected",
         /// A response contains the log index, revision and result of its request.
         TrueResponses = "a response matches what happened",
@@ -60,7 +60,7 @@ quorate_types::named! {
         Liveness = "requests end by their deadline, and a healed cluster serves requests",
         /// A leader keeps the entries after a snapshot that it sends, unless its log has reached its limit.
         CatchUp = "one snapshot is enough for a member to catch up",
-        /// Merges bring the files of the tables down to twice their rows, and they finish on a full disk.
+        /// Merges shrink the table files to twice the size of their rows, and they finish on a full disk.
         DiskSpace = "the disk follows the data, also when it is full",
         /// An assertion in a core.
         Assertion = "no assertion of a core fails",
@@ -71,6 +71,6 @@ quorate_types::named! {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "violated at {}: {}. {}", self.at, self.invariant.promise(), self.words)
+        write!(f, "violated at {}: {}. {}", self.at, self.invariant.guarantee(), self.description)
     }
 }

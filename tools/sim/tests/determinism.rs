@@ -18,7 +18,7 @@ fn runs_are_deterministic() {
         let rerun = format!("SIM_SEED={seed} cargo test -p quorate-sim --test all determinism");
         assert_eq!(one.violation, None, "seed {seed} violates an invariant: quorate sim --seed {seed}");
         assert!(one.trace.text() == two.trace.text(), "the traces differ: {rerun}");
-        assert_eq!((one.counts, one.marks), (two.counts, two.marks), "{rerun}");
+        assert_eq!((one.counts, one.coverage), (two.counts, two.coverage), "{rerun}");
         let unkept = run(&scenario, false);
         assert_eq!(
             unkept.trace.digest(),

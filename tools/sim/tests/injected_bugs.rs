@@ -52,17 +52,17 @@ const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
     Hunt { redis: true, ..anywhere(bug, seeds) }
 }
 
-/// In keyspaces with several leaders.
+/// Searches in sharded keyspaces with cross-shard transactions.
 const fn cross_shard(bug: Bug, seeds: u64) -> Hunt {
     Hunt { sharded: true, workloads: &[Workload::Transactions, Workload::Transfers], ..on_redis(bug, seeds) }
 }
 
-/// In leaderless keyspaces.
+/// Searches in leaderless keyspaces.
 const fn on_replicas(bug: Bug, seeds: u64) -> Hunt {
     Hunt { leaderless: true, ..anywhere(bug, seeds) }
 }
 
-/// In leaderless keyspaces whose data moves to new members.
+/// Searches in leaderless keyspaces whose data moves to new members.
 const fn on_moving_replicas(bug: Bug, seeds: u64) -> Hunt {
     Hunt { sharded: true, nodes: Some(3), new_members: 2, ..on_replicas(bug, seeds) }
 }
@@ -72,7 +72,7 @@ const fn with_new_members(bug: Bug, seeds: u64, nodes: u64) -> Hunt {
     Hunt { nodes: Some(nodes), new_members: 2, ..among(bug, seeds, PARTITIONS, READS) }
 }
 
-/// In groups that only three of the nodes keep.
+/// Searches in shards that are stored on only three of the nodes.
 const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
     Hunt { sharded: true, nodes: Some(5), new_members: 2, ..on_redis(bug, seeds) }
 }
@@ -437,8 +437,8 @@ fn print<'a>(found: impl Iterator<Item = &'a Found>) {
             "| `{}` | {} | {bound} | {invariant:?} | {} | {} |",
             bug.name(),
             seed - first + 1,
-            words(*before),
-            words(*after)
+            describe_size(*before),
+            describe_size(*after)
         );
     }
     let mut sizes: Vec<u64> = found.iter().map(|one| one.after.0[1] + one.after.0[2]).collect();
@@ -446,6 +446,6 @@ fn print<'a>(found: impl Iterator<Item = &'a Found>) {
     println!("median of faults and calls left: {:?}", sizes.get(sizes.len() / 2));
 }
 
-fn words(Size([nodes, faults, operations, ms]): Size) -> String {
+fn describe_size(Size([nodes, faults, operations, ms]): Size) -> String {
     format!("{nodes} nodes, {faults} faults, {operations} calls, {ms} ms")
 }

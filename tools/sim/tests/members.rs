@@ -53,8 +53,7 @@ fn kept(scenario: &Scenario) -> Outcome {
 
 fn has_left(outcome: &Outcome, node: u64) -> bool {
     let of = Actor::Node(NodeId(node));
-    let left =
-        |what: &EventKind| matches!(what, EventKind::Note { words } if words.starts_with("it was removed"));
+    let left = |what: &EventKind| matches!(what, EventKind::Note { description } if description.starts_with("it was removed"));
     outcome.trace.events().iter().any(|event| event.actor == of && left(&event.what))
 }
 
@@ -64,7 +63,7 @@ fn a_member_can_be_replaced_during_writes() {
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [true, false, false, false, false]);
     assert!(outcome.counts.done > 90, "{:?}", outcome.counts);
-    assert!(outcome.marks.contains_key("raft: a committed joint configuration was ended"));
+    assert!(outcome.coverage.contains_key("raft: a committed joint configuration was ended"));
 }
 
 #[test]
@@ -118,8 +117,8 @@ fn learners_can_be_promoted_or_removed() {
     ];
     let outcome = kept(&with(&changes, Vec::new()));
     assert_eq!([1, 2, 3, 4, 5].map(|node| has_left(&outcome, node)), [false, false, false, false, true]);
-    for mark in ["members: a learner was promoted", "members: a learner was removed"] {
-        assert!(outcome.marks.contains_key(mark), "{mark}");
+    for point in ["members: a learner was promoted", "members: a learner was removed"] {
+        assert!(outcome.coverage.contains_key(point), "{point}");
     }
 }
 
@@ -171,7 +170,7 @@ fn found_by_seed_12340_a_member_without_a_configuration_does_not_expel_leaders()
 /// Checks a write that is only on these disks when its client gets the response. The configuration is joint: nodes 1 to
 /// 3, and nodes 3 to 5.
 #[track_caller]
-fn check_answered(on: &[u64], expect: Option<Invariant>) {
+fn check_write_response(on: &[u64], expect: Option<Invariant>) {
     let ids = |ids: [u64; 3]| ids.map(NodeId).to_vec();
     let configuration = Configuration::new(ids([1, 2, 3]), ids([3, 4, 5]), Vec::new());
     let kv = || Kv::open(Box::new(MemoryTables::new())).expect("memory");
@@ -195,7 +194,7 @@ fn check_answered(on: &[u64], expect: Option<Invariant>) {
     oracle.on_apply(Time(0), one, &entry);
     let applied = kv().apply(entry.index, entry.term, Some(&envelope)).expect("memory");
     let (outcome, revision) = (applied.outcome, applied.revision);
-    oracle.on_answered(
+    oracle.on_write_response(
         Time(1),
         one,
         7,
@@ -206,13 +205,13 @@ fn check_answered(on: &[u64], expect: Option<Invariant>) {
 
 #[test]
 fn a_joint_configuration_needs_both_quorums_on_disk() {
-    check_answered(&[1, 3, 4], None);
-    check_answered(&[1, 2, 4, 5], None);
-    check_answered(&[1, 2, 3], Some(Invariant::Durability));
-    check_answered(&[3, 4, 5], Some(Invariant::Durability));
+    check_write_response(&[1, 3, 4], None);
+    check_write_response(&[1, 2, 4, 5], None);
+    check_write_response(&[1, 2, 3], Some(Invariant::Durability));
+    check_write_response(&[3, 4, 5], Some(Invariant::Durability));
 }
 
-/// The wishes that match the random choices at the time when a seed was found.
+/// The options that match the random choices at the time when a seed was found.
 fn of_that_time(new_members: u64) -> DrawOptions {
     let (new_members, none) = (Some(new_members), Some(false));
     let options = DrawOptions { redis: none, leaderless: none, numbered: none, ..DrawOptions::default() };

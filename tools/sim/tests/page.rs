@@ -40,18 +40,18 @@ fn scenario() -> Scenario {
 }
 
 /// One event of each kind, with this text.
-fn every_kind(words: &str) -> Vec<Event> {
-    let words = || words.to_owned();
+fn every_kind(description: &str) -> Vec<Event> {
+    let description = || description.to_owned();
     let (node, client) = (Actor::Node(NodeId(1)), Actor::Client(u64::MAX));
     let sent = |message, kind| EventKind::Sent {
         message,
         to: NodeId(2),
         kind,
         term: Term(u64::MAX),
-        words: words(),
+        description: description(),
     };
     let mut all = vec![
-        (node, EventKind::Started { words: words() }),
+        (node, EventKind::Started { description: description() }),
         (node, EventKind::Became { role: Role::PreCandidate, term: Term(1), leader: None }),
         (node, EventKind::Became { role: Role::Leader, term: Term(2), leader: Some(NodeId(1)) }),
         (node, sent(1, "Append")),
@@ -63,19 +63,19 @@ fn every_kind(words: &str) -> Vec<Event> {
         (node, EventKind::Persisted { last: LogIndex(7) }),
         (node, EventKind::Applied { index: LogIndex(7), term: Term(2) }),
         (node, EventKind::Installed { index: LogIndex(9) }),
-        (Actor::World, EventKind::FaultBegan { fault: 0, words: words() }),
+        (Actor::World, EventKind::FaultBegan { fault: 0, description: description() }),
         (Actor::World, EventKind::FaultEnded { fault: 0 }),
-        (Actor::World, EventKind::FaultBegan { fault: 1, words: String::new() }),
-        (Actor::World, EventKind::FaultBegan { fault: 99, words: words() }),
+        (Actor::World, EventKind::FaultBegan { fault: 1, description: String::new() }),
+        (Actor::World, EventKind::FaultBegan { fault: 99, description: description() }),
         (node, EventKind::Crashed { how: "power" }),
-        (node, EventKind::Refused { words: words() }),
-        (Actor::World, EventKind::Note { words: words() }),
+        (node, EventKind::Refused { description: description() }),
+        (Actor::World, EventKind::Note { description: description() }),
     ];
     for (operation, outcome) in
         [CallOutcome::Done, CallOutcome::Failed, CallOutcome::Unknown].into_iter().enumerate()
     {
-        all.push((client, EventKind::Invoked { operation, words: words() }));
-        all.push((client, EventKind::Returned { operation, outcome, words: words() }));
+        all.push((client, EventKind::Invoked { operation, description: description() }));
+        all.push((client, EventKind::Returned { operation, outcome, description: description() }));
     }
     all.into_iter()
         .enumerate()
@@ -84,14 +84,20 @@ fn every_kind(words: &str) -> Vec<Event> {
 }
 
 /// Explains a run that ends with a violation.
-fn explained(events: &[Event], words: &str) -> (String, String) {
+fn explained(events: &[Event], description: &str) -> (String, String) {
     let scenario = scenario();
     let at = events.last().map_or(Time(0), |event| event.at);
-    let violation = Violation { invariant: Invariant::ElectionSafety, words: words.to_owned(), at };
-    let marks = BTreeMap::from([("a <mark>", 3)]);
+    let violation =
+        Violation { invariant: Invariant::ElectionSafety, description: description.to_owned(), at };
+    let coverage = BTreeMap::from([("a <mark>", 3)]);
     let command = "quorate sim --scenario 'a<b>.toml'";
-    let story =
-        Explanation { scenario: &scenario, violation: Some(&violation), events, command, marks: &marks };
+    let story = Explanation {
+        scenario: &scenario,
+        violation: Some(&violation),
+        events,
+        command,
+        coverage: &coverage,
+    };
     (explain::text(&story), explain::html(&story))
 }
 
@@ -145,7 +151,7 @@ fn every_event_is_in_the_data() {
     }
     assert_eq!(rows[0][3].as_str(), Some(HOSTILE), "texts are unchanged");
     assert_eq!(rows[6][3].as_str(), Some(u64::MAX.to_string().as_str()), "large numbers keep all digits");
-    assert_eq!(json["violation"]["words"].as_str(), Some(HOSTILE));
+    assert_eq!(json["violation"]["description"].as_str(), Some(HOSTILE));
     assert_eq!(json["left_out"], 0);
 }
 
@@ -167,7 +173,7 @@ fn a_fault_is_shown_at_the_nodes_that_it_affects() {
     assert_eq!(faults[0]["until"], 13_000_000, "the actual end, not the planned one");
     assert_eq!(lane(1), ["node 2"]);
     assert!(faults[1]["until"].is_null(), "instantaneous");
-    assert_eq!(faults[1]["words"], "an operator transfers the leadership to node 2");
+    assert_eq!(faults[1]["description"], "an operator transfers the leadership to node 2");
     assert!(lane(2).is_empty(), "a fault that the scenario does not know");
 }
 
@@ -201,7 +207,7 @@ fn the_text_of_a_long_run_is_short_and_counts_omitted_events() {
             to: NodeId(2),
             kind: "Heartbeat",
             term: Term(2),
-            words: String::new(),
+            description: String::new(),
         },
     });
     events.extend(heartbeats);
@@ -223,9 +229,14 @@ fn the_text_of_a_long_run_is_short_and_counts_omitted_events() {
 
 #[test]
 fn a_run_without_violation_or_events_can_be_explained() {
-    let (scenario, marks) = (scenario(), BTreeMap::new());
-    let story =
-        Explanation { scenario: &scenario, violation: None, events: &[], command: "again", marks: &marks };
+    let (scenario, coverage) = (scenario(), BTreeMap::new());
+    let story = Explanation {
+        scenario: &scenario,
+        violation: None,
+        events: &[],
+        command: "again",
+        coverage: &coverage,
+    };
     let (text, page) = (explain::text(&story), explain::html(&story));
     assert!(text.contains("no violation found") && text.contains("none were kept"));
     let json: Value = serde_json::from_str(data(&page)).expect("the data is JSON");

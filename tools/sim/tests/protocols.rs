@@ -1,4 +1,5 @@
-//! Raft's relatives in the simulator: each one holds, every injected bug is found, and too many lying nodes break PBFT.
+//! Tests the consensus protocols in the simulator: each one is safe, every injected bug is found, and too many
+//! Byzantine nodes break PBFT.
 //!
 //! By default, a bug runs with the seed that found it last (`tests/protocol_bugs.txt`). With `UPDATE=1`, the test
 //! searches for each bug from seed 0 on, writes these seeds, and prints the table for `docs/testing.md`.
@@ -20,7 +21,7 @@ fn options(protocol: Protocol) -> DrawOptions {
     DrawOptions { protocol: Some(protocol), ..DrawOptions::default() }
 }
 
-/// Less than 1 in 10,000 seeds find these. `tests/found.rs` replays a scenario for each one.
+/// Fewer than 1 in 10,000 seeds find these. `tests/found.rs` replays a scenario for each one.
 const TOO_RARE: [Bug; 4] =
     [Bug::AcceptWithoutPromise, Bug::PromiseBeforeSync, Bug::EpochBeforeHistory, Bug::JoinBeforeSync];
 

@@ -86,7 +86,7 @@ fn operation(position: u64, at_us: u64, nodes: u64, rng: &mut Rng) -> Operation 
 }
 
 fn violation(invariant: Invariant, at_us: u64) -> Option<Violation> {
-    Some(Violation { invariant, words: String::new(), at: Time(at_us * 1_000) })
+    Some(Violation { invariant, description: String::new(), at: Time(at_us * 1_000) })
 }
 
 fn is_crash(fault: &Fault) -> bool {
@@ -337,7 +337,7 @@ fn a_scenario_without_the_violation_is_rejected() {
     let mut run = |_: &Scenario| violation(Invariant::Liveness, 1);
     let bad = shrink(large(1), INVARIANT, &mut run, &ENOUGH, &mut |_| {}).unwrap_err();
     assert_eq!(bad.found.as_ref().map(|found| found.invariant), Some(Invariant::Liveness));
-    assert!(bad.to_string().contains(Invariant::Liveness.promise()), "{bad}");
+    assert!(bad.to_string().contains(Invariant::Liveness.guarantee()), "{bad}");
     let mut run = |_: &Scenario| None;
     assert!(shrink(large(1), INVARIANT, &mut run, &ENOUGH, &mut |_| {}).unwrap_err().found.is_none());
 }

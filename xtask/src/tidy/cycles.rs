@@ -114,7 +114,7 @@ fn expand(base: &[String], rest: &str, out: &mut Vec<Vec<String>>) -> usize {
     }
 }
 
-/// Records the use of `target` by `module` between the two siblings where their paths part.
+/// Records the use of `target` by `module` as an edge between the two siblings where their paths diverge.
 fn add_edge(known: &BTreeSet<Module>, module: &Module, target: &[String], edges: &mut Edges) {
     let longest = (0..=target.len()).rev().find(|len| known.contains(&target[..*len]));
     let Some(target) = longest.map(|len| &target[..len]) else { return };

@@ -61,7 +61,7 @@ const RULES: [(&str, Rule); 9] = [
 /// Checks every rule on the repository at `root` and prints what is wrong.
 ///
 /// # Errors
-/// A sentence, if a rule is broken or the files cannot be read.
+/// If a rule is violated or the files cannot be read.
 pub fn run(root: &Path) -> Result<(), String> {
     let tree = Tree::read(root).map_err(|source| format!("cannot read {}: {source}", root.display()))?;
     let mut count = 0;
@@ -79,7 +79,7 @@ pub fn run(root: &Path) -> Result<(), String> {
     }
 }
 
-/// Lines of a comment `tidy: allow(WORD) reason` that excuse `word` on their own or the next line.
+/// Whether a comment `tidy: allow(WORD) reason` permits `word`. It applies to its own line and the next one.
 fn is_allowed(text: &str, line: usize, word: &str) -> bool {
     let marker = format!("tidy: allow({word}) ");
     let excuses =

@@ -1,4 +1,4 @@
-//! Checks that names are meaningful: no collections of odds and ends, no numbered copies, no types called `State`.
+//! Checks that names are meaningful: no catch-all modules, no numbered copies, no types called `State`.
 
 use super::Violation;
 use crate::source::{blank, line_of, words};

@@ -3,9 +3,9 @@
 use super::Violation;
 use crate::tree::Tree;
 
-/// This file spells out what it looks for.
+/// This file contains the words that it searches for.
 const SELF: &str = "xtask/src/tidy/words.rs";
-/// Marks of unfinished work.
+/// Markers of unfinished work.
 const OPEN: [&str; 8] = ["TODO", "FIXME", "XXX", "HACK", "todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 /// Ways to name another registry than the public one.
 const MIRRORS: [&str; 8] = [
@@ -40,7 +40,7 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     found
 }
 
-/// Whether `word` stands in the line, not as a part of a longer word.
+/// Whether `word` occurs in the line, not as a part of a longer word.
 fn stands_in(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();

@@ -136,7 +136,7 @@ impl MemoryFiles {
         rows
     }
 
-    /// Checks that the merges end and free the space, both with and without room on the disk. Changes nothing.
+    /// Checks that the merges finish and free the space, both with and without free space on the disk. Changes nothing.
     pub(crate) fn check_space(&self) -> Result<(), String> {
         let mut files = self.clone();
         let rows = files.recover();
@@ -146,9 +146,9 @@ impl MemoryFiles {
         let file_len_bytes = largest + FILE_LEN_BYTES;
         let tables = files.set.tables().count() as u64;
 
-        let mut roomy = files.clone();
-        roomy.merge_all(Goal::Bounded, u64::MAX)?;
-        let (len_bytes, limit) = (roomy.set.len_bytes(), 2 * live + tables * FILE_LEN_BYTES);
+        let mut unlimited = files.clone();
+        unlimited.merge_all(Goal::Bounded, u64::MAX)?;
+        let (len_bytes, limit) = (unlimited.set.len_bytes(), 2 * live + tables * FILE_LEN_BYTES);
         if len_bytes > limit {
             return Err(format!("after all merges, {live} bytes of rows still occupy {len_bytes} bytes"));
         }

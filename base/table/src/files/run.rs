@@ -107,7 +107,8 @@ impl<F: SortedFile> Run<F> {
         }
     }
 
-    /// Whether a merge has passed the whole first file. That must never happen: it needs room for all its inputs then.
+    /// Whether a merge has passed the whole first file. That must never happen: the merge would need disk space for all
+    /// its inputs.
     pub(super) fn keeps_merged_file(&self) -> bool {
         self.files.first().is_some_and(|first| first.file.keys().1 < &self.from[..])
     }

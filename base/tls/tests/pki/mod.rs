@@ -1,4 +1,4 @@
-//! An authority for tests, and what it issues.
+//! A certificate authority for tests.
 
 use quorate_tls::{Identity, TlsOptions};
 use rcgen::{
@@ -15,12 +15,12 @@ pub struct Authority {
     pub file: PathBuf,
 }
 
-/// What a certificate is to say.
+/// The content of a certificate.
 pub struct CertificateOptions {
     pub common_name: &'static str,
     pub hosts: &'static [&'static str],
     pub serial: u64,
-    /// The last year in which it is good.
+    /// The last year in which it is valid.
     pub until_year: i32,
     /// Whether no server may use it.
     pub is_for_clients: bool,
@@ -39,7 +39,7 @@ impl Default for CertificateOptions {
 }
 
 impl Authority {
-    /// A new one; its files go to `dir` and begin with its name.
+    /// Creates an authority. Its files are in `dir`, and their names begin with `name`.
     pub fn new(dir: &Path, name: &str) -> Self {
         let mut params = params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -52,7 +52,7 @@ impl Authority {
         Authority { issuer, dir, file }
     }
 
-    /// Writes a certificate and its key as `NAME.pem` and `NAME-key.pem`, over older ones.
+    /// Writes a certificate and its key as `NAME.pem` and `NAME-key.pem`, replacing older ones.
     pub fn issue(&self, name: &str, options: &CertificateOptions) -> Identity {
         let mut params = params(options.common_name);
         params.subject_alt_names =
@@ -74,7 +74,7 @@ impl Authority {
         identity
     }
 
-    /// Writes the list of the serial numbers that count no more.
+    /// Writes a revocation list with these serial numbers.
     pub fn revoke(&self, serials: &[u64]) -> PathBuf {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
@@ -96,7 +96,7 @@ impl Authority {
     }
 }
 
-/// Who has `identity` and trusts `authority`.
+/// The options of a side that has `identity` and trusts `authority`.
 pub fn side(identity: Option<Identity>, authority: &Authority) -> TlsOptions {
     TlsOptions { identity, trusted_ca: Some(authority.file.clone()), ..TlsOptions::default() }
 }

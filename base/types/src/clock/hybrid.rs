@@ -5,18 +5,18 @@ use crate::codec::{Codec, DecodeError, Reader};
 
 /// The low bits that count within a millisecond.
 const COUNTER_BITS: u32 = 16;
-/// The year 4199. No clock gives out this time or a later one, so a time beyond it is damaged.
+/// The year 4199. No clock issues this time or a later one, so a time beyond it is corrupt.
 const END: u64 = 1 << 62;
 
-/// 100 years. No clock is as far ahead as that unless it is damaged.
+/// 100 years. Only a broken clock is that far ahead.
 const AHEAD_MAX_MS: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
 
 /// When an update was made. Unique, and later than every timestamp that its writer had seen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Timestamp {
-    /// 48 bits of milliseconds since 1970, then 16 bits that count.
+    /// 48 bits of milliseconds since 1970, then a 16-bit counter.
     pub time: u64,
-    /// Who made it; decides between equal times.
+    /// The writer; breaks ties between equal times.
     pub replica: ReplicaId,
 }
 
@@ -38,8 +38,8 @@ impl Codec for Timestamp {
     }
 }
 
-/// Gives out timestamps' times. Source: Kulkarni et al., "Logical physical clocks", in the form of one number that also
-/// counts.
+/// Issues the times of timestamps. Source: Kulkarni et al., "Logical physical clocks", with time and counter in one
+/// number.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct HybridClock {
     last: u64,
@@ -52,7 +52,7 @@ impl HybridClock {
         HybridClock { last }
     }
 
-    /// The newest time that was given out or seen.
+    /// The newest time that was issued or observed.
     #[must_use]
     pub fn last(self) -> u64 {
         self.last
@@ -69,24 +69,24 @@ impl HybridClock {
         self.last
     }
 
-    /// Reads a time that a clock gave out.
+    /// Reads a time that a clock issued.
     ///
     /// # Errors
-    /// [`DecodeError`] if no clock gives out such a time. Who observed it could not give out a later one.
+    /// [`DecodeError`] if no clock issues such a time. A clock that accepted it could never advance.
     pub fn decode_time(reader: &mut Reader) -> Result<u64, DecodeError> {
         let time = reader.varint()?;
         if time < END { Ok(time) } else { Err(DecodeError::Invalid { field: "time" }) }
     }
 
-    /// The latest time that others can have given out, if it is `unix_ms` now. Who observed later ones could run out of
-    /// times.
+    /// The latest time that other clocks can have issued, if it is `unix_ms` now. A clock that observed later ones
+    /// could run out of times.
     #[must_use]
     pub fn latest(unix_ms: i64) -> u64 {
         (u64::try_from(unix_ms).unwrap_or(0).saturating_add(AHEAD_MAX_MS)).min(END >> (COUNTER_BITS + 1))
             << COUNTER_BITS
     }
 
-    /// Someone else has used `time`: later ones are above it.
+    /// Records that another clock has used `time`, so that later times exceed it.
     pub fn observe(&mut self, time: u64) {
         self.last = self.last.max(time);
     }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_no_clock_gives_out_is_refused() {
+    fn a_time_that_no_clock_issues_is_refused() {
         let is_read = |time| {
             let mut bytes = Vec::new();
             Timestamp { time, replica: ReplicaId::default() }.encode(&mut bytes);

@@ -107,7 +107,7 @@ Types and their attributes:
   reset_peer   timeout (ms)
   slicer       average_size, size_variation (bytes), delay (us)
   limit_data   bytes
-  corrupt      bytes: about one of so many has a wrong bit")]
+  corrupt      bytes: about one in this many has a wrong bit")]
     Add {
         proxy: String,
         /// What happens

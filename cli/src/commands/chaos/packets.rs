@@ -16,7 +16,7 @@ pub(super) struct DropArgs {
     /// Only packets from or to this port; can be repeated
     #[arg(long = "port", value_name = "PORT")]
     ports: Vec<u16>,
-    /// Drop so many of a hundred packets
+    /// Percentage of packets to drop
     #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
     /// Only packets that arrive (in), or that leave (out)

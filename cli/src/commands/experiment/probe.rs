@@ -1,4 +1,4 @@
-//! `quorate experiment probe`: checks latency and errors of a page. Other than a single request, this sees one slow
+//! `quorate experiment probe`: checks latency and errors of a page. Unlike a single request, this detects one slow
 //! instance.
 
 use http::header::CONNECTION;
@@ -23,13 +23,13 @@ pub(super) struct Args {
     /// How many requests to send, one after another
     #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
     requests: u32,
-    /// 99 of 100 requests must be answered in this time
+    /// 99 of 100 requests must get a response in this time
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "1s")]
     p99: Duration,
-    /// So many percent of the requests may fail
+    /// Percentage of requests that may fail
     #[arg(long, value_name = "PERCENT", default_value = "1")]
     errors: f64,
-    /// A request without an answer fails after this time
+    /// A request without a response fails after this time
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     timeout: Duration,
     /// Accept any certificate

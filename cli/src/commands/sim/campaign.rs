@@ -2,7 +2,7 @@
 
 use super::failing::{Failing, Origin};
 use super::summary::{Work, span, table};
-use super::{Args, Ending, Marks};
+use super::{Args, Ending, RequiredCoverage};
 use indicatif::ProgressBar;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json, progress_line};
@@ -91,7 +91,7 @@ impl Campaign<'_> {
         let never = self.never_reached();
         if !never.is_empty() {
             writeln!(out, "rare situations that did not occur: {}", never.len())?;
-            never.iter().take(NEVER_SHOWN).try_for_each(|mark| writeln!(out, "  {mark}"))?;
+            never.iter().take(NEVER_SHOWN).try_for_each(|point| writeln!(out, "  {point}"))?;
             if never.len() > NEVER_SHOWN {
                 writeln!(out, "  and more; run more seeds, or list all of them with --json")?;
             }
@@ -120,7 +120,7 @@ impl Campaign<'_> {
             "failures": failures,
             "failure": failing.map(Failing::json),
             "inconclusive": summary.inconclusive.iter().map(|(seed, why)| json!({ "seed": seed, "why": why })).collect::<Vec<_>>(),
-            "marks": summary.marks,
+            "marks": summary.coverage,
             "never_met": self.never_reached(),
         })
     }
@@ -141,11 +141,11 @@ impl Campaign<'_> {
     }
 
     /// Whether a required situation did not occur.
-    fn lacks_marks(&self) -> bool {
+    fn lacks_coverage(&self) -> bool {
         let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
-            Some(Marks::Usual) => !quorate_sim::RARE.contains(name),
-            Some(Marks::All) => true,
+            Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name),
+            Some(RequiredCoverage::All) => true,
         };
         self.never_reached().iter().any(is_demanded)
     }
@@ -153,7 +153,7 @@ impl Campaign<'_> {
     fn ending(&self) -> Ending {
         if !self.summary.failures.is_empty() {
             Ending::Violated
-        } else if self.lacks_marks() || !self.summary.inconclusive.is_empty() {
+        } else if self.lacks_coverage() || !self.summary.inconclusive.is_empty() {
             Ending::Inconclusive
         } else {
             Ending::Held

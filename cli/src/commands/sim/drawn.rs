@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// These options are about shards of the product that a single protocol does not have.
+/// These options are about parts of the product that a single protocol does not have.
 const PRODUCT_ONLY: [&str; 5] = ["new_members", "redis", "leaderless", "sharded", "workload"];
 const ALL: &str = "all";
 const NONE: &str = "none";
@@ -37,7 +37,7 @@ pub(super) struct Drawn {
     /// Whether the cluster also has causal or eventual keyspaces [default: random]
     #[arg(long, value_name = "BOOL")]
     leaderless: Option<bool>,
-    /// Whether eventual keyspaces and linearizable Redis data are divided into shards [default: random]
+    /// Whether eventual keyspaces and linearizable Redis data are sharded [default: random]
     #[arg(long, value_name = "BOOL")]
     sharded: Option<bool>,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
@@ -76,7 +76,7 @@ impl Drawn {
     pub(super) fn with_bug(&self, mut scenario: Scenario) -> Result<Scenario, Failure> {
         if let Some(name) = &self.inject_bug {
             scenario.bug = Some(name.clone());
-            // Those of the product include those of its Raft core.
+            // The product's bugs include those of its Raft core.
             let is_of_product = scenario.protocol.is_none_or(|protocol| protocol == Protocol::Raft);
             if scenario.protocol_bug().is_none() && !(is_of_product && Bug::named(name).is_some()) {
                 let what = format!("there is no bug named \"{name}\"{}", hint(name));

@@ -50,7 +50,7 @@ impl Failing {
         };
         if let Some(shrunk) = &shrunk {
             let separator = if scenario.note.is_empty() { "" } else { "; " };
-            scenario.note += &format!("{separator}{}", shrunk_words(shrunk));
+            scenario.note += &format!("{separator}{}", describe_shrunk(shrunk));
         }
         let saved = args.save.clone().or_else(|| origin.save.clone());
         if let Some(path) = &saved {
@@ -64,7 +64,7 @@ impl Failing {
             violation: outcome.violation.as_ref(),
             events: outcome.trace.events(),
             command: &again,
-            marks: &outcome.marks,
+            coverage: &outcome.coverage,
         };
         if let Some(path) = &args.html {
             write(path, &explain::html(&story))?;
@@ -77,7 +77,7 @@ impl Failing {
     pub(super) fn text(&self) -> String {
         let mut text = self.text.clone();
         if let Some(shrunk) = &self.shrunk {
-            text += &format!("\n{}; before: {}\n", shrunk_words(shrunk), self.before);
+            text += &format!("\n{}; before: {}\n", describe_shrunk(shrunk), self.before);
         }
         for (what, path) in [("scenario saved to", &self.saved), ("report written to", &self.html)] {
             if let Some(path) = path {
@@ -102,8 +102,8 @@ impl Failing {
         });
         json!({
             "invariant": self.violation.invariant,
-            "promise": self.violation.invariant.promise(),
-            "words": self.violation.words,
+            "promise": self.violation.invariant.guarantee(),
+            "words": self.violation.description,
             "at_ns": self.violation.at.0,
             "size": size(&Size::of(&self.scenario)),
             "shrunk": shrunk,
@@ -142,7 +142,7 @@ fn smaller(
     Ok((Some(shrunk), scenario, violation))
 }
 
-fn shrunk_words(shrunk: &Shrunk) -> String {
+fn describe_shrunk(shrunk: &Shrunk) -> String {
     let size = |size: &Size| {
         [
             counted(size.nodes as usize, "node", "nodes"),

@@ -16,7 +16,7 @@ pub(super) fn print() -> io::Result<()> {
     writeln!(out, "--workload   {workloads}")?;
     writeln!(out, "\nChecked guarantees:")?;
     for invariant in Invariant::ALL {
-        writeln!(out, "  {}", invariant.promise())?;
+        writeln!(out, "  {}", invariant.guarantee())?;
     }
     writeln!(out, "\n--inject-bug, in a build with known bugs (cargo xtask sim --inject-bug NAME):")?;
     for bug in Bug::ALL {

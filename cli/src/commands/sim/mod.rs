@@ -83,7 +83,7 @@ pub(crate) struct Args {
     trace: bool,
     /// Exit with code 2 if one of the known rare situations did not occur
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "usual")]
-    require_coverage: Option<Marks>,
+    require_coverage: Option<RequiredCoverage>,
     /// Compare the consensus protocols: messages, delays, failures
     #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "scenario", "html", "save", "trace", "protocol"])]
     compare: bool,
@@ -94,7 +94,7 @@ pub(crate) struct Args {
 
 /// The situations that a campaign must reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-enum Marks {
+enum RequiredCoverage {
     /// Situations that occur at least once in a hundred seeds.
     Usual,
     /// Also the rare ones.

@@ -52,8 +52,8 @@ fn held(
     }
     if let Some(path) = &args.html {
         let (events, command) = (outcome.trace.events(), command(arguments, scenario));
-        let (marks, violation) = (&outcome.marks, None);
-        let story = Explanation { scenario, violation, events, command: &command, marks };
+        let (coverage, violation) = (&outcome.coverage, None);
+        let story = Explanation { scenario, violation, events, command: &command, coverage };
         write(path, &explain::html(&story))?;
     }
     let ending = if outcome.inconclusive.is_some() { Ending::Inconclusive } else { Ending::Held };
@@ -62,7 +62,7 @@ fn held(
     if args.json {
         print_json(&json!({
             "answer": ending.name(), "run": work.json(), "digest": digest, "events": outcome.trace.count(),
-            "marks": outcome.marks, "inconclusive": outcome.inconclusive,
+            "marks": outcome.coverage, "inconclusive": outcome.inconclusive,
         }))?;
         return Ok(ending);
     }
@@ -79,9 +79,9 @@ fn held(
     let mut rows = work.rows();
     rows.push(("events", format!("{}, digest {digest}", outcome.trace.count())));
     out.write_all(table(&rows).as_bytes())?;
-    if !outcome.marks.is_empty() {
+    if !outcome.coverage.is_empty() {
         writeln!(out, "rare situations that occurred:")?;
-        outcome.marks.iter().try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
+        outcome.coverage.iter().try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
     }
     match &outcome.inconclusive {
         None => writeln!(out, "passed: all guarantees held")?,

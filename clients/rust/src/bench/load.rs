@@ -27,12 +27,12 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
     let threads: Vec<_> = (0..options.threads).map(spawn).collect::<Result<_, _>>()?;
     let window = run.start();
     thread::sleep(window.counted_from.saturating_duration_since(Instant::now()));
-    let before = poll(options);
+    let before = resource_usage(options);
     let mut total = Tally::new();
     for thread in threads {
         total.merge(&thread.join().expect("load threads do not panic")?);
     }
-    let after = poll(options);
+    let after = resource_usage(options);
     let ended = match options.workload {
         // Its watchers continued until no more events arrived.
         Workload::Watch { .. } => window.gap.last(),
@@ -44,7 +44,7 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
 }
 
 /// The resource usage of the generator and the servers.
-fn poll(options: &Options) -> std::io::Result<Vec<Use>> {
+fn resource_usage(options: &Options) -> std::io::Result<Vec<Use>> {
     let measure = |process: Process| {
         let rss_bytes = process.memory().map_or(0, |memory| memory.resident_bytes);
         Ok(Use { cpu: process.cpu_time()?.total(), rss_bytes })

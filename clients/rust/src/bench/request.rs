@@ -33,8 +33,8 @@ pub(super) enum Kind {
 impl Maker {
     pub(super) fn new(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed);
-        let args = (POOL_BYTES + options.value_bytes).div_ceil(size_of::<u64>());
-        let pool: Vec<u8> = (0..args).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        let u64_count = (POOL_BYTES + options.value_bytes).div_ceil(size_of::<u64>());
+        let pool: Vec<u8> = (0..u64_count).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
         Maker {
             prefix: options.prefix.clone(),
             keys: options.keys,

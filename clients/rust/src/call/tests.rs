@@ -109,7 +109,7 @@ async fn a_silent_endpoint_costs_a_read_only_its_share() {
             Ok(Response::new(7))
         }
     };
-    assert_eq!(core.call(READ, (), send).await.expect("the second endpoint answers"), 7);
+    assert_eq!(core.call(READ, (), send).await.expect("the second endpoint responds"), 7);
     assert_eq!(begun.elapsed(), Duration::from_secs(1));
 }
 
@@ -138,7 +138,7 @@ async fn the_newest_session_token_is_carried_on() {
         response.metadata_mut().insert(SESSION_HEADER, "s1".parse().expect("text"));
         std::future::ready(Ok(response))
     };
-    assert_eq!(core.call(READ, (), send).await.expect("answered"), "none");
-    assert_eq!(core.call(READ, (), send).await.expect("answered"), "s1");
+    assert_eq!(core.call(READ, (), send).await.expect("a response"), "none");
+    assert_eq!(core.call(READ, (), send).await.expect("a response"), "s1");
     assert_eq!(core.session().as_deref(), Some("s1"));
 }

@@ -1,5 +1,5 @@
-//! A gRPC server that answers as a test tells it to, one scripted answer after the other. It is written on bare
-//! HTTP/2, so that it can also do what no server library does: die in the middle of a call.
+//! A gRPC server that plays a test's scripted responses in order. It is written on bare HTTP/2, so that it can also do
+//! what no server library does: die in the middle of a call.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -41,7 +41,7 @@ pub struct Fake {
 
 type SharedSeen = Arc<Mutex<Seen>>;
 
-/// What is still to be answered, and what was asked so far.
+/// The remaining scripted responses, and the requests so far.
 #[derive(Default)]
 struct Seen {
     script: VecDeque<Behavior>,
@@ -68,7 +68,7 @@ impl Fake {
         Fake { address, state }
     }
 
-    /// Adds an answer to the script.
+    /// Adds a response to the script.
     pub fn then(&self, response: Behavior) {
         lock(&self.state).script.push_back(response);
     }
@@ -116,7 +116,7 @@ async fn serve(stream: TcpStream, state: SharedSeen) {
     }
 }
 
-/// Plays the next answer of the script. A client that goes away early is no fault of the test.
+/// Plays the next response of the script. A client that disconnects early does not fail the test.
 async fn handle(
     request: Request<RecvStream>,
     respond: SendResponse<Bytes>,

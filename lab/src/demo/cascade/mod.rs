@@ -38,7 +38,7 @@ const PHASES: Phases = Phases { slow: 5, repaired: 12, end: 26 };
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, serde::Serialize)]
 struct Second {
     requests: u64,
-    /// Requests of this second that were answered in time.
+    /// Requests of this second that got a response in time.
     answered: u64,
     queries: u64,
     /// Queries whose result came too late for anybody.
@@ -152,7 +152,7 @@ async fn show(logs: [Arc<Log>; 2]) {
     }
 }
 
-/// The share of answered requests as a bar of 20 characters, and as a number.
+/// The share of requests with a timely response, as a bar of 20 characters and as a number.
 fn bar(second: &Second) -> String {
     let percent = 100 * second.answered / second.requests.max(1);
     let filled = "█".repeat((percent / 5) as usize);

@@ -1,4 +1,4 @@
-//! A server as most are: some workers, and a queue before them.
+//! A typical server: some workers, and a queue in front of them.
 
 use quorate_resilience::Outcome;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub(super) struct Server {
     waiting: AtomicU64,
     /// Requests, also those that were rejected.
     pub(super) received: AtomicU64,
-    /// Answers that nobody waited for any more.
+    /// Responses that no caller waited for anymore.
     pub(super) wasted: AtomicU64,
 }
 

@@ -161,7 +161,7 @@ impl Shop {
     }
 }
 
-/// Ends the span with the outcome, which is the answer, too.
+/// Ends the span with the outcome, and returns the outcome.
 async fn answered(span: Span, outcome: impl Future<Output = Outcome>) -> (Outcome, Outcome) {
     let outcome = outcome.await;
     span.end(outcome);

@@ -1,4 +1,4 @@
-//! Users of the shop. They arrive at a steady rate, whether the shop answers or not.
+//! Users of the shop. They arrive at a steady rate, whether the shop responds or not.
 
 use super::shop::{SERVICES, Shop};
 use super::{Phases, Second};
@@ -35,7 +35,7 @@ impl Log {
     }
 }
 
-/// Sends the requests of all users, and makes the query slow for a while. Returns when all have their answer or have
+/// Sends the requests of all users, and makes the query slow for a while. Returns when all have a response or have
 /// left.
 pub(super) async fn visit(shop: Arc<Shop>, log: Arc<Log>, phases: Phases) {
     let start = Instant::now();

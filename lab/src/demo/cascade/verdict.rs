@@ -2,16 +2,16 @@
 
 use super::{Phases, Second};
 
-/// The shop stays down if it answers less than this after the cause is gone.
+/// The shop stays down if it serves less than this percentage after the cause is gone.
 const DOWN_PERCENT: u64 = 20;
-/// The protected shop must answer so much while the query is slow,
+/// Percentage of requests that the protected shop must serve while the query is slow.
 pub(super) const SLOW_PERCENT: u64 = 80;
-/// and so much when it has recovered.
+/// Percentage of requests that the protected shop must serve after it has recovered.
 const RECOVERED_PERCENT: u64 = 95;
-/// After the repair, a shop may take so many seconds to recover.
+/// Seconds that a shop may take to recover after the repair.
 const RECOVERY_S: u64 = 6;
 
-/// The share of requests that were answered in time, in percent, in each phase.
+/// The percentage of requests that got a response in time, in each phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 pub(super) struct Goodput {
     pub(super) before: u64,

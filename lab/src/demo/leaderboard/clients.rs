@@ -133,8 +133,8 @@ pub(super) async fn is_leader(node: SocketAddr) -> io::Result<bool> {
     Ok(matches!(role, Reply::Array(fields) if fields.first() == Some(&Reply::Bulk("master".into()))))
 }
 
-fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
-    words.iter().map(|word| word.to_vec()).collect()
+fn args(args: &[&[u8]]) -> Vec<Vec<u8>> {
+    args.iter().map(|arg| arg.to_vec()).collect()
 }
 
 /// Adds a client's players to the leaderboard, each with some points.
@@ -147,7 +147,7 @@ pub(super) fn load(game: &Game, number: usize, share: &mut Share) -> Result<(), 
     let mut at = 0;
     while at < share.len() {
         let end = (at + LOADED_TOGETHER).min(share.len());
-        let mut request = words(&[b"ZADD", BOARD, b"GT"]);
+        let mut request = args(&[b"ZADD", BOARD, b"GT"]);
         let mut scores = Vec::new();
         for player in at..end {
             let (name, score) = share.raise(player, rng.between(1, POINTS_BEFORE_MAX));
@@ -176,7 +176,7 @@ pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: 
         for _ in 0..BATCH {
             let player = rng.below(share.len() as u64) as usize;
             let (name, score) = share.raise(player, rng.between(1, POINTS_MAX));
-            requests.push(words(&[b"ZADD", BOARD, b"GT", score.to_string().as_bytes(), name.as_bytes()]));
+            requests.push(args(&[b"ZADD", BOARD, b"GT", score.to_string().as_bytes(), name.as_bytes()]));
             scores.push((player, score));
         }
         line.exchange(&requests)?;
@@ -196,8 +196,8 @@ pub(super) fn read(game: &Game) -> Result<(), String> {
     let mut line = Line::new(game, true, 0)?;
     while !game.is_over.load(Ordering::Relaxed) {
         let player = name(rng.below(game.players as u64) as usize);
-        let own_rank = words(&[b"ZREVRANK", BOARD, player.as_bytes()]);
-        let top = words(&[b"ZREVRANGE", BOARD, b"0", b"99", b"WITHSCORES"]);
+        let own_rank = args(&[b"ZREVRANK", BOARD, player.as_bytes()]);
+        let top = args(&[b"ZREVRANGE", BOARD, b"0", b"99", b"WITHSCORES"]);
         for request in [own_rank, top] {
             let since = Instant::now();
             line.exchange(&[request])?;

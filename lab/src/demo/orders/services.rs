@@ -26,13 +26,13 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_postgres::Config;
 
-/// While the payment service is slow, one of so many responses is lost, although the card was charged.
+/// While the payment service is slow, one in this many responses is lost, although the card was charged.
 const LOST_ONE_IN: u64 = 4;
-/// One of so many orders is for something that is out of stock,
+/// One in this many orders is for something that is out of stock.
 const OUT_OF_STOCK_ONE_IN: u64 = 25;
-/// and so many are paid with a card that is declined.
+/// One in this many orders is paid with a card that is declined.
 const DECLINED_ONE_IN: u64 = 10;
-/// One of so many cards is refused with a response that the definition does not know.
+/// One in this many cards is refused with a response that the definition does not know.
 const UNCLEAR_ONE_IN: u64 = 50;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,9 +50,9 @@ pub(super) struct Books {
     pub(super) requests: u64,
     /// Requests that it recognized as repeated.
     pub(super) repeated: u64,
-    /// How often something was reserved, charged or confirmed,
+    /// How often something was reserved, charged or confirmed.
     pub(super) done: BTreeMap<String, u32>,
-    /// and how often that was undone.
+    /// How often something was undone.
     pub(super) undone: BTreeMap<String, u32>,
     /// A response for each order and operation. An action that comes after its compensation finds a row, too.
     pub(super) rows: BTreeMap<(String, String), (u16, Value)>,

@@ -17,13 +17,13 @@ use tokio_postgres::Config;
 
 /// How long the payment service takes when it is slow.
 const SLOW: Duration = Duration::from_millis(400);
-/// How long a node may take to respond before the customer asks the next one.
+/// How long a node may take to respond before the customer tries the next one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A customer gives up after this time. The demo fails then.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long orders may take to end after the last trouble.
 const END_TIMEOUT: Duration = Duration::from_secs(120);
-/// One of so many customers does not approve the payment.
+/// One in this many customers does not approve the payment.
 const REGRETTED_ONE_IN: u64 = 40;
 /// How long after the confirmation the customer gets a mail. In a real shop, this would be days.
 pub(super) const MAIL_AFTER: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ pub(super) struct Shop {
 }
 
 impl Shop {
-    /// Starts the services, and tells the cluster how an order works. A plain one has three steps.
+    /// Starts the services, and defines the order saga. A plain one has three steps.
     pub(super) async fn open(
         nodes: Vec<String>,
         postgres: Option<&Config>,

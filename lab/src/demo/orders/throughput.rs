@@ -1,4 +1,4 @@
-//! `quorate demo orders --in-flight N`: as many orders as go, without any trouble.
+//! `quorate demo orders --in-flight N`: as many orders as possible, without any faults.
 
 use super::shop::{DEFINITION, Shop};
 use http::Request;

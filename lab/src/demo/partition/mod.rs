@@ -33,9 +33,9 @@ const CUT_OFF: usize = 2;
 /// How long all regions are connected at the beginning and at the end, in seconds.
 const BEFORE_S: u64 = 5;
 const AFTER_S: u64 = 4;
-/// At least so long a client waits for a response,
+/// The minimum time that a client waits for a response.
 const MIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// and at least for so many round trips.
+/// The minimum number of round trips that a client waits for a response.
 const TIMEOUT_ROUND_TRIPS: u32 = 6;
 /// Between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Whether the region that is cut off can read and write, for each keyspace. The others can do both.
 const EXPECTED: [[bool; 2]; KEYSPACES.len()] = [[false, false], [true, false], [true, true], [true, true]];
-/// After the cut, requests that were already on their way may still succeed.
+/// After the partition begins, requests that were already in flight may still succeed.
 const SETTLING: Duration = Duration::from_secs(1);
 
 pub(super) struct Summary {
@@ -26,7 +26,7 @@ impl Summary {
     /// Prints the result and writes the chart.
     ///
     /// # Errors
-    /// If a promise was broken, or the chart cannot be written.
+    /// If a guarantee was violated, or the chart cannot be written.
     pub(super) fn report(&self, is_json: bool, chart: &Path, busy: Option<String>) -> Result<(), Failure> {
         let svg = chart::draw(&self.requests, &self.schedule);
         std::fs::write(chart, svg).map_err(|source| Failure::File { path: chart.to_owned(), source })?;
@@ -42,7 +42,7 @@ impl Summary {
         }
         match self.checked.iter().all(Checked::holds) {
             true => Ok(()),
-            false => Err(Failure::new("a keyspace did not keep its promise: this is a bug")),
+            false => Err(Failure::new("a keyspace violated its guarantee: this is a bug")),
         }
     }
 
@@ -63,7 +63,7 @@ impl Summary {
         REGIONS.iter().enumerate().filter_map(was_possible).collect()
     }
 
-    /// Whether clients could read and write where the levels promise it.
+    /// Whether clients could read and write where the levels guarantee it.
     fn is_as_expected(&self) -> bool {
         let regions = |is_possible_there: bool| {
             let is_possible = |at: &usize| is_possible_there || *at != self.schedule.region;
@@ -99,11 +99,11 @@ impl Summary {
     fn verdict(&self) -> String {
         let mut text = "What the clients saw, checked as `quorate check` does:\n".to_owned();
         for (keyspace, checked) in KEYSPACES.iter().zip(&self.checked) {
-            let promise =
-                keyspace.promise.map_or("every visit counts once", quorate_check::level::Level::name);
+            let guarantee =
+                keyspace.guarantee.map_or("every visit counts once", quorate_check::level::Level::name);
             text += &format!(
-                "  {:<9}{promise:<25}{:<10}{} requests\n",
-                keyspace.name, checked.response, checked.operations
+                "  {:<9}{guarantee:<25}{:<10}{} requests\n",
+                keyspace.name, checked.answer, checked.operations
             );
         }
         let losses = KEYSPACES.iter().zip(&self.checked);
@@ -144,7 +144,7 @@ impl Summary {
                     "could_write": self.served(number, true),
                     "max_staleness_ms": ms(Some(self.partitioned(number).max_staleness())),
                     "requests": checked.operations,
-                    "answer": checked.response.to_string(),
+                    "answer": checked.answer.to_string(),
                     "loss": checked.loss,
                 })
             });

@@ -57,8 +57,8 @@ pub(crate) fn of(method: Method) -> Right {
     }
 }
 
-/// The maximum length of a method's messages, if it is less than the node's. Strangers can call these methods, and must
-/// not use up the memory for requests.
+/// The maximum length of a method's messages, if it is less than the node's. Unauthenticated clients can call these
+/// methods, and must not use up the memory for requests.
 pub(crate) fn message_len_max_bytes(method: Method) -> usize {
     // A watch stream is accepted with an invalid token.
     let is_open = of(method) == Right::Open || method == Method::Watch;

@@ -24,7 +24,7 @@ const USES_MAX: usize = 1 << 16;
 
 /// The content of a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Said {
+pub(super) struct TokenContent {
     /// When it was issued, by the clock of the issuer.
     pub(super) issued_ms: u64,
     pub(super) since: u64,
@@ -37,7 +37,7 @@ type Tag = [u8; TAG_LEN_BYTES];
 
 /// A token's content, its bytes, and the signature.
 struct Parts {
-    said: Said,
+    content: TokenContent,
     body: Vec<u8>,
     tag: Tag,
 }
@@ -54,28 +54,28 @@ impl SimpleTokens {
     }
 
     /// Issues a token with this content.
-    pub(super) fn issue(auth: &Auth, said: &Said) -> String {
-        let mut bytes = Vec::with_capacity(64 + said.name.len());
+    pub(super) fn issue(auth: &Auth, content: &TokenContent) -> String {
+        let mut bytes = Vec::with_capacity(64 + content.name.len());
         bytes.put_u8(VERSION);
-        bytes.put_varint(said.issued_ms);
-        bytes.put_varint(said.since);
-        bytes.put_varint(said.revision);
-        bytes.extend_from_slice(said.name.as_bytes());
+        bytes.put_varint(content.issued_ms);
+        bytes.put_varint(content.since);
+        bytes.put_varint(content.revision);
+        bytes.extend_from_slice(content.name.as_bytes());
         let tag = hmac::sign(&key(auth), &bytes);
         bytes.extend_from_slice(tag.as_ref());
         BASE64.encode(bytes)
     }
 
     /// The content of `token`, if the signature is valid and it has not expired at `now_ms`. Records the use.
-    pub(super) fn check(&self, token: &str, auth: &Auth, now_ms: u64) -> Option<Said> {
+    pub(super) fn check(&self, token: &str, auth: &Auth, now_ms: u64) -> Option<TokenContent> {
         if auth.secret().is_empty() {
             // Without a secret, anybody could have signed it.
             return None;
         }
-        let Parts { said, body, tag } = parts(token)?;
+        let Parts { content, body, tag } = parts(token)?;
         hmac::verify(&key(auth), &body, &tag).ok()?;
         let mut uses = self.uses.hold();
-        let last_ms = uses.get(&tag).map_or(said.issued_ms, |used_ms| said.issued_ms.max(*used_ms));
+        let last_ms = uses.get(&tag).map_or(content.issued_ms, |used_ms| content.issued_ms.max(*used_ms));
         if now_ms.saturating_sub(last_ms) >= self.ttl_ms {
             uses.remove(&tag);
             return None;
@@ -86,12 +86,12 @@ impl SimpleTokens {
         if uses.len() < USES_MAX || uses.contains_key(&tag) {
             uses.insert(tag, now_ms);
         }
-        Some(said)
+        Some(content)
     }
 
     /// The revision in a token. The signature is not verified.
     pub(super) fn revision_hint(token: &str) -> Option<u64> {
-        Some(parts(token)?.said.revision)
+        Some(parts(token)?.content.revision)
     }
 }
 
@@ -107,13 +107,13 @@ fn parts(token: &str) -> Option<Parts> {
         || Ok::<_, DecodeError>((reader.u8()?, reader.varint()?, reader.varint()?, reader.varint()?));
     let (version, issued_ms, since, revision) = numbers().ok()?;
     let name = str::from_utf8(&reader.rest()).ok()?.to_owned();
-    let said = Said { issued_ms, since, revision, name };
-    (version == VERSION).then(|| Parts { said, body: body.to_vec(), tag: *tag })
+    let content = TokenContent { issued_ms, since, revision, name };
+    (version == VERSION).then(|| Parts { content, body: body.to_vec(), tag: *tag })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Said, SimpleTokens};
+    use super::{SimpleTokens, TokenContent};
     use quorate_kv::{Auth, AuthCommand, Command, Kv, ROOT};
     use quorate_table::MemoryTables;
     use quorate_types::Term;
@@ -137,25 +137,25 @@ mod tests {
     #[test]
     fn without_a_secret_no_token_is_good() {
         let (none, tokens) = (Auth::default(), SimpleTokens::new(Duration::from_secs(300)));
-        assert_eq!(tokens.check(&SimpleTokens::issue(&none, &said()), &none, 1_000_000), None);
+        assert_eq!(tokens.check(&SimpleTokens::issue(&none, &content()), &none, 1_000_000), None);
     }
 
-    fn said() -> Said {
-        Said { issued_ms: 1_000_000, since: 3, revision: 300, name: "ann".into() }
+    fn content() -> TokenContent {
+        TokenContent { issued_ms: 1_000_000, since: 3, revision: 300, name: "ann".into() }
     }
 
     #[test]
     fn a_token_comes_back_as_it_was_and_a_changed_one_does_not() {
         let (auth, tokens) = (auth(), SimpleTokens::new(Duration::from_secs(300)));
-        let token = SimpleTokens::issue(&auth, &said());
-        assert_eq!(tokens.check(&token, &auth, 1_000_000), Some(said()));
+        let token = SimpleTokens::issue(&auth, &content());
+        assert_eq!(tokens.check(&token, &auth, 1_000_000), Some(content()));
         assert_eq!(SimpleTokens::revision_hint(&token), Some(300));
         for at in 0..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'x' { b'y' } else { b'x' };
             let changed = String::from_utf8(changed).unwrap();
             assert_eq!(tokens.check(&changed, &auth, 1_000_000), None, "character {at}");
-            assert_eq!(tokens.check(&token[..at], &auth, 1_000_000), None, "cut at {at}");
+            assert_eq!(tokens.check(&token[..at], &auth, 1_000_000), None, "truncated at {at}");
         }
     }
 
@@ -163,7 +163,7 @@ mod tests {
     fn a_token_runs_out_after_its_last_use() {
         let (auth, ttl) = (auth(), Duration::from_millis(100));
         let tokens = SimpleTokens::new(ttl);
-        let token = SimpleTokens::issue(&auth, &said());
+        let token = SimpleTokens::issue(&auth, &content());
         let check = |tokens: &SimpleTokens, now_ms, expect| {
             assert_eq!(tokens.check(&token, &auth, now_ms).is_some(), expect, "at {now_ms}");
         };

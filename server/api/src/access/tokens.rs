@@ -3,7 +3,7 @@
 use super::Caller;
 use super::jwt::JwtTokens;
 use super::options::{AuthOptions, TokenKind};
-use super::simple::{Said, SimpleTokens};
+use super::simple::{SimpleTokens, TokenContent};
 use quorate_kv::Auth;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Status;
@@ -30,9 +30,13 @@ impl Tokens {
         match self {
             Tokens::Simple(_) => {
                 let since = auth.user(name).map_or(0, |user| user.since);
-                let said =
-                    Said { issued_ms: unix_ms(now), since, revision: auth.revision(), name: name.to_owned() };
-                Ok(SimpleTokens::issue(auth, &said))
+                let content = TokenContent {
+                    issued_ms: unix_ms(now),
+                    since,
+                    revision: auth.revision(),
+                    name: name.to_owned(),
+                };
+                Ok(SimpleTokens::issue(auth, &content))
             }
             Tokens::Jwt(tokens) => tokens.issue(name, auth.revision(), unix_ms(now) / 1000),
         }
@@ -43,8 +47,8 @@ impl Tokens {
         let admitted_at = auth.revision();
         let caller = match self {
             Tokens::Simple(tokens) => {
-                let said = tokens.check(token, auth, unix_ms(now))?;
-                Caller { name: said.name, admitted_at, bound_to: None, since: Some(said.since) }
+                let content = tokens.check(token, auth, unix_ms(now))?;
+                Caller { name: content.name, admitted_at, bound_to: None, since: Some(content.since) }
             }
             Tokens::Jwt(tokens) => {
                 let claims = tokens.check(token)?;

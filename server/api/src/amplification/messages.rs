@@ -12,9 +12,9 @@ pub(super) const MANY: usize = 32;
 const LONGEST_BYTES: usize = 3 << 19;
 /// Longer than any key.
 const LONG_BYTES: usize = 40_000;
-/// How often a message may contain its own type, when its fields are varied,
+/// How often a message may contain its own type when its fields are varied.
 const NESTING_MAX: usize = 2;
-/// and in a plain chain.
+/// How often a message contains its own type in a plain chain.
 const CHAIN_LEN: usize = 45;
 
 /// A message or value with its description.

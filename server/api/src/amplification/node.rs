@@ -22,9 +22,9 @@ pub(super) const DATA_LEN_BYTES: usize = 10 << 20;
 pub(super) const LEASE: i64 = 1;
 /// The large keys were written before this revision, and the small ones after it.
 pub(super) const OLD_REVISION: i64 = LARGE_KEYS as i64 + 2;
-/// A client stops reading a stream after this pause,
+/// A client stops reading a stream after this pause.
 const PAUSE: Duration = Duration::from_millis(30);
-/// or when it has read this much.
+/// A client also stops when it has read this much.
 const STREAM_LEN_MAX_BYTES: usize = 2 * DATA_LEN_BYTES;
 const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"";
 
@@ -36,7 +36,7 @@ pub(super) struct Target {
 }
 
 /// The result of `future`; `None` after a pause, if it may take forever.
-async fn patiently<T>(may_wait: bool, future: impl Future<Output = T>) -> Option<T> {
+async fn until_pause<T>(may_wait: bool, future: impl Future<Output = T>) -> Option<T> {
     if may_wait { tokio::time::timeout(PAUSE, future).await.ok() } else { Some(future.await) }
 }
 
@@ -92,9 +92,9 @@ impl Target {
         frame.put_u32(u32::try_from(message.len()).unwrap());
         frame.extend_from_slice(message);
         let _ = sent.send_data(frame.repeat(copies).into(), true);
-        if let Some(Ok(response)) = patiently(may_wait, response).await {
+        if let Some(Ok(response)) = until_pause(may_wait, response).await {
             let (mut body, mut len_bytes) = (response.into_body(), 0);
-            while let Some(Some(Ok(data))) = patiently(may_wait, body.data()).await
+            while let Some(Some(Ok(data))) = until_pause(may_wait, body.data()).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {
                 len_bytes += data.len();
@@ -120,7 +120,7 @@ impl Target {
         };
         let read = async {
             let (mut buffer, mut len_bytes) = (vec![0; 1 << 18], 0);
-            while let Some(Ok(read @ 1..)) = patiently(may_wait, reader.read(&mut buffer)).await
+            while let Some(Ok(read @ 1..)) = until_pause(may_wait, reader.read(&mut buffer)).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {
                 len_bytes += read;

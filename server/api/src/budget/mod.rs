@@ -2,8 +2,8 @@
 //!
 //! **Problem.** Some reads of all data can use up the memory, and occupy the threads that serve small requests. A
 //! client with many writes can delay the writes of all others. And a client can request everything in a loop, or not
-//! read the responses. **Idea.** Each request takes its estimated size from a budget, and returns it once it was
-//! answered or its client has disconnected. Large reads and writes have separate budgets. Waiting clients take turns,
+//! read the responses. **Idea.** Each request takes its estimated size from a budget, and returns it once it has its
+//! response or its client has disconnected. Large reads and writes have separate budgets. Waiting clients take turns,
 //! and no client gets more than its share, even if no others wait. A client can open many connections, each of which
 //! counts as a client if it has no certificate. So addresses take turns as well, and none gets everything.
 //!
@@ -32,11 +32,11 @@ const RESPONSE_OVERHEAD_LEN_BYTES: u64 = 1 << 10;
 pub(crate) const UNKNOWN_LEN_BYTES: usize = 1 << 20;
 /// Shorter messages of streams do not wait, so that clients that do not read cannot delay the leases of others.
 const PROMPT_LEN_BYTES: usize = 4 << 10;
-/// How often waiting requests look for clients that do not read.
+/// How often waiting requests check for clients that do not read.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a client may take to read a response,
+/// How long a client may take to read a response.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// and how much longer for each MiB that its connection must send first.
+/// The additional time for each MiB that its connection must send first.
 const READ_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Clones share the budget.
@@ -102,7 +102,8 @@ impl Budget {
         self.admit_waiting(|_| {});
         loop {
             if let Ok(granted) = tokio::time::timeout(STALL_CHECK_INTERVAL, &mut grant).await {
-                return granted.expect("who waits is let in at last: room is given back by whoever holds it");
+                return granted
+                    .expect("every permit is returned, so a waiting request is eventually admitted");
             }
             self.close_stalled(Instant::now());
             // The next one may have given up.
@@ -201,7 +202,7 @@ impl Outbox {
         permit
     }
 
-    /// See [`Permit::hold`].
+    /// Calls [`Permit::hold`] for this connection.
     pub(crate) fn hold(&self, permit: Permit, response: Bytes) -> Bytes {
         permit.hold(response, &self.connection)
     }

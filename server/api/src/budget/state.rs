@@ -1,7 +1,7 @@
-//! Decides whose request gets memory next.
+//! Decides which request gets memory next.
 //!
-//! There are two levels: addresses take turns, and so do the clients of an address. So a stranger who opens thousands
-//! of connections has one turn as everybody else.
+//! There are two levels: addresses take turns, and so do the clients of an address. So an attacker who opens thousands
+//! of connections gets one turn, like everybody else.
 
 use super::{READ_TIMEOUT, READ_TIMEOUT_PER_MIB, STALL_CHECK_INTERVAL, Waiting};
 use crate::client::{ClientId, Origin};
@@ -18,7 +18,7 @@ pub(super) struct BudgetState {
     pub(super) all_len_bytes: u64,
     /// Negative if responses were larger than expected.
     pub(super) free_len_bytes: i64,
-    /// Where the clients come from that use the budget or wait for it.
+    /// The origins of the clients that use the budget or wait for it.
     pub(super) origins: BTreeMap<Origin, Clients>,
     /// Origins with waiting clients, each once, in the order of their turns.
     turns: VecDeque<Origin>,
@@ -61,10 +61,10 @@ struct Limits {
     free_len_bytes: i64,
 }
 
-/// What the turn of an origin leads to.
+/// The result of an origin's turn.
 enum Turn {
     Granted(u64, Waiting),
-    /// Those who wait use their share already, or the origin uses its own.
+    /// The waiting clients already use their shares, or the origin uses its own.
     ShareUsed,
     /// More memory must be returned first.
     TooLittleFree,
@@ -87,7 +87,7 @@ impl Unread {
 }
 
 impl Clients {
-    /// Whether this client can take so much without waiting.
+    /// Whether this client can take `len_bytes` without waiting.
     fn allows(&self, client: u64, limits: Limits, len_bytes: u64) -> bool {
         let held_len_bytes = self.clients.get(&client).map_or(0, |holding| holding.held_len_bytes);
         !would_exceed(limits.origin_len_bytes, self.held_len_bytes, len_bytes)
@@ -271,7 +271,8 @@ impl BudgetState {
         late.map(|unread| unread.connection.clone()).collect()
     }
 
-    /// The connections to close if those who did not wait use too much: the oldest ones of the origin that uses most.
+    /// The connections to close if requests that did not wait use too much: the oldest ones of the origin that uses
+    /// most.
     pub(super) fn crowding(&self) -> Vec<Arc<Connection>> {
         let limits = self.limits();
         if limits.free_len_bytes >= limits.client_len_bytes.cast_signed() {

@@ -34,7 +34,7 @@ fn granted(taking: &mut Taking<'_>) -> Option<Permit> {
 }
 
 #[tokio::test]
-async fn what_is_large_waits_for_room() {
+async fn a_large_request_waits_for_memory() {
     let budget = Budget::new(ALL_LEN_BYTES);
     let mut context = Context::from_waker(Waker::noop());
     let first = budget.take(GREEDY, 300).await;
@@ -53,7 +53,7 @@ async fn one_client_has_its_share_and_the_others_theirs() {
     let share = ALL_LEN_BYTES as u64 / SHARES;
     let mut greedy: Vec<Taking<'_>> = (0..4).map(|_| take(&budget, GREEDY, share / 2)).collect();
     let mut held: Vec<Option<Permit>> = greedy.iter_mut().map(granted).collect();
-    assert_eq!(held.iter().flatten().count(), 2, "its share, though there is room for more");
+    assert_eq!(held.iter().flatten().count(), 2, "its share, although more is free");
     let mut small = take(&budget, SMALL, share);
     let of_small = granted(&mut small).expect("whoever waits for its share keeps nobody else waiting");
     held.clear();
@@ -63,7 +63,7 @@ async fn one_client_has_its_share_and_the_others_theirs() {
 }
 
 #[tokio::test]
-async fn clients_are_let_in_in_turns() {
+async fn clients_are_admitted_in_turns() {
     let budget = Budget::new(ALL_LEN_BYTES);
     let all = ALL_LEN_BYTES as u64;
     let mut first = granted(&mut take(&budget, GREEDY, all));
@@ -80,23 +80,23 @@ async fn clients_are_let_in_in_turns() {
         first = granted(waiting.next().expect("small waits behind a hundred"));
     };
     assert_eq!(turns, 1, "one of the greedy client's, then the other's");
-    // Skip those that have given up.
+    // Canceled requests are skipped.
     drop(greedy);
     drop(of_small);
     assert!(granted(&mut take(&budget, SMALL, all)).is_some());
 }
 
 #[tokio::test]
-async fn an_answer_keeps_its_room_until_its_last_byte_is_gone() {
+async fn a_response_keeps_its_permit_until_its_last_byte_is_sent() {
     let budget = Budget::new(10_000);
     let connection = Arc::new(Connection::none());
     // The response was expected to be small.
-    let permit = granted(&mut take(&budget, GREEDY, 1)).expect("there is room");
+    let permit = granted(&mut take(&budget, GREEDY, 1)).expect("the budget is free");
     let response = permit.hold(Bytes::from(vec![7; 20_000]), &connection);
     let rest = response.slice(19_999..);
     drop(response);
     let mut waiting = take(&budget, SMALL, 1);
-    assert!(granted(&mut waiting).is_none(), "a part of the answer is still in memory");
+    assert!(granted(&mut waiting).is_none(), "a part of the response is still in memory");
     assert_eq!(*rest, [7]);
     budget.close_stalled(Instant::now());
     assert!(!connection.stalled().is_raised(), "its client has time to read it");
@@ -109,7 +109,7 @@ async fn an_answer_keeps_its_room_until_its_last_byte_is_gone() {
 }
 
 #[tokio::test]
-async fn answers_side_by_side_may_take_as_long_as_all_of_them() {
+async fn concurrent_responses_may_take_as_long_as_all_of_them() {
     let budget = Budget::new(64 << 20);
     let connection = Arc::new(Connection::none());
     let send = || budget.charge(GREEDY, 1).hold(Bytes::from(vec![7; 1 << 20]), &connection);

@@ -1,4 +1,4 @@
-//! What a node knows about the cluster. The overview depends on nothing else.
+//! A node's information about the cluster. The overview depends on nothing else.
 
 use quorate_driver::{Handle, KeyspaceSample, MemberState, Sample};
 use quorate_node::declaration::Level;
@@ -14,8 +14,8 @@ pub(crate) struct Info {
     pub members: Vec<MemberInfo>,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceInfo>,
-    /// One sample per second of each member, oldest first. Members that do not respond, or have just been asked, are
-    /// missing.
+    /// One sample per second of each member, oldest first. Members that do not respond, or were first queried a moment
+    /// ago, are missing.
     pub history: BTreeMap<NodeId, Vec<Sample>>,
     /// Why this node had to stop serving requests.
     pub failure: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) struct KeyspaceInfo {
 }
 
 impl Info {
-    /// The facts of the last `window_s` seconds.
+    /// The information about the last `window_s` seconds.
     pub fn of(node: &Handle, window_s: u64) -> Info {
         let (health, clocks) = (node.member_health(), node.clocks_ahead_ms());
         let mut members: Vec<MemberInfo> = node

@@ -1,4 +1,4 @@
-//! Sentences: whether anything is wrong, and what a keyspace guarantees at the moment.
+//! The console's messages: whether anything is wrong, and what a keyspace guarantees at the moment.
 
 use super::info::{Info, KeyspaceInfo};
 use quorate_driver::{Availability, KeyspaceSample};

@@ -14,7 +14,7 @@ const WINDOW_S: u64 = 600;
 const SHORTEST_S: u64 = 60;
 /// The number of points of a chart.
 const POINTS: u64 = 60;
-/// Current rates and latencies are those of this time.
+/// Current rates and latencies cover this period.
 const RECENT_S: u64 = 5;
 const EVENTS_MAX: usize = 50;
 
@@ -46,7 +46,7 @@ struct KeyspaceRow {
     name: String,
     level: &'static str,
     now: Now,
-    /// Requests per second in equal shards of the timeline, oldest first.
+    /// Requests per second in equal intervals of the timeline, oldest first.
     rates: Vec<u64>,
     rate: u64,
     median_us: u64,
@@ -201,7 +201,7 @@ fn events(timeline: &Timeline) -> Vec<Event> {
         }
     }
     for lane in &timeline.keyspaces {
-        // Nobody is refused before a node has started.
+        // No request is refused before a node has started.
         for span in lane.spans.iter().skip(1).filter(|span| span.kind == Served::Refused) {
             let text = match span.to - span.from {
                 _ if span.to > timeline.to => format!("{} refuses requests", lane.name),

@@ -77,7 +77,7 @@ pub(crate) fn nodes(info: &Info) -> Vec<Lane<Role>> {
         }
     }
     let lane = |member: &super::info::MemberInfo| {
-        // What the node itself has recorded is more exact than what others believed.
+        // The node's own samples are more exact than the view of other nodes.
         let mut seconds = silent.remove(&member.id).unwrap_or_default();
         let own = info.history.get(&member.id).into_iter().flatten();
         seconds.extend(own.map(|sample| (sample.unix_s, role(sample))));

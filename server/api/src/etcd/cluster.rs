@@ -25,7 +25,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Members that work send something at least once a second.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How often a call looks for the initial members, just after the cluster was created.
+/// How often a call checks for the initial members, just after the cluster was created.
 const BOOTSTRAP_POLL: Duration = Duration::from_millis(20);
 
 pub(super) async fn member_list(call: Rpc, request: pb::MemberListRequest) -> Result<Reply, Status> {
@@ -112,16 +112,16 @@ async fn is_silent(call: &Rpc, id: NodeId) -> bool {
     let received =
         || traffic.by_peer().get(&id).map(|traffic| traffic.received_len_bytes.load(Ordering::Relaxed));
     let before = received();
-    let heard = async {
+    let contact = async {
         while received() == before {
             tokio::time::sleep(BOOTSTRAP_POLL).await;
         }
     };
-    id != call.server.handle.node_id() && tokio::time::timeout(SILENCE_MAX, heard).await.is_err()
+    id != call.server.handle.node_id() && tokio::time::timeout(SILENCE_MAX, contact).await.is_err()
 }
 
-/// Checks that the members without `id` keep a majority in each keyspace. Only those with a vote have all of its data:
-/// a new one gets its vote in each keyspace when it has copied that.
+/// Checks that the members without `id` keep a majority in each keyspace. Only voters have all of its data: a new
+/// member gets its vote in each keyspace when it has copied that keyspace.
 fn check_majorities(call: &Rpc, list: &Members, id: NodeId) -> Result<(), Status> {
     let remaining = Configuration::of_voters(list.voters().filter(|voter| *voter != id).collect());
     let handle = &call.server.handle;
@@ -133,8 +133,8 @@ fn check_majorities(call: &Rpc, list: &Members, id: NodeId) -> Result<(), Status
         let status = keyspace.status();
         let ShardStatus { group, members, .. } = &*status.borrow();
         if list.placement(*group).is_some() {
-            // The data moves to other members later. Until then, those that have it must be enough. A member that is
-            // gone does not help them.
+            // The data moves to other members later. Until then, the members that have it must be enough. A member that
+            // is gone does not help them.
             let is_last = remaining.voters().len() == 1 && members.is_voter(remaining.voters()[0]);
             let have_quorum =
                 members.has_quorum(|voter| connected.contains(&voter) && remaining.is_voter(voter));

@@ -106,7 +106,7 @@ impl Reading for LeaseReading {
     }
 }
 
-/// As in etcd, this node answers from its current state. In a session, the response is never older than what the
+/// As in etcd, this node responds from its current state. In a session, the response is never older than what the
 /// session has seen.
 pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
     let view = call.view(true).await?;
@@ -180,7 +180,7 @@ impl KeepAlive {
         let header = self.call.header(self.call.served.keyspace.local_view().revision());
         let ttls_s =
             self.call.served.renewals.renew(ids.clone()).await.map_err(|error| self.call.failed(error))?;
-        assert_eq!(ttls_s.len(), ids.len(), "each renewal is answered");
+        assert_eq!(ttls_s.len(), ids.len(), "each renewal has a result");
         let mut frame = BytesMut::new();
         for (id, ttl_s) in ids.into_iter().zip(ttls_s) {
             encode_into(&response(header, id, ttl_s), &mut frame)?;

@@ -1,4 +1,4 @@
-//! The Election service's stream: who leads, and what the leader proclaims.
+//! The Election service's stream of leaders and their proclamations.
 //!
 //! The leader's key is watched until it is deleted, then the next one. Without a leader, the whole queue is watched for
 //! its first key. As in etcd, proclamations are left out if their leader was replaced in the meantime.
@@ -46,13 +46,12 @@ impl Observer {
             match first {
                 Some(KeyValue { key, .. }) => {
                     // The value is read when there is memory for it.
-                    let capacity =
-                        self.responses.capacity(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
+                    let permit = self.responses.capacity(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
                     let request =
                         RangeRequest { range: KeyRange::one(key.clone()), ..RangeRequest::default() };
                     let leader = view.range(&request).map_err(|failed| error::read(&failed))?.kvs.pop();
                     let leader = leader.expect("the view has this key");
-                    self.send_leader(capacity, view.revision(), leader).await?;
+                    self.send_leader(permit, view.revision(), leader).await?;
                     self.follow(key, next).await?;
                 }
                 None => self.wait_for_one(next).await?,
@@ -74,8 +73,8 @@ impl Observer {
                 if event.kind == EventKind::Delete {
                     return Ok(());
                 }
-                let capacity = self.responses.capacity(event.kv.key.len() + event.kv.value.len()).await;
-                self.send_leader(capacity.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
+                let permit = self.responses.capacity(event.kv.key.len() + event.kv.value.len()).await;
+                self.send_leader(permit.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
                     .await?;
             }
             stream.sender.consumed(message.len_bytes());
@@ -119,17 +118,12 @@ impl Observer {
         }
     }
 
-    async fn send_leader(
-        &self,
-        capacity: Permit,
-        revision: Revision,
-        leader: KeyValue,
-    ) -> Result<(), Status> {
+    async fn send_leader(&self, permit: Permit, revision: Revision, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         let frame = encode(&response)?;
         drop(response);
-        self.responses.send_in(capacity, frame).await.map_err(|_| canceled())
+        self.responses.send_in(permit, frame).await.map_err(|_| canceled())
     }
 }
 

@@ -1,15 +1,15 @@
 //! A queue of clients: the first one holds the lock or leads, the others wait for their turn.
 //!
 //! **Problem.** Only one of many clients may hold a lock or be the leader. The next one follows as soon as the first
-//! one leaves or its lease expires. No client may be told that it is its turn after its own lease has expired.
-//! **Idea.** Each client has one key under a common prefix, attached to its lease. The key with the lowest create
-//! revision is first. A waiting call watches its own key and the one before it. **Invariants.** A client that had to
-//! wait gets its turn only after a linearizable read confirms that its key is now the oldest one, and still has its
-//! original create revision and lease. A call that fails while waiting deletes its key, unless another call has written
-//! the key since. The number of waiting calls is limited for each member. **Source.** etcd's concurrency package.
-//! Deviations: a call that joins an existing key writes it again, so that an earlier call that ends later knows that
-//! the key is no longer its own. A waiting call returns immediately when its key is deleted. A lease that was granted
-//! for a call is renewed while the call waits, because no client can do it.
+//! one leaves or its lease expires. No client may get its turn after its own lease has expired. **Idea.** Each client
+//! has one key under a common prefix, attached to its lease. The key with the lowest create revision is first. A
+//! waiting call watches its own key and the one before it. **Invariants.** A client that had to wait gets its turn only
+//! after a linearizable read confirms that its key is now the oldest one, and still has its original create revision
+//! and lease. A call that fails while waiting deletes its key, unless another call has written the key since. The
+//! number of waiting calls is limited for each member. **Source.** etcd's concurrency package. Deviations: a call that
+//! joins an existing key writes it again, so that an earlier call that ends later knows that the key is no longer its
+//! own. A waiting call returns immediately when its key is deleted. A lease that was granted for a call is renewed
+//! while the call waits, because no client can do it.
 
 use super::{kv, lease};
 use crate::budget::Permit;
@@ -35,9 +35,9 @@ const GRANTED_TTL_S: i64 = 60;
 /// How often such a lease is renewed while its call waits.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
-/// A list of all queues contains the keys of so many leases,
+/// The maximum number of leases whose keys are in a list of all queues.
 const LISTED_LEASES_MAX: usize = 10_000;
-/// and so many keys of each.
+/// The maximum number of listed keys of each lease.
 const LISTED_KEYS_MAX: usize = 100;
 /// The list ends when it has read this much. Each key counts as at least [`LISTED_KEY_LEN_BYTES`].
 const LISTED_READ_MAX_BYTES: usize = 64 << 20;
@@ -201,12 +201,12 @@ pub(super) async fn enter(call: Rpc, contender: Candidate, respond: Respond) -> 
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
     let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
-    let (client, answered) = oneshot::channel();
+    let (client, receiver) = oneshot::channel();
     tokio::spawn(async move {
         let _permit = permit;
         stand(call, contender, respond, client).await;
     });
-    answered.await.unwrap_or_else(|_| Err(error::stopped()))
+    receiver.await.unwrap_or_else(|_| Err(error::stopped()))
 }
 
 async fn stand(
@@ -287,7 +287,7 @@ impl QueuedKey {
         let [_, OperationResponse::Range(own), OperationResponse::Range(oldest)] =
             response.responses.as_slice()
         else {
-            unreachable!("a put and two ranges were asked for")
+            unreachable!("a put and two ranges were requested")
         };
         let token = own.kvs[0].create_revision;
         let is_first = oldest.kvs[0].create_revision == token;

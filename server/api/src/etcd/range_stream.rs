@@ -68,7 +68,7 @@ impl Paging {
         loop {
             // A chunk is about as long as the largest request. Its length is known after the read.
             let len_bytes = self.call.server.options.max_request_len_bytes.min(UNKNOWN_LEN_BYTES);
-            let Ok(capacity) = responses.capacity(len_bytes).await else { return Ok(()) };
+            let Ok(permit) = responses.capacity(len_bytes).await else { return Ok(()) };
             let reading = tokio::task::spawn_blocking(move || {
                 let chunk = self.next();
                 (self, chunk)
@@ -76,7 +76,7 @@ impl Paging {
             let chunk;
             (self, chunk) = reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
             let (frame, is_last) = chunk?;
-            if responses.send_in(capacity, frame).await.is_err() || is_last {
+            if responses.send_in(permit, frame).await.is_err() || is_last {
                 return Ok(());
             }
         }

@@ -59,16 +59,16 @@ impl Task {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();
         let needs_leader = self.call.options.require_leader;
-        let mut asks = true;
+        let mut is_sending = true;
         loop {
             tokio::select! {
                 message = self.stream.next() => {
                     let first = message.ok_or_else(error::stopped)?;
                     self.forward(first, responses).await?;
                 }
-                request = self.requests.next(), if asks => match request? {
+                request = self.requests.next(), if is_sending => match request? {
                     Some(bytes) => self.request(decode(bytes)?).await?,
-                    None => asks = false,
+                    None => is_sending = false,
                 },
                 () = responses.closed() => return Ok(()),
                 () = stopping.raised() => return Err(error::stopped()),
@@ -80,7 +80,7 @@ impl Task {
     async fn request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
         let request = match request.request_union {
             // Rejections also go through the hub, so that responses are in the order of the requests.
-            Some(RequestUnion::CreateRequest(_)) if !self.watching.send_request() => {
+            Some(RequestUnion::CreateRequest(_)) if !self.watching.reserve() => {
                 WatchRequest::Refuse(WatchRefusal::ClientFull)
             }
             Some(RequestUnion::CreateRequest(create)) => self.create(spec(create)).await?,
@@ -110,9 +110,9 @@ impl Task {
     async fn forward(&mut self, first: WatchMessage, responses: &Responses) -> Result<(), Status> {
         let started = Instant::now();
         // The events are shared with other streams. They are copied only when the client has read the previous message.
-        let capacity = responses.capacity(first.len_bytes());
-        let capacity = tokio::time::timeout(self.call.server.options.watch_read_timeout, capacity).await;
-        let Ok(capacity) = capacity.map_err(|_| error::watch_not_read())? else {
+        let permit = responses.capacity(first.len_bytes());
+        let permit = tokio::time::timeout(self.call.server.options.watch_read_timeout, permit).await;
+        let Ok(permit) = permit.map_err(|_| error::watch_not_read())? else {
             // The client has disconnected, which `run` will notice.
             return Ok(());
         };
@@ -134,7 +134,7 @@ impl Task {
         }
         let frame = buffer.freeze();
         self.call.server.slow.message_taken(waited, frame.len());
-        if !frame.is_empty() && responses.send_in(capacity, frame).await.is_err() {
+        if !frame.is_empty() && responses.send_in(permit, frame).await.is_err() {
             return Ok(());
         }
         self.stream.sender.consumed(len_bytes);
@@ -206,8 +206,8 @@ impl Watching {
         Watching { counters, client, watchers: 0, taken: 0 }
     }
 
-    /// A watcher is requested; false if the client has too many.
-    fn send_request(&mut self) -> bool {
+    /// Reserves a requested watcher; false if the client has too many.
+    fn reserve(&mut self) -> bool {
         let may = self.client.take_watcher();
         self.taken += usize::from(may);
         may
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_is_asked_for_as_the_client_said() {
+    fn a_create_request_becomes_a_watch_spec() {
         let create =
             WatchCreateRequest { filters: vec![1, 7], start_revision: -1, ..WatchCreateRequest::default() };
         let spec = spec(create);

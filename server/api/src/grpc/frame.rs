@@ -30,7 +30,7 @@ pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<
     out.reserve(PREFIX_LEN_BYTES + len_bytes);
     out.put_u8(0);
     out.put_u32(u32::try_from(len_bytes).expect("it is below 2 GiB"));
-    message.encode(out).expect("the room was reserved");
+    message.encode(out).expect("the capacity was reserved");
     Ok(())
 }
 

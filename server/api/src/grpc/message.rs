@@ -1,7 +1,7 @@
 //! Splits the body of a request into messages.
 //!
-//! A client can begin thousands of calls and finish none, before anybody knows who it is. So a message that does not
-//! arrive at once is received only when there is memory for all of it, or if it is short.
+//! A client can begin thousands of calls and finish none, before it is authenticated. So a message that does not arrive
+//! at once is received only when there is memory for all of it, or if it is short.
 
 use super::frame::PREFIX_LEN_BYTES;
 use super::{Status, gzip};
@@ -34,7 +34,7 @@ pub(crate) struct Messages<B> {
     /// Where long messages get their memory; `None` if the whole body is already in memory.
     inbox: Option<Inbox>,
     /// The memory of `partial`, or of the message that was returned last.
-    capacity: Option<Permit>,
+    permit: Option<Permit>,
     /// The client must send a message. Otherwise, it is a stream, and can be silent.
     is_due: bool,
 }
@@ -51,7 +51,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
             limit_len_bytes,
             received_len_bytes: 0,
             inbox: None,
-            capacity: None,
+            permit: None,
             is_due: false,
         }
     }
@@ -74,7 +74,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     /// is free again.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.begun_len_bytes()? == 0 {
-            self.capacity = None;
+            self.permit = None;
         }
         loop {
             if self.compressed.is_none()
@@ -118,23 +118,23 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
         let message =
             self.next().await?.ok_or_else(|| Status::internal("the request contains no message"))?;
         self.is_due = false;
-        let capacity = self.capacity.take();
+        let permit = self.permit.take();
         if !self.body.is_end_stream() && self.next().await?.is_some() {
             return Err(Status::internal("the request contains more than one message"));
         }
-        self.capacity = capacity;
+        self.permit = permit;
         Ok(message)
     }
 
     /// Whether the last message had to wait for its memory or for its client.
     pub(crate) fn has_waited(&self) -> bool {
-        self.capacity.is_some()
+        self.permit.is_some()
     }
 
     /// Its client is not late anymore.
     fn complete(&mut self, message: Bytes) -> Bytes {
-        if let Some(capacity) = &mut self.capacity {
-            capacity.received();
+        if let Some(permit) = &mut self.permit {
+            permit.received();
         }
         message
     }
@@ -152,9 +152,9 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
             len_bytes => len_bytes,
         };
         let Some(inbox) = &self.inbox else { return Ok(()) };
-        if self.capacity.as_ref().is_none_or(|capacity| capacity.len_bytes() < len_bytes as u64) {
-            self.capacity = None;
-            self.capacity = Some(inbox.receive(len_bytes).await);
+        if self.permit.as_ref().is_none_or(|permit| permit.len_bytes() < len_bytes as u64) {
+            self.permit = None;
+            self.permit = Some(inbox.receive(len_bytes).await);
         }
         Ok(())
     }
@@ -242,7 +242,7 @@ mod tests {
     use std::sync::Arc;
     use std::task::{Context, Poll, Waker};
 
-    /// A body that arrives in the given pieces.
+    /// A body that arrives in the given chunks.
     struct Chunks(VecDeque<Bytes>);
 
     impl http_body::Body for Chunks {
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_come_out_whole_however_the_body_is_cut() {
+    async fn messages_come_out_whole_however_the_body_is_split() {
         let sent: Vec<Vec<u8>> = [0, 1, 4, 5, 6, 300].map(|len| vec![len as u8; len]).into();
         let mut body = Vec::new();
         for message in &sent {
@@ -275,7 +275,7 @@ mod tests {
             while let Some(message) = messages.next().await.unwrap() {
                 found.push(message.to_vec());
             }
-            assert_eq!(found, sent, "in pieces of {len_bytes}");
+            assert_eq!(found, sent, "in chunks of {len_bytes}");
             assert_eq!(messages.received_len_bytes(), body.len() as u64);
         }
     }
@@ -365,7 +365,7 @@ mod tests {
         assert_eq!(refused(&gzip(&vec![7; LEN_BYTES + 1]), "gzip").await, Code::ResourceExhausted);
         assert_eq!(refused(&largest, "identity").await, Code::Internal);
         assert_eq!(refused(&largest, "snappy").await, Code::Unimplemented);
-        // The declared length is a lie.
+        // The declared length is wrong.
         let mut bomb = largest;
         let end = bomb.len() - 4;
         bomb[end..].copy_from_slice(&5_u32.to_le_bytes());

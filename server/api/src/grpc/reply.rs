@@ -1,4 +1,4 @@
-//! What a handler returns: a message, or the source of a stream's messages.
+//! The result of a handler: a message, or the source of a stream's messages.
 
 use super::body::Handled;
 use super::frame::encode;
@@ -53,19 +53,19 @@ pub(crate) struct Gone;
 impl Responses {
     /// Waits until the client has read all earlier messages, and there is memory for a message of about `len_bytes`.
     pub(crate) async fn capacity(&self, len_bytes: usize) -> Result<Permit, Gone> {
-        let capacity = async {
+        let permit = async {
             let turn = self.turn.clone().acquire_owned().await.expect("nobody closes it");
             self.outbox.take(len_bytes, turn).await
         };
         tokio::select! {
-            capacity = capacity => Ok(capacity),
+            permit = permit => Ok(permit),
             () = self.frames.closed() => Err(Gone),
         }
     }
 
     /// Sends a message with reserved memory.
-    pub(crate) async fn send_in(&self, capacity: Permit, frame: Bytes) -> Result<(), Gone> {
-        self.frames.send(Ok(self.outbox.hold(capacity, frame))).await.map_err(|_| Gone)
+    pub(crate) async fn send_in(&self, permit: Permit, frame: Bytes) -> Result<(), Gone> {
+        self.frames.send(Ok(self.outbox.hold(permit, frame))).await.map_err(|_| Gone)
     }
 
     /// Reserves memory and sends a message, or ends the stream with a status.

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_answers_to_its_own_names() {
+    fn a_node_accepts_its_own_host_names() {
         let check = |list: Option<&[&str]>, client: &str, host: &str, expect: bool| {
             let request = Request::get("/v1/status").header("host", host).body(()).expect("a request");
             let client = client.parse().expect("an address");

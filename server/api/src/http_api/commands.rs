@@ -64,14 +64,14 @@ pub(super) async fn respond(
             return json_error(StatusCode::BAD_REQUEST, text);
         }
     };
-    let (mut results, capacity) =
+    let (mut results, reply_budget) =
         (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_budget());
     for args in commands {
-        let mut result = match capacity.refusal() {
+        let mut result = match reply_budget.refusal() {
             Some(refusal) => refusal,
             None => run(server, session, database, args).await.1.0,
         };
-        capacity.keep(&mut result);
+        reply_budget.keep(&mut result);
         results.push(Outcome(result));
     }
     bounded_json(server, StatusCode::OK, &results)
@@ -113,7 +113,7 @@ impl Serialize for Outcome {
     }
 }
 
-/// A reply as JSON. Bytes that are no text become `{"base64": "…"}`.
+/// A reply as JSON. Bytes that are not text become `{"base64": "…"}`.
 struct Json<'a>(&'a Reply);
 
 impl Serialize for Json<'_> {

@@ -101,7 +101,7 @@ fn no_such_keyspace(declarations: &Declarations, keyspace: &str) -> String {
 /// How many nodes the request needs.
 ///
 /// # Errors
-/// What is wrong with the query.
+/// A description of the invalid query.
 fn quorum(query: Query) -> Result<Quorum, String> {
     let query = query.only(&["reads", "writes"])?;
     let nodes = |name| match query.value(name).map(str::parse) {

@@ -38,7 +38,7 @@ enum BadRequest {
     Path,
     /// The path does not support this method.
     Method,
-    /// What is wrong with the request.
+    /// A description of the problem.
     Request(String),
 }
 

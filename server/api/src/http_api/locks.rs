@@ -1,4 +1,5 @@
-//! `GET /v1/locks`: who holds each lock or leads each election, and who waits. `docs/locks.md` describes them.
+//! `GET /v1/locks`: the holder of each lock or the leader of each election, and the waiting clients. `docs/locks.md`
+//! describes them.
 
 use super::CAPACITY_TIMEOUT;
 use super::extract::{Authenticated, Page};
@@ -14,13 +15,13 @@ use quorate_kv::{KeyRange, KeyValue, Need};
 use quorate_types::Bytes;
 use serde_json::{Value, json};
 
-/// A list contains so many locks,
+/// The maximum number of locks in a list.
 const LOCKS_MAX: usize = 1000;
-/// and so many clients of each.
+/// The maximum number of listed clients of each lock.
 const CLIENTS_MAX: usize = 20;
 /// The memory for building a list. Keys are in it twice, and can be six times as long in JSON.
 const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
-/// Idempotency keys have leases with keys of the same form. They are no locks.
+/// Idempotency keys have leases with keys of the same form. They are not locks.
 const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.

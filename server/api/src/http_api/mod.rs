@@ -68,7 +68,7 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
     {
         console::stream(server, &request)
     } else {
-        with_room(&server, request).await
+        respond_within_budget(&server, request).await
     };
     if let Some(origin) = allowed {
         access::allow(origin, response.headers_mut());
@@ -78,22 +78,22 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> 
 
 /// Responds with a page when there is memory for the request and the page. The page keeps its memory until the client
 /// has read it.
-async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> Response<Body> {
+async fn respond_within_budget(server: &Arc<Server>, mut request: Request<RequestBody>) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
     let client = server.client.id;
-    let mut capacity = if is_health_check(request.uri().path()) {
+    let mut permit = if is_health_check(request.uri().path()) {
         // A busy node must not look like a broken one.
         server.responses.charge(client, 1)
     } else {
-        let capacity = async {
+        let permit = async {
             // In the same order as for a call; otherwise, they could wait for each other.
             Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes()).await;
             server.responses.take(client, PAGE_LEN_BYTES).await
         };
-        let Ok(capacity) = tokio::time::timeout(CAPACITY_TIMEOUT, capacity).await else {
+        let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
             return whole(text_response(StatusCode::SERVICE_UNAVAILABLE, "too many requests\n"), is_head);
         };
-        capacity
+        permit
     };
     let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
     request.extensions_mut().insert(Node(server.clone()));
@@ -106,12 +106,12 @@ async fn with_room(server: &Arc<Server>, mut request: Request<RequestBody>) -> R
         // These wait for the store, so hundreds of them can get a large record at the same moment.
         let text = "the node has no memory for the response; the request may have taken effect: repeat it";
         match server.records.take_now(client, len_bytes) {
-            Some(larger) => capacity = larger,
+            Some(larger) => permit = larger,
             None => page = json_error(StatusCode::SERVICE_UNAVAILABLE, text),
         }
     }
     whole(page, is_head).map(|body| match body {
-        Body::Whole(Some(bytes)) => Body::Whole(Some(capacity.hold(bytes, &server.connection))),
+        Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
         other => other,
     })
 }
@@ -144,10 +144,10 @@ async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Resu
     if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
         return Ok(body);
     }
-    let capacity = Claimant { server, timeout: CAPACITY_TIMEOUT }
+    let permit = Claimant { server, timeout: CAPACITY_TIMEOUT }
         .capacity(&server.decoded, parsed_len_bytes as u64)
         .await;
-    Ok(capacity.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
+    Ok(permit.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))
 }
 
 fn whole(response: Response<Bytes>, is_head: bool) -> Response<Body> {

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use std::io;
 use std::time::SystemTime;
 
-/// A longer body is built only if the node has memory for it,
+/// A longer body is built only if the node has memory for it.
 const SHORT_LEN_BYTES: usize = 256 << 10;
-/// and never if it is longer than this.
+/// A longer body is never built.
 const BODY_LEN_MAX_BYTES: usize = 256 << 20;
 
 /// Counts what is written, up to [`BODY_LEN_MAX_BYTES`].
@@ -58,7 +58,7 @@ pub(super) fn bounded_json(server: &Server, status: StatusCode, results: &impl S
     })
 }
 
-/// The page with a token for everything that the session has seen, if the client asks for one.
+/// The page with a token for everything that the session has seen, if the client requests one.
 pub(super) async fn with_token(
     mut page: Response,
     session: &mut RedisSession,
@@ -122,7 +122,7 @@ pub(super) fn failed(text: &[u8]) -> Response {
     json_error(status, if code == "ERR" { rest } else { &text })
 }
 
-/// A reply as JSON. Values that are no text are encoded.
+/// A reply as JSON. Values that are not text are encoded.
 pub(super) fn as_json(reply: &Reply) -> Value {
     match reply {
         Reply::Bulk(value) => match str::from_utf8(value) {

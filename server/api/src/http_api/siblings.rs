@@ -111,7 +111,7 @@ fn decode(context: &[u8], cluster: ClusterId) -> Option<(Vec<Bytes>, Seen)> {
     Some((fields.collect::<Option<_>>()?, Seen::decode(token.get(1..).unwrap_or_default(), cluster).ok()?))
 }
 
-/// What follows the fields in a context; nothing if every node has what was read.
+/// The token after the fields in a context; empty if every node has what was read.
 fn token(seen: &Seen, cluster: ClusterId) -> Vec<u8> {
     let is_everywhere = *seen == Seen::default();
     if is_everywhere { Vec::new() } else { [&[TOKEN_START], seen.token(cluster).as_bytes()].concat() }

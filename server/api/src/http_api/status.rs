@@ -89,7 +89,7 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
     // Without a leader, positions in the log differ between nodes. The numbers of each writer's updates do not.
     let updates = match &replica {
         Some(_) => Some(updates(keyspace)),
-        // A sum over other shards would be another one on each node.
+        // Nodes keep different shards, so a sum would differ between them.
         None => (shards > 1).then(|| log_positions(handle.node_id(), &statuses)),
     };
     let count = updates.as_ref().map(|updates| updates.values().filter_map(Value::as_u64).sum());
@@ -130,7 +130,7 @@ fn of_keyspace(handle: &Handle, keyspace: &Keyspace) -> Value {
     })
 }
 
-/// The number of each writer's last update on this node; in a divided keyspace, for each shard that this node keeps.
+/// The number of each writer's last update on this node; in a sharded keyspace, for each shard that this node keeps.
 fn updates(keyspace: &Keyspace) -> Map<String, Value> {
     let name = |shard: usize, writer: ReplicaId| match keyspace.is_sharded() {
         true => format!("{shard}/{writer}"),

@@ -55,7 +55,7 @@ impl Chunks {
     }
 }
 
-/// Converts text as it arrives. After each piece without the end of a message, it returns an empty frame, so that the
+/// Converts text as it arrives. After each chunk without the end of a message, it returns an empty frame, so that the
 /// reader can reserve memory for the rest.
 pub(super) struct Input {
     chunks: Chunks,
@@ -63,7 +63,7 @@ pub(super) struct Input {
     limit_len_bytes: usize,
     /// Text that is not converted yet.
     text: BytesMut,
-    cut: Cut,
+    splitter: Splitter,
     has_ended: bool,
     /// Whether the only message of a call is still expected. Streams have any number.
     is_due: bool,
@@ -82,7 +82,7 @@ impl Input {
             kind: route.input.clone(),
             limit_len_bytes,
             text: BytesMut::new(),
-            cut: Cut::default(),
+            splitter: Splitter::default(),
             has_ended: false,
             is_due: !route.takes_stream,
             deadline: None,
@@ -93,7 +93,7 @@ impl Input {
 
     /// The text of the next message, if it is complete. The only message can be empty.
     fn whole(&mut self) -> Option<BytesMut> {
-        let text = match self.cut.next(&self.text) {
+        let text = match self.splitter.next(&self.text) {
             Some(len_bytes) => {
                 let text = self.text.split_to(len_bytes);
                 self.discard_blank();
@@ -112,7 +112,7 @@ impl Input {
 
     /// Removes the text that is not converted yet.
     fn discard(&mut self) -> BytesMut {
-        self.cut = Cut::default();
+        self.splitter = Splitter::default();
         std::mem::take(&mut self.text)
     }
 
@@ -224,14 +224,14 @@ impl Body for Input {
 
 /// Finds the end of a message.
 #[derive(Default, Debug)]
-struct Cut {
+struct Splitter {
     seen_len_bytes: usize,
     depth: usize,
     in_string: bool,
     is_escaped: bool,
 }
 
-impl Cut {
+impl Splitter {
     /// The length of the first message in `text`, if it is complete. `text` must be the text of the previous call with
     /// more appended, without a message that was found.
     fn next(&mut self, text: &[u8]) -> Option<usize> {
@@ -258,7 +258,7 @@ impl Cut {
 
 #[cfg(test)]
 mod tests {
-    use super::{Chunks, Cut, Input};
+    use super::{Chunks, Input, Splitter};
     use crate::budget::{Requests, SHORT_LEN_BYTES};
     use crate::client::ClientId;
     use crate::connections::Connection;
@@ -335,11 +335,11 @@ mod tests {
         assert_eq!(late.unwrap_err().code(), Code::DeadlineExceeded);
     }
 
-    fn cut(text: &str, len_bytes: usize) -> (Vec<String>, String) {
-        let (mut cut, mut rest, mut found) = (Cut::default(), String::new(), Vec::new());
+    fn split(text: &str, len_bytes: usize) -> (Vec<String>, String) {
+        let (mut splitter, mut rest, mut found) = (Splitter::default(), String::new(), Vec::new());
         for chunk in text.as_bytes().chunks(len_bytes) {
             rest += std::str::from_utf8(chunk).expect("ASCII");
-            while let Some(len) = cut.next(rest.as_bytes()) {
+            while let Some(len) = splitter.next(rest.as_bytes()) {
                 found.push(rest.drain(..len).collect::<String>().trim().to_owned());
             }
         }
@@ -347,18 +347,18 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_cut_wherever_their_text_is() {
+    fn messages_are_found_however_their_text_is_split() {
         let messages = [r#"{}"#, r#"{"a":{"b":[{}]}}"#, r#"{"a":"}{\"\\"}"#, r#"{"b":"]"}"#];
         let text = messages.join(" \n") + r#"{"half""#;
         for len_bytes in 1..=text.len() {
-            let (found, rest) = cut(&text, len_bytes);
-            assert_eq!(found, messages, "in pieces of {len_bytes}");
+            let (found, rest) = split(&text, len_bytes);
+            assert_eq!(found, messages, "in chunks of {len_bytes}");
             assert_eq!(rest, r#"{"half""#);
         }
     }
 
     #[test]
     fn what_closes_too_often_is_for_the_reader_to_refuse() {
-        assert_eq!(cut("}{}", 3).0, ["}", "{}"]);
+        assert_eq!(split("}{}", 3).0, ["}", "{}"]);
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Lines {
     body: Option<Body>,
     kind: MessageDescriptor,
     first: Option<Frame<Bytes>>,
-    /// The source of the last lines. The stream makes no further message until the connection asks for more.
+    /// The source of the last lines. The stream creates no further message until the connection polls for more.
     source: Bytes,
 }
 

@@ -26,7 +26,7 @@ use crate::server::Server;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
 use input::{Chunks, Input};
 use refusal::refuse;
-use response::{StartedResponse, answered};
+use response::{StartedResponse, start_response};
 use routes::Route;
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ async fn call(
     *request.headers_mut() = metadata(headers);
     let response = crate::etcd::dispatch(server.clone(), route.method, request).await;
     let kept: Vec<_> = own_headers(response.headers()).collect();
-    let mut response = match answered(server, route, response).await {
+    let mut response = match start_response(server, route, response).await {
         Ok(StartedResponse { body }) => {
             let mut response = Response::new(body);
             response.headers_mut().insert(header::CONTENT_TYPE, json::CONTENT_TYPE);

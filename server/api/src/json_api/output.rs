@@ -19,7 +19,7 @@ impl Text for Vec<u8> {
     fn base64(&mut self, bytes: &[u8]) {
         let start = self.len();
         self.resize(start + base64_len_bytes(bytes), 0);
-        STANDARD.encode_slice(bytes, &mut self[start..]).expect("the room was reserved");
+        STANDARD.encode_slice(bytes, &mut self[start..]).expect("the capacity was reserved");
     }
 }
 

@@ -68,13 +68,13 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_told_whole() {
+    fn error_texts_are_complete() {
         let status = Status::not_found("etcdserver: \"x\" is not there");
         assert_eq!(text(&status), r#"{"code":5,"message":"etcdserver: \"x\" is not there","details":[]}"#);
     }
 
     #[test]
-    fn who_must_log_in_is_challenged() {
+    fn an_unauthenticated_client_is_challenged() {
         let response = refuse(&Status::unauthenticated("etcdserver: invalid auth token"));
         assert_eq!(response.headers()["www-authenticate"], "etcdserver: invalid auth token");
     }

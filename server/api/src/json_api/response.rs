@@ -21,7 +21,7 @@ pub(super) struct StartedResponse {
 ///
 /// # Errors
 /// The status of the call.
-pub(super) async fn answered(
+pub(super) async fn start_response(
     server: Arc<Server>,
     route: &Route,
     response: Response<Body>,

@@ -93,7 +93,7 @@ async fn serve_connection(server: Arc<Server>, route: &'static Route, headers: &
             }
         }
     };
-    let answering = async {
+    let responding = async {
         let mut body = call(server.clone(), route, headers, Chunks::Messages(taken)).await.into_body();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let Ok(lines) = frame.unwrap_or_else(|never| match never {}).into_data() else { break };
@@ -108,7 +108,7 @@ async fn serve_connection(server: Arc<Server>, route: &'static Route, headers: &
     let mut stalled = server.connection.stalled();
     tokio::select! {
         () = receiving => {}
-        () = answering => {}
+        () = responding => {}
         () = stalled.raised() => {}
     }
 }

@@ -75,7 +75,7 @@ async fn merged(
             match outcome {
                 Ok(()) => break export,
                 Err(failure) if attempts.next().is_none() => return Err(DumpError::Data(failure)),
-                // The node that sent it may be gone. Another one has a state of its own.
+                // The node that sent it may be gone. Another node can have a different state.
                 Err(_) => export.drop_rows(),
             }
         };

@@ -245,7 +245,7 @@ impl Store for RedisStore {
     }
 
     async fn unblock(&self, client: u64) -> bool {
-        self.inner.waiting.let_go(client)
+        self.inner.waiting.unblock(client)
     }
 
     async fn subscribe(&self, client: &Arc<dyn Subscriber>, topics: &[Topic]) {

@@ -11,7 +11,7 @@ use quorate_redis_data::{Command, Group, declares_leaderboard};
 use quorate_redis_server::CommandFailure;
 use quorate_types::Bytes;
 
-/// Channels with this prefix tell about changed keys: `__keyspace@0__:KEY` and `__keyevent@0__:EVENT`.
+/// Channels with this prefix report changed keys: `__keyspace@0__:KEY` and `__keyevent@0__:EVENT`.
 const NOTIFICATIONS: &[u8] = b"__key";
 
 /// The user and the rules; no user while access control is disabled.

@@ -1,4 +1,4 @@
-//! Tells clients of Redis Sentinel on this node when another node leads. Some libraries wait for this message before
+//! Notifies Redis Sentinel clients on this node when the leader changes. Some libraries wait for this message before
 //! they connect to the new leader.
 
 use super::Inner;

@@ -32,10 +32,10 @@ pub struct RedisSession {
     /// The client's address.
     address: IpAddr,
     login: Option<Login>,
-    /// See [`Claim`].
+    /// The number of login attempts that have not succeeded, for [`Claim`].
     login_attempts: AtomicU64,
     seen: SeenKeyspaces,
-    /// What the client demands instead of what keyspaces without a leader declare.
+    /// The client's quorum, which overrides the declared one in keyspaces without a leader.
     quorum: Quorum,
     /// The maximum staleness of reads that the client requests in keyspaces with a leader.
     max_staleness: Option<Duration>,
@@ -209,8 +209,8 @@ impl RedisSession {
         Ok(Response::Replies(replies))
     }
 
-    /// Sends the commands for leaderboards with pieces to all of these, and changes their replies. `commands` have
-    /// their positions in `replies`.
+    /// Fans out commands for sharded leaderboards, and replaces their replies. `commands` have their positions in
+    /// `replies`.
     async fn continue_elsewhere(
         &mut self,
         commands: &[(usize, Command)],
@@ -262,7 +262,7 @@ impl RedisSession {
     }
 }
 
-/// What the log calls a slow request.
+/// The request's name in the slow log.
 fn name(request: &Request) -> &'static str {
     match request {
         Request::Commands(commands) => commands.first().map_or("", |command| command.spec().name),
@@ -409,7 +409,7 @@ impl Session for RedisSession {
     }
 }
 
-/// What a failure means for the client. `may_be_ahead`: the node may lack what the session has seen.
+/// Converts a failure to the client's error. `may_be_ahead`: the node may lack what the session has seen.
 fn explain(
     failure: RequestFailure,
     keyspace: &Keyspace,
@@ -453,7 +453,7 @@ pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
     !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
 }
 
-/// Sends the commands for a leaderboard to all its pieces at once.
+/// Sends the commands for a leaderboard to all its shards at once.
 impl Databases for RedisSession {
     async fn send_at_once(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, CommandFailure> {
         let writes = commands.iter().any(|command| !command.spec().is_read());

@@ -1,8 +1,8 @@
 //! Leaderboards in several shards of a keyspace: their replies are merged.
 //!
-//! **Problem.** One leader can hold and serve only so many players. **Idea.** The players of such a leaderboard are in
-//! several shards, which are normal leaderboards ([`Spread`]). A hash of a player's name determines its shard. A
-//! player's rank is the sum of the numbers of better players in all shards.
+//! **Problem.** One leader can hold and serve only a limited number of players. **Idea.** The players of such a
+//! leaderboard are in several shards, which are normal leaderboards ([`Spread`]). A hash of a player's name determines
+//! its shard. A player's rank is the sum of the numbers of better players in all shards.
 //!
 //! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
 //! rank is exact unless other players pass this score meanwhile.
@@ -22,7 +22,7 @@ pub(super) use histogram::RankHistograms;
 
 /// The maximum number of rows that a shard returns at once.
 const ROWS_MAX: usize = 100_000;
-/// How often `LB.AROUND` looks for a player whose score changes.
+/// How often `LB.AROUND` tries to find a player whose score changes.
 const AROUND_TRIES: usize = 8;
 /// How many scores of each shard are used to estimate ranks. The error is at most 1/2048 of its players.
 const STEPS: &[u8] = b"1024";

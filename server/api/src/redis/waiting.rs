@@ -19,7 +19,7 @@ impl Waiting {
     }
 
     /// Unblocks a client's command. Returns whether one was blocked.
-    pub fn let_go(&self, client: u64) -> bool {
+    pub fn unblock(&self, client: u64) -> bool {
         let sender = self.clients.hold().remove(&client);
         sender.is_some_and(|sender| sender.send(()).is_ok())
     }

@@ -100,7 +100,7 @@ async fn a_session_goes_from_node_to_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_moves_when_its_leader_is_asked() {
+async fn the_leader_transfers_leadership_on_request() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let target_id = cluster.nodes[(leader + 1) % 3].0.handle().node_id().0;
@@ -138,7 +138,7 @@ async fn a_learner_that_does_not_run_is_not_promoted_by_any_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_need_a_leader_are_cut_without_one() {
+async fn streams_that_need_a_leader_end_without_one() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let channel = cluster.nodes[leader].1.channel().await;
@@ -155,10 +155,10 @@ async fn streams_that_need_a_leader_are_cut_without_one() {
         front.close().await;
         drop(node);
     }
-    let cut = watch.message().await.unwrap_err();
-    assert_eq!((cut.code(), cut.message()), (Code::Unavailable, "etcdserver: no leader"));
-    let cut = renewals.message().await.unwrap_err();
-    assert_eq!((cut.code(), cut.message()), (Code::Unavailable, "etcdserver: no leader"));
+    let ended = watch.message().await.unwrap_err();
+    assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
+    let ended = renewals.message().await.unwrap_err();
+    assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
     for (_, (node, front)) in kept {
         front.close().await;
         drop(node);

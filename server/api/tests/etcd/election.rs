@@ -26,7 +26,7 @@ fn of(name: &'static str) -> LeaderRequest {
     LeaderRequest { name: name.into() }
 }
 
-fn said(response: &LeaderResponse) -> String {
+fn proclaimed(response: &LeaderResponse) -> String {
     String::from_utf8_lossy(&response.kv.as_ref().unwrap().value).into_owned()
 }
 
@@ -42,26 +42,29 @@ async fn leaders_follow_one_another_and_are_observed() {
     assert_eq!((key.name.as_ref(), key.lease), (&b"e"[..], leases[0]));
     assert_eq!(key.key, format!("e/{:x}", leases[0]));
     let response = news.message().await.unwrap().unwrap();
-    assert_eq!((said(&response).as_str(), response.kv.as_ref().unwrap().create_revision), ("one", key.rev));
+    assert_eq!(
+        (proclaimed(&response).as_str(), response.kv.as_ref().unwrap().create_revision),
+        ("one", key.rev)
+    );
     let proclaim = |value: &'static str| ProclaimRequest { leader: Some(key.clone()), value: value.into() };
     elections.proclaim(proclaim("one more")).await.unwrap();
-    assert_eq!(said(&news.message().await.unwrap().unwrap()), "one more");
+    assert_eq!(proclaimed(&news.message().await.unwrap().unwrap()), "one more");
     let mut other = client(&fixture).await;
     let lease = leases[1];
     let second = tokio::spawn(async move { other.campaign(campaign(lease, "two")).await });
-    assert_eq!(said(elections.leader(of("e")).await.unwrap().get_ref()), "one more");
+    assert_eq!(proclaimed(elections.leader(of("e")).await.unwrap().get_ref()), "one more");
     elections.resign(ResignRequest { leader: Some(key.clone()) }).await.unwrap();
     let next = second.await.unwrap().unwrap().into_inner().leader.unwrap();
     assert!(next.rev > key.rev && next.lease == leases[1]);
-    assert_eq!(said(&news.message().await.unwrap().unwrap()), "two");
+    assert_eq!(proclaimed(&news.message().await.unwrap().unwrap()), "two");
     check(elections.proclaim(proclaim("late")).await, Code::Unknown, "election: not leader");
     elections.resign(ResignRequest { leader: Some(key) }).await.unwrap();
-    assert_eq!(said(elections.leader(of("e")).await.unwrap().get_ref()), "two");
+    assert_eq!(proclaimed(elections.leader(of("e")).await.unwrap().get_ref()), "two");
     fixture.close().await;
 }
 
 #[tokio::test]
-async fn what_is_missing_is_told_in_etcds_words() {
+async fn missing_things_have_etcds_error_texts() {
     let fixture = Fixture::start().await;
     let mut elections = client(&fixture).await;
     let missing = "\"leader\" field must be provided";

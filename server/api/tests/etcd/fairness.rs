@@ -1,4 +1,4 @@
-//! One client that asks for all it can get, beside one that asks for little.
+//! A greedy client must not starve a client with small requests.
 
 use super::outside::http_get;
 use super::{Front, all, get, put, serve_with};
@@ -36,19 +36,19 @@ async fn start(options: ServerOptions) -> (Quorate, Front) {
     (node, front)
 }
 
-type Asking = mpsc::Sender<pb::WatchRequest>;
+type WatchSender = mpsc::Sender<pb::WatchRequest>;
 
-async fn watch(front: &Front) -> Result<(Asking, Streaming<pb::WatchResponse>), tonic::Status> {
+async fn watch(front: &Front) -> Result<(WatchSender, Streaming<pb::WatchResponse>), tonic::Status> {
     let mut client = WatchClient::new(front.channel().await);
     open(&mut client).await
 }
 
 async fn open(
     client: &mut WatchClient<Channel>,
-) -> Result<(Asking, Streaming<pb::WatchResponse>), tonic::Status> {
-    let (asking, requests) = mpsc::channel(16);
+) -> Result<(WatchSender, Streaming<pb::WatchResponse>), tonic::Status> {
+    let (sender, requests) = mpsc::channel(16);
     let responses = client.watch(ReceiverStream::new(requests)).await?.into_inner();
-    Ok((asking, responses))
+    Ok((sender, responses))
 }
 
 fn create(key: &'static str) -> pb::WatchRequest {
@@ -58,7 +58,7 @@ fn create(key: &'static str) -> pb::WatchRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_greedy_client_starves_nobody() {
-    // Room for one large answer at a time.
+    // Memory for one large response at a time.
     let (node, front) =
         start(ServerOptions { read_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
     let mut small = KvClient::new(front.channel().await);
@@ -80,21 +80,21 @@ async fn a_greedy_client_starves_nobody() {
             })
         })
         .collect();
-    let (asking, mut responses) = watch(&front).await.unwrap();
+    let (sender, mut responses) = watch(&front).await.unwrap();
     let watching = tokio::spawn(async move {
         for _ in 0..GREEDY_WATCHERS {
-            asking.send(create("small")).await.unwrap();
+            sender.send(create("small")).await.unwrap();
         }
         let mut created = 0;
         while created < GREEDY_WATCHERS {
             created += usize::from(responses.message().await.unwrap().unwrap().created);
         }
-        // From here on it reads nothing of what it is told.
-        (asking, responses)
+        // From here on, it reads no responses.
+        (sender, responses)
     });
     let held = watching.await.unwrap();
-    let (small_asking, mut events) = watch(&front).await.unwrap();
-    small_asking.send(create("small")).await.unwrap();
+    let (small_sender, mut events) = watch(&front).await.unwrap();
+    small_sender.send(create("small")).await.unwrap();
     assert!(events.message().await.unwrap().unwrap().created);
     for _ in 0..SMALL_ROUNDS {
         let written = small.put(put("small", "1")).await.unwrap().into_inner().header.unwrap().revision;
@@ -103,21 +103,21 @@ async fn a_greedy_client_starves_nobody() {
         let responses = events.message().await.unwrap().unwrap();
         assert_eq!(responses.events[0].kv.as_ref().unwrap().mod_revision, written);
     }
-    // Also its large reads get their turns.
+    // Its large reads get their turns, too.
     assert_eq!(small.range(all()).await.unwrap().into_inner().kvs.len(), KEYS + 1);
     stop.store(true, Ordering::Relaxed);
     for reader in readers {
         reader.await.unwrap();
     }
     assert!(served.load(Ordering::Relaxed) > 0, "the greedy one is served too");
-    drop((held, events, small_asking));
+    drop((held, events, small_sender));
     front.close().await;
     node.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_are_taken_in_turns() {
-    // Room for two small writes at a time.
+    // Memory for two small writes at a time.
     let write_budget_len_bytes = 3 * WRITE_OVERHEAD_LEN_BYTES;
     let (node, front) = start(ServerOptions { write_budget_len_bytes, ..ServerOptions::default() }).await;
     let (greedy, mut small) = (KvClient::new(front.channel().await), KvClient::new(front.channel().await));
@@ -149,7 +149,7 @@ async fn what_one_client_may_have_is_bounded() {
     let options = ServerOptions { client_streams_max: 1, client_watchers_max: 2, ..ServerOptions::default() };
     let (node, front) = start(options).await;
     let mut client = WatchClient::new(front.channel().await);
-    let (asking, mut responses) = open(&mut client).await.unwrap();
+    let (sender, mut responses) = open(&mut client).await.unwrap();
     let refused = open(&mut client).await.unwrap_err();
     assert_eq!(
         (refused.code(), refused.message()),
@@ -157,7 +157,7 @@ async fn what_one_client_may_have_is_bounded() {
     );
     assert!(watch(&front).await.is_ok(), "another client has its own");
     for _ in 0..3 {
-        asking.send(create("k")).await.unwrap();
+        sender.send(create("k")).await.unwrap();
     }
     let mut next = async || responses.message().await.unwrap().unwrap();
     assert_eq!([next().await.watch_id, next().await.watch_id], [0, 1]);
@@ -166,17 +166,17 @@ async fn what_one_client_may_have_is_bounded() {
     assert!(refused.created && refused.canceled, "in its turn, as other refusals");
     let cancel = pb::WatchCancelRequest { watch_id: 0 };
     let cancel = pb::WatchRequest { request_union: Some(RequestUnion::CancelRequest(cancel)) };
-    asking.send(cancel).await.unwrap();
+    sender.send(cancel).await.unwrap();
     assert!(next().await.canceled);
-    asking.send(create("k")).await.unwrap();
+    sender.send(create("k")).await.unwrap();
     let created = next().await;
-    assert!(created.created && !created.canceled, "one that has ended makes room");
-    drop((asking, responses));
+    assert!(created.created && !created.canceled, "one that has ended frees its slot");
+    drop((sender, responses));
     front.close().await;
     node.close().await;
 }
 
-/// Sends a range of one key whose answer is read only as far as the first window, 64 KiB.
+/// Sends a range of one key whose response is read only as far as the first window, 64 KiB.
 async fn unread(channel: &Channel, key: &'static str) -> Streaming<pb::RangeResponse> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
@@ -186,8 +186,8 @@ async fn unread(channel: &Channel, key: &'static str) -> Streaming<pb::RangeResp
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_are_not_read_take_their_clients_share_and_no_more() {
-    // A client's share is less than two answers.
+async fn unread_responses_take_their_clients_share_and_no_more() {
+    // A client's share is less than two responses.
     let (node, front) =
         start(ServerOptions { response_budget_len_bytes: 4 << 20, ..ServerOptions::default() }).await;
     let mut small = KvClient::new(front.channel().await);
@@ -201,7 +201,7 @@ async fn answers_that_are_not_read_take_their_clients_share_and_no_more() {
     for _ in 0..SMALL_ROUNDS {
         tokio::select! {
             biased;
-            _ = &mut second => panic!("the first answer is still in memory"),
+            _ = &mut second => panic!("the first response is still in memory"),
             read = small.range(get("small")) => assert_eq!(read.unwrap().into_inner().count, 1),
         }
     }
@@ -218,11 +218,11 @@ async fn a_watch_that_is_not_read_ends_and_can_be_resumed() {
     let (node, front) = start(ServerOptions { watch_read_timeout, ..ServerOptions::default() }).await;
     let address = Channel::from_shared(format!("http://{}", front.address)).unwrap();
     let channel = address.initial_stream_window_size(1 << 16).connect().await.unwrap();
-    let (_asking, mut responses) = {
+    let (_sender, mut responses) = {
         let mut client = WatchClient::new(channel);
-        let (asking, responses) = open(&mut client).await.unwrap();
-        asking.send(create("k")).await.unwrap();
-        (asking, responses)
+        let (sender, responses) = open(&mut client).await.unwrap();
+        sender.send(create("k")).await.unwrap();
+        (sender, responses)
     };
     assert!(responses.message().await.unwrap().unwrap().created);
     let mut writer = KvClient::new(front.channel().await);

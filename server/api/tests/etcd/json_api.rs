@@ -45,7 +45,7 @@ fn mask(value: &mut Value) {
     }
 }
 
-/// Sends a request of the old protocol, the answer of which ends with its connection.
+/// Sends a request with the old HTTP version, so that the response ends with its connection.
 async fn open(address: SocketAddr, line: &str, headers: &str, body: &str) -> TcpStream {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let request = format!(
@@ -109,7 +109,7 @@ async fn keys_and_leases() {
         "succeeded": true,
         "responses": [
             { "response_put": { "header": at(4) } },
-            { "respond_to_range": { "header": at(4), "count": "1" } },
+            { "response_range": { "header": at(4), "count": "1" } },
         ],
     });
     check("/v3/kv/txn", txn, done).await;
@@ -251,7 +251,7 @@ async fn streams_come_line_by_line() {
         chunks.push(chunk);
     }
     assert!(chunks.iter().all(|chunk| chunk["result"]["blob"].is_string()), "{chunks:?}");
-    // The file, and what it adds up to.
+    // The file and its checksum.
     assert!(chunks.len() > 1 && chunks[0]["result"]["version"] == "3.6.0", "{}", chunks.len());
     let mut news = Lines::open_later(&fixture, "/v3/election/observe", r#"{"name":"ZQ=="}"#).await;
     post(&fixture, "/v3/election/campaign", r#"{"name":"ZQ==","lease":"7","value":"eA=="}"#).await;
@@ -264,7 +264,7 @@ async fn streams_come_line_by_line() {
 }
 
 impl Lines {
-    /// For a stream that has nothing to say yet, so that its answer has not begun.
+    /// For a stream without a message yet, whose response has not begun.
     async fn open_later(fixture: &Fixture, path: &str, body: &str) -> Self {
         Lines(BufReader::new(open(fixture.front.address, &format!("POST {path}"), "", body).await))
     }
@@ -326,7 +326,7 @@ impl Socket {
     }
 
     /// The next message; `None` when the call has ended.
-    async fn hear(&mut self) -> Option<Value> {
+    async fn receive(&mut self) -> Option<Value> {
         let Message::Text(text) = self.0.next().await?.unwrap() else { return None };
         let mut value = serde_json::from_str(&text).unwrap();
         mask(&mut value);
@@ -340,19 +340,19 @@ async fn pages_in_browsers_talk_over_a_websocket() {
     let mut watch = Socket::open(&fixture, "/v3/watch").await;
     watch.say(r#"{"create_request":{"key":"YQ=="}}"#).await;
     let created = json!({ "result": { "header": at(1), "created": true } });
-    assert_eq!(watch.hear().await, Some(created));
+    assert_eq!(watch.receive().await, Some(created));
     let mut put = Socket::open(&fixture, "/v3/kv/put").await;
     put.say(r#"{"key":"YQ==","value":"MQ=="}"#).await;
-    assert_eq!(put.hear().await, Some(json!({ "header": at(2) })));
-    assert_eq!(put.hear().await, None);
-    assert_eq!(watch.hear().await.unwrap()["result"]["events"][0]["kv"]["value"], "MQ==");
+    assert_eq!(put.receive().await, Some(json!({ "header": at(2) })));
+    assert_eq!(put.receive().await, None);
+    assert_eq!(watch.receive().await.unwrap()["result"]["events"][0]["kv"]["value"], "MQ==");
     watch.say(r#"{"cancel_request":{"watch_id":"0"}}"#).await;
     let canceled = json!({ "result": { "header": at(2), "canceled": true } });
-    assert_eq!(watch.hear().await, Some(canceled));
+    assert_eq!(watch.receive().await, Some(canceled));
     let mut unknown = Socket::open(&fixture, "/v3/election/leader").await;
     unknown.say(r#"{"name":"ZQ=="}"#).await;
     let refused = json!({ "code": 2, "message": "election: no leader", "details": [] });
-    assert_eq!(unknown.hear().await, Some(refused));
+    assert_eq!(unknown.receive().await, Some(refused));
     watch.0.close(None).await.unwrap();
     fixture.close().await;
 }

@@ -1,4 +1,4 @@
-//! The KV service: answers, headers, errors.
+//! The KV service: responses, headers, errors.
 
 use super::{Fixture, all, check, get, put};
 use quorate_proto::etcdserverpb as pb;
@@ -141,7 +141,7 @@ async fn compaction() {
 }
 
 #[tokio::test]
-async fn large_ranges_come_whole_and_in_pieces() {
+async fn large_ranges_come_whole_and_in_chunks() {
     const KEYS: usize = 2500;
     let fixture = Fixture::start().await;
     let mut kv = fixture.kv().await;
@@ -165,7 +165,7 @@ async fn large_ranges_come_whole_and_in_pieces() {
         let mut kvs = Vec::new();
         let mut last = pb::RangeResponse::default();
         while let Some(chunk) = chunks.next().await {
-            assert!(last.header.is_none(), "only the last piece has a header");
+            assert!(last.header.is_none(), "only the last chunk has a header");
             last = chunk.unwrap().range_response.unwrap();
             kvs.append(&mut last.kvs);
         }

@@ -102,7 +102,7 @@ async fn scores_that_arrive_twice_count_once() {
 }
 
 #[tokio::test]
-async fn a_full_node_refuses_scores_but_no_questions() {
+async fn a_full_node_refuses_scores_but_serves_reads() {
     let fixture = Fixture::with(KEYSPACES).await;
     let options = ServerOptions { memory: Memory::new(1), ..ServerOptions::default() };
     let full = serve_with(fixture.node.handle().clone(), options).await;
@@ -165,7 +165,7 @@ async fn scores_that_come_one_by_one_are_given_together() {
         scores.finish().await.unwrap();
         assert!(board.rank("bob").await.unwrap().is_some());
     }
-    // What the board refuses comes back.
+    // The leaderboard's error reaches the caller.
     let scores = client.leaderboard("Max").in_database(99).ingest(Merge::Max);
     scores.give("ann", 1.0).await.unwrap();
     assert_eq!(scores.settle().await, Err(Ended));

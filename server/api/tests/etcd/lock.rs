@@ -28,7 +28,7 @@ fn named(name: &'static str, lease: i64) -> LockRequest {
     LockRequest { name: name.into(), lease }
 }
 
-/// A call that has to wait; returns once its key stands in the line.
+/// A call that has to wait; returns once its key is in the queue.
 async fn waiting(
     fixture: &Fixture,
     request: impl tonic::IntoRequest<LockRequest> + Send + 'static,
@@ -40,7 +40,7 @@ async fn waiting(
     call
 }
 
-/// The keys of the lock `l`, once there are so many of them.
+/// The keys of the lock `l`, once there are `count` of them.
 async fn in_line(fixture: &Fixture, count: i64) -> Vec<quorate_proto::mvccpb::KeyValue> {
     let mut kv = fixture.kv().await;
     loop {
@@ -63,7 +63,7 @@ async fn a_lock_goes_from_holder_to_holder_in_the_order_of_arrival() {
     assert_eq!(held.header.unwrap().revision, in_line(&fixture, 1).await[0].create_revision);
     let second = waiting(&fixture, named("l", leases[1]), 1).await;
     let third = waiting(&fixture, named("l", leases[2]), 2).await;
-    // Who holds it may ask again, and keeps its token.
+    // The holder may lock again, and keeps its token.
     let again = locks.lock(named("l", leases[0])).await.unwrap().into_inner();
     assert_eq!(again.key, held.key);
     let standing = in_line(&fixture, 3).await;
@@ -86,14 +86,14 @@ async fn a_lock_goes_from_holder_to_holder_in_the_order_of_arrival() {
 }
 
 #[tokio::test]
-async fn who_lost_its_lease_while_it_waited_gets_no_lock() {
+async fn a_waiter_that_lost_its_lease_gets_no_lock() {
     let fixture = Fixture::start().await;
     let mut locks = client(&fixture).await;
     let held = locks.lock(named("l", 0)).await.unwrap().into_inner();
     let short = lease(&fixture).await;
     let call = waiting(&fixture, named("l", short), 1).await;
     revoke(&fixture, short).await;
-    // It hears so although the lock is still taken.
+    // It gets the error although the lock is still held.
     check(call.await.unwrap(), Code::Unknown, "mutex: session is expired");
     assert_eq!(in_line(&fixture, 1).await[0].key, held.key);
     check(locks.lock(named("l", 77)).await, Code::Unknown, "etcdserver: requested lease not found");
@@ -101,7 +101,7 @@ async fn who_lost_its_lease_while_it_waited_gets_no_lock() {
 }
 
 #[tokio::test]
-async fn who_stops_waiting_leaves_the_line() {
+async fn a_canceled_waiter_leaves_the_queue() {
     let fixture = Fixture::start().await;
     let mut locks = client(&fixture).await;
     let held = locks.lock(named("l", 0)).await.unwrap().into_inner();
@@ -114,7 +114,7 @@ async fn who_stops_waiting_leaves_the_line() {
     assert!([Code::DeadlineExceeded, Code::Cancelled].contains(&status.code()), "{status}");
     assert_eq!(in_line(&fixture, 1).await[0].key, held.key);
     let mut leases = pb::lease_client::LeaseClient::new(fixture.channel().await);
-    // That of the holder and that of the call that was aborted; what was granted for the hurried one is gone with it.
+    // The leases of the holder and of the aborted call remain; the lease of the call that timed out was revoked.
     loop {
         let left = leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases.len();
         if left == 2 {

@@ -1,4 +1,4 @@
-//! The front end on a real port, asked by clients that were generated from the protocol's definitions.
+//! The front end on a real port, with clients that were generated from the protocol's definitions.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 

@@ -1,4 +1,4 @@
-//! What operators ask: hashes, alarms, versions.
+//! Calls for operators: hashes, alarms, versions.
 
 use super::outside::http_get;
 use super::{Fixture, Front, all, check, put, serve_node};
@@ -101,7 +101,7 @@ async fn alarms_refuse_until_they_are_disarmed() {
     fixture.close().await;
 }
 
-/// A cluster of one in memory, with what its leader does by itself.
+/// A cluster of one in memory, with automatic maintenance.
 async fn kept_up(maintenance: MaintenanceOptions) -> (Running, Front) {
     let id = node_id("t", "a");
     let member = Member::new(id, "a", "");
@@ -146,7 +146,7 @@ async fn a_full_store_takes_deletions_and_then_writes_again() {
     while let Err(refused) = kv.put(put("e", "")).await {
         assert_eq!(refused.message(), NO_SPACE);
         writes += 1;
-        assert!(writes < 10_000, "the alarm ends once there is room");
+        assert!(writes < 10_000, "the alarm ends once there is space");
     }
     assert_eq!(alarm(&mut client, AlarmAction::Get, AlarmType::None).await, []);
     front.close().await;

@@ -21,7 +21,7 @@ async fn open(channel: Channel) -> String {
 }
 
 #[tokio::test]
-async fn a_numbered_write_is_done_once_and_answered_as_before() {
+async fn a_numbered_write_is_applied_once_and_gets_the_same_response() {
     let fixture = Fixture::start().await;
     let channel = fixture.channel().await;
     let session = open(channel.clone()).await;

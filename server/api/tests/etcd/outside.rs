@@ -1,4 +1,4 @@
-//! What operators see: status, members, health, metrics; and a node without a quorum.
+//! Status, members, health and metrics as operators see them, and a node without a quorum.
 
 use super::{Fixture, check, get, put, serve_node, with};
 use quorate_driver::{Member, NodeConfig, Running, node_id, start};

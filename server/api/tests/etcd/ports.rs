@@ -1,4 +1,4 @@
-//! Ports that are for one thing alone.
+//! Ports with a single purpose.
 
 use super::outside::http_get;
 use super::{Fixture, check, get, put, serve_with};
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tonic::Code;
 
 #[tokio::test]
-async fn each_port_answers_what_it_is_for() {
+async fn each_port_serves_only_its_purpose() {
     let fixture = Fixture::start().await;
     fixture.kv().await.put(put("a", "1")).await.unwrap();
     let front = |port: Port| {
@@ -57,7 +57,7 @@ async fn variables_are_shown_as_json() {
 }
 
 #[tokio::test]
-async fn silent_connections_make_room_for_one_another() {
+async fn silent_connections_evict_one_another() {
     let fixture = Fixture::start().await;
     let options = ServerOptions { connections: Connections::new(8), ..ServerOptions::default() };
     let front = serve_with(fixture.node.handle().clone(), options.clone()).await;

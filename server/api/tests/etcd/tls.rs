@@ -1,4 +1,4 @@
-//! The port with TLS: who gets in, who does not, and certificates that change while it serves.
+//! The port with TLS: accepted and rejected clients, and certificates that change while it serves.
 
 use super::pki::{Authority, CertificateOptions, side};
 use super::serve_with;
@@ -12,12 +12,12 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Files are looked at once a second; it takes no longer than this to see a change.
+/// Files are checked once a second; a change takes effect within this time.
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long a call may take that should succeed,
+/// The timeout of a call that should succeed.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// and one that should not, or will be made again.
+/// The timeout of a call that should fail, or will be retried.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 struct Secured {
@@ -61,13 +61,14 @@ impl Secured {
         side(Some(identity), &self.authority)
     }
 
-    /// What a client that should not get in hears. In TLS 1.3 it may send before it hears of it, so the words differ.
+    /// The error of a client that should be rejected. In TLS 1.3, it may send before it learns of that, so the texts
+    /// differ.
     async fn refused(&self, tls: TlsOptions) -> String {
         let outcome = self.client_within(SHORT_TIMEOUT, tls).get("a").await;
         outcome.expect_err("this client must not get in").to_string()
     }
 
-    /// Asks again until the outcome is as expected: with a new connection each time.
+    /// Retries with a new connection each time, until the outcome is as expected.
     async fn until(&self, tls: &TlsOptions, is_as_expected: impl Fn(&Result<(), Error>) -> bool) {
         let deadline = Instant::now() + SEEN_WITHIN;
         loop {
@@ -93,8 +94,8 @@ async fn clients_get_in_by_the_right_authority() {
     client.put("a", "1").await.unwrap();
     assert_eq!(client.get("a").await.unwrap().unwrap().value, "1");
     let other = Authority::new(secured.dir.path(), "other");
-    let said = secured.refused(side(None, &other)).await;
-    assert!(said.contains("UnknownIssuer"), "{said}");
+    let message = secured.refused(side(None, &other)).await;
+    assert!(message.contains("UnknownIssuer"), "{message}");
     let blind = TlsOptions { skip_verify: true, ..TlsOptions::default() };
     assert!(secured.client(blind).get("a").await.unwrap().is_some());
     secured.close().await;
@@ -109,17 +110,21 @@ async fn client_certificates_are_demanded_and_judged() {
         options.allowed.hostnames = vec!["localhost".to_owned()];
     })
     .await;
-    let wish = |serial: u64| CertificateOptions { serial, ..CertificateOptions::default() };
-    let good = secured.client(secured.with_certificate(&wish(2)));
+    let with_serial = |serial: u64| CertificateOptions { serial, ..CertificateOptions::default() };
+    let good = secured.client(secured.with_certificate(&with_serial(2)));
     good.put("a", "1").await.unwrap();
     secured.refused(side(None, &secured.authority)).await;
-    secured.refused(secured.with_certificate(&wish(66))).await;
-    secured.refused(secured.with_certificate(&CertificateOptions { until_year: 2001, ..wish(3) })).await;
+    secured.refused(secured.with_certificate(&with_serial(66))).await;
     secured
-        .refused(secured.with_certificate(&CertificateOptions { hosts: &["elsewhere.example"], ..wish(4) }))
+        .refused(secured.with_certificate(&CertificateOptions { until_year: 2001, ..with_serial(3) }))
+        .await;
+    secured
+        .refused(
+            secured.with_certificate(&CertificateOptions { hosts: &["elsewhere.example"], ..with_serial(4) }),
+        )
         .await;
     let other = Authority::new(secured.dir.path(), "other");
-    secured.refused(side(Some(other.issue("client", &wish(5))), &secured.authority)).await;
+    secured.refused(side(Some(other.issue("client", &with_serial(5))), &secured.authority)).await;
     assert!(good.get("a").await.unwrap().is_some());
     secured.close().await;
 }
@@ -145,7 +150,7 @@ async fn new_files_count_without_a_restart() {
         &CertificateOptions { hosts: &["elsewhere.example"], ..CertificateOptions::default() },
     );
     secured.until(&client, Result::is_err).await;
-    // A half-written pair: the last whole one stays.
+    // A half-written pair: the last complete one stays in use.
     let server = secured.authority.issue("server", &CertificateOptions::default());
     secured.until(&client, Result::is_ok).await;
     std::fs::write(&server.key, "-----BEGIN").unwrap();
@@ -161,7 +166,7 @@ async fn plain_text_is_closed_and_disturbs_nobody() {
     let mut plain = TcpStream::connect(secured.front.address).await.unwrap();
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut response = Vec::new();
-    // An alert, or the connection's end: nothing that could be taken for an answer.
+    // An alert, or the end of the connection: nothing that looks like a response.
     let _ = plain.read_to_end(&mut response).await;
     assert!(!response.starts_with(b"HTTP"));
     let _silent = TcpStream::connect(secured.front.address).await.unwrap();

@@ -71,7 +71,7 @@ async fn events_arrive_in_order_and_from_the_past() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_watched_is_told_in_etcds_way() {
+async fn invalid_watches_are_refused_as_in_etcd() {
     let fixture = Fixture::start().await;
     let mut kv = fixture.kv().await;
     for _ in 0..3 {

@@ -1,6 +1,6 @@
 //! Redis commands that Quorate does not support, with the reasons.
 //!
-//! The reply starts like that to any unknown command: some clients check for this text, and then do without the
+//! The reply starts like the one for any unknown command: some clients check for this text, and then do without the
 //! command.
 
 use bytes::Bytes;

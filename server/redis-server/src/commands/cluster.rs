@@ -1,8 +1,8 @@
 //! `CLUSTER` and related commands, for clients that connect to the leader directly.
 //!
-//! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with one shard for each
-//! shard of the keyspace: its slots belong to the leader, and the other nodes with a copy are its replicas. So they
-//! can find the leader through any node, and save a hop for each command.
+//! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with the shards of the
+//! keyspace. A shard's slots belong to its leader, and the other nodes with a copy are its replicas. So clients can
+//! find the leader through any node, and save a hop for each command.
 
 use super::server::position;
 use crate::info::{Info, Node, ShardInfo};

@@ -30,9 +30,9 @@ fn read(text: &'static str) -> BTreeMap<&'static str, Entry> {
     let mut current: Option<&mut Entry> = None;
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some(detail) = line.strip_prefix("  ") else {
-            let mut args = line.split(' ');
-            let mut arg = || args.next().unwrap_or_default();
-            let (name, group, since) = (arg(), arg(), arg());
+            let mut fields = line.split(' ');
+            let mut field = || fields.next().unwrap_or_default();
+            let (name, group, since) = (field(), field(), field());
             current = Some(entries.entry(name).or_insert(Entry { group, since, ..Entry::default() }));
             continue;
         };
@@ -95,9 +95,9 @@ impl Entry {
 
 /// `FLAG … behind WORD from 1`: the first half of what follows the word, which comes after that many arguments.
 fn keyword_specification(flags: &'static str, place: &'static str) -> Reply {
-    let (arg, start) = place.split_once(" from ").expect("a line about keys says where the word is");
+    let (keyword, start) = place.split_once(" from ").expect("a line about keys says where the word is");
     let start = Reply::Integer(start.parse().expect("a place is a number"));
-    let begin = map([("keyword", Reply::text(arg)), ("startfrom", start)]);
+    let begin = map([("keyword", Reply::text(keyword)), ("startfrom", start)]);
     let found = [("lastkey", -1), ("keystep", 1), ("limit", 2)];
     let found = map(found.map(|(name, value)| (name, Reply::Integer(value))));
     map([
@@ -114,20 +114,20 @@ fn key_specification(text: &'static str) -> Reply {
         return keyword_specification(flags, place);
     }
     let (flags, place) = text.split_once(" at ").expect("a line about keys says where they are");
-    let args: Vec<_> = place.split(' ').collect();
+    let tokens: Vec<_> = place.split(' ').collect();
     let number = |text: &str| Reply::Integer(text.parse().expect("a place is a number"));
     let range =
         |last, step| ("range", map([("lastkey", last), ("keystep", step), ("limit", Reply::Integer(0))]));
     let index = |at| ("index", map([("index", number(at))]));
-    let ((begin, begins), (kind, found)) = match args[..] {
+    let ((begin, begins), (kind, found)) = match tokens[..] {
         [first, "to", last, "step", step] => (index(first), range(number(last), number(step))),
         [count, "counted"] => {
             let places = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
             let places = places.map(|(name, value)| (name, Reply::Integer(value)));
             (index(count), ("keynum", map(places)))
         }
-        [arg, "from", first] => {
-            let begins = map([("keyword", Reply::text(arg)), ("startfrom", number(first))]);
+        [keyword, "from", first] => {
+            let begins = map([("keyword", Reply::text(keyword)), ("startfrom", number(first))]);
             (("keyword", begins), range(Reply::Integer(0), Reply::Integer(1)))
         }
         _ => (("unknown", map([])), ("unknown", map([]))),
@@ -170,7 +170,7 @@ fn argument(rest: &mut &'static str) -> Reply {
     let (mut key, mut since, mut deprecated, mut flags) = (None, None, None, Vec::new());
     while let Some(mark) = marks.chars().next() {
         let value = &marks[1..];
-        // A word can consist of such a mark.
+        // The word after `=` can itself be one of these marker characters.
         let least = usize::from(mark == '=');
         let end =
             value[least..].find(['#', '=', '@', '~', '?', '*', '+']).map_or(value.len(), |end| end + least);

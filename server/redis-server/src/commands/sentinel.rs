@@ -1,6 +1,6 @@
 //! `SENTINEL`, for clients that find the leader through Redis Sentinel.
 //!
-//! Every node answers as a sentinel. The leader is the only master, and all other nodes are its replicas.
+//! Every node acts as a sentinel. The leader is the only master, and all other nodes are its replicas.
 
 use super::server::position;
 use crate::info::{Info, Node};

@@ -119,9 +119,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Ok(Response::Replies(mut replies)) => match replies.pop() {
                 Some(Reply::Array(replies)) => replies,
                 Some(other) => return Some(other),
-                None => unreachable!("a transaction has one answer"),
+                None => unreachable!("a transaction has one reply"),
             },
-            Ok(_) => unreachable!("a transaction is answered by a reply"),
+            Ok(_) => unreachable!("a transaction returns a reply"),
             Err(failure) => return Some(failure.reply()),
         };
         self.state.port.statistics.executed(&self.specs, started_at.elapsed());
@@ -189,7 +189,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             // This keyspace does not support WATCH.
             Ok(Response::Replies(refusal)) => refusal.into_iter().next().expect("one reply"),
-            Ok(_) => unreachable!("`WATCH` is answered by the watched keys, or by a refusal"),
+            Ok(_) => unreachable!("`WATCH` returns the watched keys or a refusal"),
             Err(failure) => failure.reply(),
         }
     }

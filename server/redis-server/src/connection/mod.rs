@@ -48,7 +48,7 @@ pub(crate) struct Connection<S: Store, T> {
     state: ConnectionState,
     /// Commands for the next batch.
     batch: Vec<Command>,
-    /// What is being executed.
+    /// The commands that are being executed.
     specs: Vec<&'static Spec>,
     chunk_len_bytes: usize,
     transaction: Option<Transaction>,
@@ -394,9 +394,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             let started_at = Instant::now();
             let response = self.session.execute(Request::Commands(batch)).await;
             self.count(&response, started_at.elapsed());
-            let answered = self.write_replies(response, count).await?;
-            assert!(answered > 0 && (answered == count || may_be_left), "each command has an answer");
-            batch = again.split_off(answered.min(again.len()));
+            let replied = self.write_replies(response, count).await?;
+            assert!(replied > 0 && (replied == count || may_be_left), "each command has a reply");
+            batch = again.split_off(replied.min(again.len()));
         }
         Ok(())
     }
@@ -423,7 +423,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     ) -> io::Result<usize> {
         let replies = match response {
             Ok(Response::Replies(replies)) => replies,
-            Ok(_) => unreachable!("commands are answered by replies"),
+            Ok(_) => unreachable!("commands return replies"),
             Err(failure) => vec![failure.reply(); count],
         };
         self.collect_messages();

@@ -59,7 +59,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.show_args(&shown);
     }
 
-    /// Shows these words as a command.
+    /// Shows these arguments as a command.
     pub(super) fn show_args(&self, args: &[Bytes]) {
         let monitors = &self.state.port.monitors;
         if monitors.are_there() {

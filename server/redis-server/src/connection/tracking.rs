@@ -4,7 +4,7 @@
 //! value is on the way. So a client that caches gets all messages after the replies, not before them.
 //!
 //! **Invariant.** A client learns nothing about a key that its user may not read. Refused commands track no keys. When
-//! permissions change, the node forgets all tracked keys, and tells all clients to drop their caches.
+//! permissions change, the node forgets all tracked keys, and invalidates the caches of all clients.
 
 use super::Connection;
 use crate::commands::{is, syntax_error};

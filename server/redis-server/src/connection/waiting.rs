@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How often a paused client looks whether it may continue.
+/// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a blocking command found nothing.

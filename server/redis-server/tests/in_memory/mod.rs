@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, oneshot};
 /// Clients that may wait at a time.
 const WAITING_MAX: usize = 10_000;
 
-/// Who gets published messages.
+/// The receivers of published messages.
 struct Subscribers(RwLock<Broker>, Arc<ScriptMonitors>, Arc<TrackedKeys>);
 
 impl fmt::Debug for Subscribers {
@@ -55,7 +55,7 @@ struct Inner {
     dataset: Dataset,
     broker: Arc<Subscribers>,
     waiting: Waiting,
-    /// What those who wait have asked for, and where their answers go.
+    /// The blocked commands, and the channels for their replies.
     waiters: BTreeMap<u64, (Command, oneshot::Sender<Reply>)>,
     evaluations: u64,
 }
@@ -64,10 +64,10 @@ struct Inner {
 #[derive(Clone)]
 pub struct InMemory {
     inner: Arc<Mutex<Inner>>,
-    /// What clients must say before anything else, if anything.
+    /// The password that clients must send first, if any.
     password: Option<Bytes>,
     broker: Arc<Subscribers>,
-    /// Who leads instead of this one, if anybody.
+    /// The leader, if it is another node.
     pub leader: Option<Address>,
 }
 
@@ -97,7 +97,7 @@ impl InMemory {
 }
 
 impl Inner {
-    /// What chance is made of.
+    /// The seed for random choices.
     fn seed(&mut self) -> u64 {
         self.evaluations += 1;
         self.evaluations
@@ -126,7 +126,7 @@ impl Inner {
             if let (Outcome::Reply(reply), Some((_, response))) =
                 (served.evaluated.outcome, self.waiters.remove(&served.client))
             {
-                // It may have gone: then `Waiter` puts this back.
+                // The client may be gone: then `Waiter` puts the element back.
                 let _ = response.send(reply);
             }
         }
@@ -148,15 +148,15 @@ impl Inner {
         self.serve(&effects);
     }
 
-    /// Answers a client that waits as if its time were up; false if it does not wait, or no longer.
+    /// Unblocks a client as if it had timed out; false if it is not blocked.
     fn end_waiting(&mut self, client: u64) -> bool {
         let Some((command, response)) = self.waiters.remove(&client) else { return false };
-        assert!(self.waiting.leave(client), "who waits has an answer to come");
-        // Within a transaction nobody waits: the answer is that of a command that found nothing.
+        assert!(self.waiting.leave(client), "a blocked client is registered as waiting");
+        // Commands do not block in a transaction: the reply is that of a command that found nothing.
         let Reply::Array(mut replies) = self.transaction(&[], vec![command]) else {
             unreachable!("nothing is watched")
         };
-        let reply = replies.pop().expect("one command has one answer");
+        let reply = replies.pop().expect("one command has one reply");
         let _ = response.send(if reply == Reply::Null { Reply::NullArray } else { reply });
         true
     }
@@ -171,7 +171,7 @@ pub struct InMemorySession {
     max_staleness: Option<Duration>,
 }
 
-/// Takes a client out of those who wait, if nothing else did, and puts back what it did not hear of.
+/// Removes a client from the blocked ones if it is still there, and puts back an element that it has not received.
 struct Waiter<'a> {
     session: &'a InMemorySession,
     waits: Waits,
@@ -188,12 +188,12 @@ impl Drop for Waiter<'_> {
 }
 
 impl InMemorySession {
-    /// Does the commands; if the last one has to wait, also when it may wait until.
+    /// Executes the commands. If the last one blocks, also returns how it waits.
     fn commands(&self, commands: &[Command]) -> Result<(Vec<Reply>, Option<Waits>), CommandFailure> {
         let mut inner = self.store.inner.hold();
         let mut replies = Vec::with_capacity(commands.len());
         for command in commands {
-            // The replicated store does so behind a long answer.
+            // The replicated store does this after a long reply.
             if !replies.is_empty() && command.spec().may_be_costly() {
                 break;
             }
@@ -218,12 +218,12 @@ impl InMemorySession {
         if let Some(ms) = waiter.waits.timeout_ms {
             let in_time = tokio::time::timeout(Duration::from_millis(ms), &mut waiter.waits.response).await;
             if let Ok(reply) = in_time {
-                return reply.expect("who waits is answered");
+                return reply.expect("a blocked client gets a reply");
             }
-            // Somebody may have served the client at the last moment; then that is its answer.
+            // The client may have been served at the last moment; then that is its reply.
             self.store.inner.hold().end_waiting(self.client);
         }
-        (&mut waiter.waits.response).await.expect("who waits is answered")
+        (&mut waiter.waits.response).await.expect("a blocked client gets a reply")
     }
 }
 

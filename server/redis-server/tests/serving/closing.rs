@@ -1,4 +1,4 @@
-//! Connections end by their client's wish, by another one's, or with the server.
+//! Connections are closed by their own client, by another one, or with the server.
 
 use crate::server::Server;
 use quorate_redis_server::Config;
@@ -23,7 +23,7 @@ fn by_clients() {
     server.connect().check("GET a\r\n", "$1\r\n1\r\n");
 }
 
-/// Clients that wait for others have nothing to wait for any more.
+/// Blocked clients have nothing left to wait for.
 #[test]
 fn with_the_server() {
     let never = Duration::from_secs(3_600);

@@ -1,4 +1,4 @@
-//! What `COMMAND` tells is what Redis tells, except for sentences.
+//! `COMMAND` returns the same as in Redis, except for descriptions.
 
 use bytes::Bytes;
 use quorate_redis_oracle::Connection;
@@ -6,21 +6,21 @@ use quorate_resp::{Protocol, Reply};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Sentences, which are our own; what a command costs, which depends on who does it; subcommands, of which Redis has
-/// more: those that there are here are compared by themselves.
+/// Left out: descriptions, which are our own; complexity, which depends on the implementation; and subcommands, of
+/// which Redis has more. Our subcommands are compared separately.
 const LEFT_OUT: [&str; 6] = ["summary", "complexity", "history", "replaced_by", "notes", "subcommands"];
 
-/// What `COMMAND INFO` says of a command before it lists its subcommands.
+/// The number of items in `COMMAND INFO` before the subcommands.
 const INFO_ITEMS: usize = 9;
 
 /// These are single commands here, and Redis keeps their keys with their subcommands. Only for the last one, Redis says
 /// that it is a system command.
 const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
 
-/// How commands begin that Redis does not have.
+/// The prefixes of commands that Redis does not have.
 const OWN: [&[u8]; 7] = [b"cache.", b"cl.", b"lb.", b"quorum", b"sentinel", b"session", b"staleness"];
 
-/// The reply without sentences, and with what has no order in one.
+/// The reply without descriptions, and with unordered elements sorted.
 fn plain(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => Reply::Array(items.into_iter().map(plain).collect()),
@@ -38,7 +38,7 @@ fn plain(reply: Reply) -> Reply {
     }
 }
 
-/// What is compared of an answer about one command.
+/// The compared part of a reply about one command.
 fn comparable(reply: Reply) -> Reply {
     match plain(reply) {
         Reply::Array(mut rows) => match rows.pop() {
@@ -46,7 +46,7 @@ fn comparable(reply: Reply) -> Reply {
                 items.truncate(INFO_ITEMS);
                 Reply::Array(items)
             }
-            other => panic!("{other:?} tells nothing"),
+            other => panic!("{other:?} is not a description"),
         },
         docs => docs,
     }
@@ -56,7 +56,7 @@ fn send_request(connection: &mut Connection, args: &[&[u8]]) -> Reply {
     connection.send_request(&args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect::<Vec<_>>())
 }
 
-/// Compares what is told of each command that there is here.
+/// Compares the information about each command that exists here.
 pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
     let (mut theirs, mut ours) =
         (Connection::open(redis, Protocol::Resp3), Connection::open(endpoint, Protocol::Resp3));

@@ -1,4 +1,4 @@
-//! What a client may ask for ends somewhere, and the client is told.
+//! Clients have limits, and get an error when they exceed one.
 
 use crate::server::Server;
 use quorate_redis_server::{Config, Memory};
@@ -40,7 +40,7 @@ fn requests() {
 }
 
 #[test]
-fn strangers_say_who_they_are_first() {
+fn clients_must_authenticate_first() {
     let server = Server::start(Config::default(), Some("secret"));
     let mut client = server.connect();
     client.check(
@@ -51,7 +51,7 @@ fn strangers_say_who_they_are_first() {
     client.check("HELLO 3 AUTH default secret\r\nGET a\r\n", "%7\r\n$6\r\nserver\r\n");
     let mut client = server.connect();
     client.check("AUTH secret\r\nGET a\r\n", "+OK\r\n$-1\r\n");
-    // Who begins anew is a stranger again, and gets no room for more than a name and a password.
+    // After `RESET`, a client is unauthenticated again, and can send little more than a name and a password.
     client.send("RESET\r\n*11\r\n");
     assert_eq!(client.rest(), "+RESET\r\n-ERR Protocol error: unauthenticated multibulk length\r\n");
 }
@@ -76,7 +76,7 @@ fn memory() {
 
 /// A client that reads nothing can send no more than buffers of the system hold, however short its requests are.
 #[test]
-fn who_reads_no_answers_is_not_heard_either() {
+fn a_client_that_reads_no_replies_is_not_read_either() {
     let server = Server::start(Config::default(), Some("secret"));
     let mut client = server.connect();
     client.0.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -85,7 +85,7 @@ fn who_reads_no_answers_is_not_heard_either() {
 }
 
 #[test]
-fn who_has_this_node_keep_most_is_closed() {
+fn the_client_with_the_most_memory_is_closed() {
     let server = Server::start(Config { memory: Memory::new(4 << 20), ..Config::default() }, None);
     let (mut small, mut large) = (server.connect(), server.connect());
     let echo = |len: usize| format!("*2\r\n$4\r\nECHO\r\n${len}\r\n{}\r\n", "x".repeat(len));
@@ -100,7 +100,7 @@ fn who_has_this_node_keep_most_is_closed() {
 
 /// A web page can have a browser send commands, between lines of HTTP.
 #[test]
-fn who_speaks_http_is_closed() {
+fn an_http_client_is_closed() {
     let server = Server::open();
     for request in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: 127.0.0.1:6379\r\n", "host: a\r\n"] {
         let mut client = server.connect();

@@ -1,4 +1,4 @@
-//! The front end before a dataset in memory, as its clients see it.
+//! The front end with a dataset in memory, as its clients see it.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 

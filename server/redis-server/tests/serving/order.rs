@@ -1,9 +1,9 @@
-//! Commands are done and answered in the order in which they came, however they are cut and gathered.
+//! Commands are executed and replied to in order of arrival, however they are split and batched.
 
 use crate::server::Server;
 use quorate_redis_server::Config;
 
-/// Of every sort that makes a border between two pieces, with what comes of it.
+/// Every kind of request that ends a batch, with its reply.
 const REQUESTS: [(&str, &str); 16] = [
     ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4\r\n\r\n\r\n\r\n", "+OK\r\n"),
     ("GET a\r\n", "$4\r\n\r\n\r\n\r\n"),
@@ -24,25 +24,25 @@ const REQUESTS: [(&str, &str); 16] = [
 ];
 
 #[test]
-fn where_input_is_cut_changes_nothing() {
-    // One thread: whoever is answered on another connection knows that all before was read.
+fn where_input_is_split_changes_nothing() {
+    // With one thread, a reply on another connection proves that all earlier input was read.
     let server = Server::start(Config { threads: 1, ..Config::default() }, None);
     let (mut client, mut other) = (server.connect(), server.connect());
     let input: String = REQUESTS.iter().map(|(request, _)| *request).collect();
     let expect: String = REQUESTS.iter().map(|(_, response)| *response).collect();
-    for barrier in 0..input.len() {
-        client.send(&input[..barrier]);
-        // The first answer may be given in the same round as the reading.
+    for at in 0..input.len() {
+        client.send(&input[..at]);
+        // The first reply may be sent in the same round as the read.
         other.check("PING\r\n", "+PONG\r\n");
         other.check("PING\r\n", "+PONG\r\n");
-        client.send(&input[barrier..]);
-        assert_eq!(client.read(expect.len()), expect, "cut at {barrier}");
+        client.send(&input[at..]);
+        assert_eq!(client.read(expect.len()), expect, "split at {at}");
     }
 }
 
-/// More than one piece holds, in count and in bytes.
+/// More than one batch holds, in count and in bytes.
 #[test]
-fn long_pipelines_are_done_in_pieces() {
+fn long_pipelines_are_executed_in_batches() {
     let server = Server::open();
     let mut client = server.connect();
     client.check(
@@ -56,7 +56,7 @@ fn long_pipelines_are_done_in_pieces() {
 
 /// A client that reads nothing until it has sent everything is served nevertheless.
 #[test]
-fn who_sends_much_before_reading_is_served() {
+fn a_client_that_sends_much_before_reading_is_served() {
     let server = Server::open();
     let mut client = server.connect();
     let value = "v".repeat(100_000);
@@ -71,7 +71,7 @@ fn who_sends_much_before_reading_is_served() {
 }
 
 #[test]
-fn answers_that_are_not_wanted_are_not_sent() {
+fn unwanted_replies_are_not_sent() {
     let server = Server::open();
     let mut client = server.connect();
     let input = "CLIENT REPLY SKIP\r\nPING\r\nPING\r\nCLIENT REPLY SKIP\r\nSET a 1\r\nGET a\r\nCLIENT REPLY OFF\r\nINCR a\r\n\

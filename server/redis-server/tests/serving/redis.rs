@@ -1,4 +1,4 @@
-//! Side by side with a Redis 7.0, and its own tools. Each runs where that is installed, and says so otherwise.
+//! Comparisons with Redis 7.0, and tests with its tools. Each runs where Redis is installed, and says so otherwise.
 
 use crate::commands;
 use crate::server::Server;
@@ -36,20 +36,20 @@ fn subscribers_are_served_as_by_redis() {
 }
 
 #[test]
-fn strangers_are_served_as_by_redis() {
+fn unauthenticated_clients_are_served_as_by_redis() {
     let Some(redis) = redis(&["--requirepass", "secret"]) else { return };
     check(&redis, &Server::start(Config::default(), Some("secret")), Script::Stranger, Protocol::Resp2);
 }
 
 #[test]
-fn commands_are_told_as_by_redis() {
+fn commands_are_described_as_by_redis() {
     let Some(redis) = redis(&[]) else { return };
     let server = Server::open();
     commands::check(redis.address(), server.address);
     commands::check_missing(redis.address(), server.address);
 }
 
-/// Runs one of Redis' tools against the server; gives what it prints.
+/// Runs one of Redis' tools against the server, and returns its output.
 fn tool(server: &Server, name: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new(name);
     command.args(["-p", &server.address.port().to_string()]).args(arguments);
@@ -75,7 +75,7 @@ fn the_command_line_client_works() {
     assert!(send_request(&["INFO", "keyspace"]).unwrap().contains("db0:keys=1,expires=0"));
 }
 
-/// All that it does by default and that there is here.
+/// All its default tests whose commands exist here.
 #[test]
 fn the_load_generator_works() {
     let server = Server::open();

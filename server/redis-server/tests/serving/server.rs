@@ -1,4 +1,4 @@
-//! A front end of a test's own, and what its clients say and hear.
+//! A front end for one test, and connections to it.
 
 use crate::in_memory::InMemory;
 use bytes::Bytes;
@@ -10,12 +10,12 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long an answer may take before a test fails.
+/// How long a reply may take before a test fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How often another client asks for something before a test gives up.
-const ASKED_MAX: u32 = 1_000_000;
+/// How often a test polls before it gives up.
+const POLLS_MAX: u32 = 1_000_000;
 
-/// It ends with this.
+/// The server stops when this is dropped.
 pub struct Server {
     pub address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
@@ -43,7 +43,7 @@ impl Server {
         Server { address, stop: Some(stop), thread: Some(std::thread::spawn(body)) }
     }
 
-    /// With Redis' settings, for anybody.
+    /// With Redis' settings, and without a password.
     pub fn open() -> Server {
         Server::start(Config::default(), None)
     }
@@ -56,13 +56,13 @@ impl Server {
         Client(stream)
     }
 
-    /// Returns when the commands of so many clients wait for others.
+    /// Returns when `count` clients are blocked.
     pub fn until_waiting(&self, count: usize) {
         let line = format!("blocked_clients:{count}\r\n");
-        let mut asker = Connection::open(self.address, Protocol::Resp2);
-        let is_so = (0..ASKED_MAX).any(|_| {
-            let Reply::Bulk(text) = asker.send_request(&["INFO", "clients"].map(Bytes::from)) else {
-                panic!("INFO tells a string")
+        let mut connection = Connection::open(self.address, Protocol::Resp2);
+        let is_so = (0..POLLS_MAX).any(|_| {
+            let Reply::Bulk(text) = connection.send_request(&["INFO", "clients"].map(Bytes::from)) else {
+                panic!("INFO returns a string")
             };
             text.windows(line.len()).any(|part| part == line.as_bytes())
         });
@@ -74,10 +74,10 @@ impl Server {
     pub fn until_closed_by(&self, client: SocketAddr) {
         let open = format!(":{:04X} 0100007F:{:04X} 01 ", self.address.port(), client.port());
         let is_open = || std::fs::read_to_string("/proc/net/tcp").is_ok_and(|all| all.contains(&open));
-        assert!((0..ASKED_MAX).any(|_| !is_open()), "{client} never closes its connection");
+        assert!((0..POLLS_MAX).any(|_| !is_open()), "{client} never closes its connection");
     }
 
-    /// Tells it to stop, and returns when it has.
+    /// Stops the server, and waits for it.
     pub fn stop(mut self) {
         drop(self.stop.take());
         self.thread.take().unwrap().join().unwrap();
@@ -103,7 +103,7 @@ impl Client {
         String::from_utf8(got).unwrap()
     }
 
-    /// What is left until the server closes the connection.
+    /// The remaining output until the server closes the connection.
     pub fn rest(&mut self) -> String {
         let mut got = Vec::new();
         let read = self.0.read_to_end(&mut got);
@@ -111,12 +111,12 @@ impl Client {
         String::from_utf8(got).unwrap()
     }
 
-    /// Asks until the answer is `expect`, which is as long as the others are.
+    /// Repeats a request until the reply is `expect`. All replies must have the same length.
     pub fn send_until(&mut self, input: &str, expect: &str) {
-        let is_so = (0..ASKED_MAX).any(|_| {
+        let is_so = (0..POLLS_MAX).any(|_| {
             self.send(input);
             self.read(expect.len()) == expect
         });
-        assert!(is_so, "{input} is never answered by {expect}");
+        assert!(is_so, "{input} never gets the reply {expect}");
     }
 }

@@ -3,15 +3,15 @@
 use crate::server::Server;
 
 #[test]
-fn who_waits_is_served_or_told_off() {
+fn a_blocked_client_is_served_or_unblocked() {
     let server = Server::open();
     let (mut waiter, mut other) = (server.connect(), server.connect());
-    // What was answered before leaves first.
+    // Earlier replies are sent first.
     waiter.check("CLIENT ID\r\nSET a 1\r\nBLPOP l 0\r\n", ":1\r\n+OK\r\n");
     other.check("RPUSH l x\r\n", ":1\r\n");
     waiter.check("", "*2\r\n$1\r\nl\r\n$1\r\nx\r\n");
     waiter.check("BLPOP l 0.01\r\n", "*-1\r\n");
-    // What is sent meanwhile waits as well.
+    // Later requests wait as well.
     waiter.check("PING\r\nBLPOP l 0\r\nPING\r\n", "+PONG\r\n");
     other.send_until("CLIENT UNBLOCK 1 ERROR\r\n", ":1\r\n");
     waiter.check("", "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n+PONG\r\n");
@@ -21,7 +21,7 @@ fn who_waits_is_served_or_told_off() {
 }
 
 #[test]
-fn who_has_gone_takes_nothing() {
+fn a_disconnected_client_takes_nothing() {
     let server = Server::open();
     let (mut waiter, mut other) = (server.connect(), server.connect());
     waiter.send("BLPOP l 0\r\n");
@@ -31,9 +31,9 @@ fn who_has_gone_takes_nothing() {
     other.check("RPUSH l x\r\nLLEN l\r\n", ":1\r\n:1\r\n");
 }
 
-/// The push may be served before anybody has looked at the connection that was closed.
+/// The push may be served before the server notices the closed connection.
 #[test]
-fn who_left_before_the_push_takes_nothing() {
+fn a_client_that_left_before_the_push_takes_nothing() {
     let server = Server::open();
     let mut other = server.connect();
     for _ in 0..50 {

@@ -11,7 +11,7 @@ const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-t
 /// The flags in a file, by name. Empty values are left out.
 ///
 /// # Errors
-/// What is wrong, with its line.
+/// The problem, with its line.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let entries = if text.trim_start().starts_with('{') { json(text)? } else { yaml(text)? };
     let named = entries.into_iter().filter(|(_, _, value)| !value.is_empty());

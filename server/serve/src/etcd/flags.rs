@@ -3,7 +3,7 @@
 use Effect::{Nothing, Only, Own, Refused, Serve};
 use std::sync::LazyLock;
 
-/// What happens with a flag.
+/// The handling of a flag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
     /// `translate` handles it.

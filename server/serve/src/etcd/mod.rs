@@ -99,18 +99,18 @@ Supported:
     text
 }
 
-/// Adds the flags that `words` describes, grouped by their description.
-fn list(text: &mut String, words: impl Fn(Effect) -> Option<String>) {
+/// Adds the flags for which `describe` returns a description, grouped by it.
+fn list(text: &mut String, describe: impl Fn(Effect) -> Option<String>) {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for flag in FLAGS.iter() {
-        let Some(words) = words(flag.effect) else { continue };
-        match groups.iter_mut().find(|(known, _)| *known == words) {
+        let Some(description) = describe(flag.effect) else { continue };
+        match groups.iter_mut().find(|(known, _)| *known == description) {
             Some((_, names)) => names.push(flag.name),
-            None => groups.push((words, vec![flag.name])),
+            None => groups.push((description, vec![flag.name])),
         }
     }
-    for (words, names) in groups {
-        let _ = write!(text, "  {words}:");
+    for (description, names) in groups {
+        let _ = write!(text, "  {description}:");
         let mut len = LINE_LEN;
         for name in names {
             len += name.len() + 3;

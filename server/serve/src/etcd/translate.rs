@@ -25,7 +25,7 @@ pub(super) struct Translated {
 /// etcd, a configuration file replaces all flags and variables.
 ///
 /// # Errors
-/// What is not supported, and what to do instead.
+/// The unsupported setting, and what to do instead.
 pub(super) fn translate(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_nothing_is_said() {
+    fn flags_without_effect_are_reported() {
         let found = translated("--snapshot-count 5000 --pre-vote --logger=zap", &[]).expect("valid");
         assert_eq!(found.notes.len(), 3, "{:?}", found.notes);
         assert!(translated("--name x --version", &[]).expect("valid").wants_version);

@@ -34,7 +34,7 @@ pub(crate) fn request(service_name: &str, spans: impl Iterator<Item = Span>) -> 
 }
 
 fn message(span: Span) -> otlp::Span {
-    let kind = if span.responses_call { SpanKind::Server } else { SpanKind::Internal };
+    let kind = if span.is_server_span { SpanKind::Server } else { SpanKind::Internal };
     let attributes = span.attributes.into_iter().map(|(key, value)| match value {
         SpanValue::Number(number) => number_of(key, number),
         SpanValue::String(value) => text(key, &value),
@@ -75,7 +75,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn spans_stand_under_their_members() {
+    fn spans_are_grouped_by_member() {
         let now = Instant::now();
         let spans = ["b", "a", "b"].map(|member| {
             let tracer = Tracer::new(member, 1_000_000, 7, SpanSender::channel().0);

@@ -107,7 +107,7 @@ pub fn counted(result: Result<Option<Verdict>, Uncounted>) -> Result<Response, U
     })
 }
 
-/// Rounded up, so that a client that waits so long is not too early.
+/// Rounded up, so that a client that waits this long is not too early.
 fn seconds(time: Duration) -> u64 {
     time.as_secs() + u64::from(time.subsec_nanos() > 0)
 }

@@ -38,7 +38,7 @@ pub(crate) struct Counts<L> {
 #[derive(Default)]
 struct Key {
     waiting: Mutex<Vec<Waiting>>,
-    /// Whoever holds this decides about all waiting requests.
+    /// The holder of this lock decides all waiting requests.
     known: TurnMutex<Known>,
 }
 
@@ -172,7 +172,7 @@ impl<L: RecordStore> Counter for &Counts<L> {
                 }
                 counted = result.try_recv();
             }
-            // If the one who decided about this request has left, nobody knows the result.
+            // If the task that decided this request was canceled, the result is unknown.
             if let Ok(counted) = counted {
                 return counted;
             }

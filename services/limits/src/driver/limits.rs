@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Counts exactly.
 pub trait Counter {
-    /// Takes so many tokens from the limit, or none.
+    /// Takes all the requested tokens from the limit, or none.
     fn count(
         &mut self,
         key: &str,
@@ -107,17 +107,17 @@ impl Limits {
         let tokens = match self.with_loans(|loans, now| loans.decide(now, key, limit, hits)) {
             Decision::Admit { left } => return Ok(alone(limit, true, left)),
             Decision::Refuse => return Ok(alone(limit, false, 0)),
-            Decision::Query { tokens } => tokens,
+            Decision::RequestTokens { tokens } => tokens,
         };
-        if let Some(verdict) = self.send_request(counter, key, limit, tokens, hits).await? {
+        if let Some(verdict) = self.request_tokens(counter, key, limit, tokens, hits).await? {
             return Ok(verdict);
         }
-        let verdict = self.send_request(counter, key, limit, hits, hits).await?;
+        let verdict = self.request_tokens(counter, key, limit, hits, hits).await?;
         Ok(verdict.unwrap_or_else(|| alone(limit, false, 0)))
     }
 
-    /// Asks the counter for tokens. Returns `None` if there are fewer than a block.
-    async fn send_request(
+    /// Requests tokens from the counter. Returns `None` if fewer than a block are left.
+    async fn request_tokens(
         &self,
         counter: &mut impl Counter,
         key: &str,
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(counter_key("api", &[entry("user", "ann/path=x")]), "limits/api/user=ann%2Fpath=x");
     }
 
-    /// A counter that is away. It counts how often it is asked.
+    /// An unavailable counter. It counts the requests that it gets.
     struct Away(u32);
 
     impl Counter for Away {

@@ -38,7 +38,7 @@ impl<L: RecordStore> RecordStoreLimits<L> {
         }
     }
 
-    /// Answers a request whose path starts with [`api::PREFIX`].
+    /// Handles a request whose path starts with [`api::PREFIX`].
     pub async fn respond(&self, request: &Request) -> Response {
         let (domain, entries, hits) = match api::parse(request.method(), request.uri()) {
             Ok(Target::Count { domain, entries, hits }) => (domain, entries, hits),
@@ -59,7 +59,7 @@ impl<L: RecordStore> RecordStoreLimits<L> {
         })
     }
 
-    /// Answers a request of Envoy.
+    /// Handles a request of Envoy.
     ///
     /// # Errors
     /// [`Uncounted`], even if the request is invalid.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How many messages are applied together,
+/// Maximum number of messages that are applied together.
 const COMMANDS_MAX: usize = 500;
-/// or sent at the same time.
+/// Maximum number of messages that are sent concurrently.
 const REQUESTS_MAX: usize = 64;
-/// Either way, their values have about this length at most.
+/// Approximate limit for the total size of the values in a batch.
 const BATCH_LEN_MAX_BYTES: usize = 1 << 20;
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
 /// The type of an event without a header for it.
@@ -29,17 +29,12 @@ enum Kind {
 }
 
 impl Action {
-    /// Executes a command of Redis, together with saving the position. The words can contain placeholders.
+    /// Executes a Redis command atomically with saving the position. The arguments can contain placeholders.
     ///
     /// # Errors
     /// A text that looks like a placeholder and is none.
-    pub fn command(words: &[String]) -> Result<Action, String> {
-        words
-            .iter()
-            .map(|word| Template::parse(word))
-            .collect::<Result<_, _>>()
-            .map(Kind::Command)
-            .map(Action)
+    pub fn command(args: &[String]) -> Result<Action, String> {
+        args.iter().map(|arg| Template::parse(arg)).collect::<Result<_, _>>().map(Kind::Command).map(Action)
     }
 
     /// Sends the messages of a topic to a service. If the position is not saved then, they are sent again.
@@ -72,7 +67,7 @@ impl Action {
         skips_rejected: bool,
     ) -> Vec<Result<Vec<Bytes>, String>> {
         match &self.0 {
-            Kind::Command(words) => messages.iter().map(|message| fill(words, message)).collect(),
+            Kind::Command(args) => messages.iter().map(|message| fill(args, message)).collect(),
             Kind::Post { topic, target } => post(topic, target, messages, skips_rejected).await,
         }
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A node that does not respond for so long may be cut off.
+/// A node that does not respond for this long may be partitioned.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Connection {

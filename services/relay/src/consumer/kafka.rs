@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// About how much is read at once,
+/// Approximate size of one read.
 const READ_LEN_BYTES: i32 = 1 << 20;
-/// and how long a read waits for messages.
+/// How long a read waits for messages.
 const WAIT: Duration = Duration::from_millis(500);
-/// The client library tries again without end. This often, the reason is logged.
+/// The client library retries forever. The reason is logged at this interval.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Topic {

@@ -33,7 +33,7 @@ impl Message {
     }
 }
 
-/// A word of a command. See [`Template::parse`].
+/// An argument of a command, with placeholders. See [`Template::parse`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Template(Vec<Chunk>);
 
@@ -88,7 +88,7 @@ fn braces(text: &str) -> Option<(&str, &str, &str)> {
 ///
 /// # Errors
 /// Why the message does not fit.
-pub fn fill(words: &[Template], message: &Message) -> Result<Vec<Bytes>, String> {
+pub fn fill(args: &[Template], message: &Message) -> Result<Vec<Bytes>, String> {
     let json = OnceCell::new();
     let value = || json.get_or_init(|| serde_json::from_slice(&message.value).unwrap_or(Value::Null));
     let chunk = |chunk: &Chunk| -> Result<Bytes, String> {
@@ -107,11 +107,11 @@ pub fn fill(words: &[Template], message: &Message) -> Result<Vec<Bytes>, String>
             _ => "it has no key".to_owned(),
         })
     };
-    let word = |Template(chunks): &Template| match &chunks[..] {
+    let arg = |Template(chunks): &Template| match &chunks[..] {
         [Chunk::Text(text)] => Ok(text.clone().into()),
         chunks => Ok(chunks.iter().map(chunk).collect::<Result<Vec<_>, _>>()?.concat().into()),
     };
-    words.iter().map(word).collect()
+    args.iter().map(arg).collect()
 }
 
 /// The text of a field.

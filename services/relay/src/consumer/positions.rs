@@ -8,7 +8,8 @@ use quorate_types::Bytes;
 /// Executes commands in order, and saves the position after the last one that succeeded. Does nothing if the saved
 /// position is not the expected one: then another consumer is active, or the response to an earlier request was lost.
 ///
-/// `ARGV` has the field, the expected position, and for each message: its position, the number of words, and the words.
+/// `ARGV` has the field, the expected position, and for each message: its position, the number of arguments, and the
+/// arguments.
 const APPLY: &str = "
 local saved = redis.call('HGET', KEYS[1], ARGV[1]) or ''
 if saved ~= ARGV[2] then return {-1, saved} end
@@ -28,7 +29,7 @@ if done > 0 then redis.call('HSET', KEYS[1], ARGV[1], saved) end
 return {done, failure}
 ";
 /// No message has this position.
-const ASK: &str = "?";
+const PROBE: &str = "?";
 /// Between a position and the random number of a claim.
 const CLAIM: char = ' ';
 
@@ -65,7 +66,7 @@ impl Positions {
 
     /// The saved position; empty if there is none.
     pub async fn saved(&mut self) -> Result<String, Failure> {
-        match self.apply(ASK, &[]).await? {
+        match self.apply(PROBE, &[]).await? {
             Applied::Elsewhere(saved) => Ok(saved),
             Applied::Steps(..) => unreachable!("no message has this position"),
         }
@@ -91,7 +92,7 @@ impl Positions {
                 .into();
         for (Step { position, command }, count) in steps.iter().zip(&counts) {
             request.extend([position.as_bytes(), count.as_bytes()]);
-            request.extend(command.iter().map(|word| &word[..]));
+            request.extend(command.iter().map(|arg| &arg[..]));
         }
         match self.connection.send_request(&request).await? {
             Reply::Array(replies) => match &replies[..] {

@@ -8,9 +8,9 @@ use quorate_resp::Reply;
 use quorate_types::Bytes;
 use serde_json::{Map, Value};
 
-/// How many entries are read at once,
+/// Maximum number of entries in one read.
 const READ_MAX: usize = 1000;
-/// and how long a read waits for them.
+/// How long a read waits for entries.
 const WAIT_MS: &[u8] = b"500";
 /// Before all entries.
 const START: &str = "0-0";

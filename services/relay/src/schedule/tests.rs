@@ -29,7 +29,7 @@ struct World {
     versions: [i64; AGGREGATES],
     last_read: i64,
     schedule: Schedule,
-    /// Requests on their way; those of a relay that has crashed have no schedule anymore.
+    /// Requests in flight; those of a relay that has crashed have no schedule anymore.
     sent: Vec<(Vec<Arc<Event>>, bool)>,
     removals: Vec<Removal>,
     received: [Vec<i64>; AGGREGATES],

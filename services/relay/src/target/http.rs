@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Responses are only read for their text in errors.
 const RESPONSE_LEN_MAX_BYTES: usize = 64 << 10;
 const REASON_LEN_MAX_CHARS: usize = 200;
-/// However long the receiver wants to be left alone.
+/// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 pub(super) struct HttpTarget {

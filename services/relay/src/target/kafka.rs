@@ -38,7 +38,7 @@ struct Session {
 
 struct Topic {
     partitions: i32,
-    /// Those that were used.
+    /// The clients of the partitions that were used.
     clients: BTreeMap<i32, Arc<PartitionClient>>,
 }
 

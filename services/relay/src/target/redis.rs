@@ -14,13 +14,13 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The name of a stream, as Debezium chooses it.
 const USUAL_STREAM: &str = "outbox.event.{aggregatetype}";
-/// How many batches share a round trip,
+/// Maximum number of batches in one round trip.
 const TOGETHER_MAX: usize = 512;
-/// and how many events a batch can have.
+/// Maximum number of events in a batch.
 pub(super) const BATCH_MAX: usize = 100;
 
 type Command = Vec<String>;
-/// The commands for a batch, and who waits for its outcome. The last reply decides.
+/// The commands for a batch, and the channel for its outcome. The last reply decides.
 type Request = (Vec<Command>, oneshot::Sender<Outcome>);
 
 pub(super) struct RedisTarget {

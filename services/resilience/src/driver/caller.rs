@@ -24,14 +24,14 @@ pub struct Caller {
 /// What the policies need to know about a request.
 #[derive(Clone, Default, Debug)]
 pub struct Options {
-    /// After that, nobody waits for the answer. If an attempt gets less time because of it, a timeout does not count
+    /// After that, nobody waits for the response. If an attempt gets less time because of it, a timeout does not count
     /// against the upstream.
     pub deadline: Option<Instant>,
     pub priority: Priority,
     pub repeat: Repeat,
     /// Calls of one operation do not open the breaker for others. Without it, all calls fail together.
     pub operation: Option<Operation>,
-    /// If a part of the request is still on its way. Such a request has no time limit as a whole, except `deadline`.
+    /// Set if the request's body is still arriving. Such a request has no time limit as a whole, except `deadline`.
     pub upload: Option<Arc<Upload>>,
 }
 
@@ -47,7 +47,7 @@ pub enum Repeat {
     Never,
 }
 
-/// One attempt to answer a request.
+/// One attempt of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Try {
     /// Where to send it.
@@ -62,7 +62,7 @@ pub struct Try {
     pub may_repeat: bool,
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NoResponse {
     /// The request was not sent.
@@ -90,10 +90,10 @@ impl Caller {
         self.upstream.hold()
     }
 
-    /// Makes attempts until one succeeds, or no policy allows another one. Returns the last answer.
+    /// Makes attempts until one succeeds, or no policy allows another one. Returns the last response.
     ///
     /// # Errors
-    /// If there was no answer at all.
+    /// If there was no response at all.
     pub async fn call<T, F>(
         &self,
         options: Options,
@@ -194,8 +194,8 @@ impl Caller {
         }
     }
 
-    /// Waits for the answer to a request while its body is sent. Returns `None` if nothing has moved for `timeout`, or
-    /// at the `latest` time.
+    /// Waits for the response to a request while its body is sent. Returns `None` if nothing has moved for `timeout`,
+    /// or at the `latest` time.
     async fn response_to<T>(
         &self,
         upload: &Upload,
@@ -352,7 +352,7 @@ mod tests {
                 sleep(Duration::from_millis(if attempt.number == 1 { slow_ms } else { 10 })).await;
                 (attempt.host, Outcome::Succeeded)
             });
-            response.await.expect("an answer");
+            response.await.expect("a response");
             start.elapsed()
         };
         for _ in 0..100 {
@@ -386,7 +386,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_upload_may_take_long_but_must_not_get_stuck() {
         let second = Duration::from_secs(1);
-        // The body takes 60 s. Then the upstream answers after so many seconds.
+        // The body takes 60 s. Then the upstream responds after the given number of seconds.
         for (responses_after_s, deadline_s, expect) in [
             (4, None, Ok(64)),
             (6, None, Err((65, Outcome::TimedOut))),
@@ -407,7 +407,7 @@ mod tests {
                 sleep(second * 20).await;
                 for _ in 0..20 {
                     sleep(second * 2).await;
-                    upload.on_part();
+                    upload.on_chunk();
                 }
                 sleep(second * responses_after_s).await;
                 ((), Outcome::Succeeded)

@@ -1,17 +1,17 @@
 //! Sends equal requests once.
 //!
 //! **Problem.** When a popular entry of a cache expires, a thousand callers compute it at the same moment. **Idea.**
-//! The first caller does the work, and the others wait for its answer. **Invariant.** If the caller that works leaves,
-//! one of those that wait takes over.
+//! The first caller does the work, and the others wait for its response. **Invariant.** If the caller that works
+//! leaves, one of those that wait takes over.
 
 use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::OnceCell;
 
-/// Answers equal requests together. It is no cache: a request that begins after the answer is a new one.
+/// Coalesces equal requests. It is not a cache: a request that begins after the response is a new one.
 ///
-/// The key must contain everything that the answer depends on, also the rights of the caller.
+/// The key must contain everything that the response depends on, also the rights of the caller.
 #[derive(Debug)]
 pub struct Coalescer<K, V> {
     running: Mutex<BTreeMap<K, Arc<OnceCell<V>>>>,
@@ -24,7 +24,7 @@ impl<K: Ord + Clone, V: Clone> Default for Coalescer<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Coalescer<K, V> {
-    /// Returns the answer to this request: of `work`, or of an equal request that is already running.
+    /// Returns the response to this request: of `work`, or of an equal request that is already running.
     pub async fn call<F: Future<Output = V>>(&self, key: K, work: impl FnOnce() -> F) -> V {
         let cell = {
             let mut running = self.running.hold();
@@ -36,7 +36,7 @@ impl<K: Ord + Clone, V: Clone> Coalescer<K, V> {
     }
 }
 
-/// One caller of a request. The request is forgotten when it is answered, or when nobody waits for it anymore.
+/// One caller of a request. The request is forgotten when it completes, or when its last caller leaves.
 struct Shared<'a, K: Ord, V> {
     coalescer: &'a Coalescer<K, V>,
     key: K,
@@ -62,7 +62,7 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     #[tokio::test(start_paused = true)]
-    async fn equal_requests_are_answered_together() {
+    async fn equal_requests_share_one_response() {
         let (coalescer, runs) = (Coalescer::default(), Cell::new(0));
         let call = async |key: &'static str| {
             let work = async || {

@@ -5,16 +5,16 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How far such a body has come. The time for an attempt begins anew with each part: an upload may take long, but must
+/// The progress of such a body. The timeout of an attempt restarts with each chunk: an upload may take long, but must
 /// not get stuck.
 #[derive(Debug)]
 pub struct Upload(Mutex<Progress>);
 
 #[derive(Clone, Copy, Debug)]
 struct Progress {
-    /// The caller has to send the next part, or the last one was invalid.
+    /// The caller has to send the next chunk, or the last one was invalid.
     is_owed: bool,
-    /// When the last part was passed on.
+    /// When the last chunk was forwarded.
     moved_at: Instant,
 }
 
@@ -25,12 +25,13 @@ impl Default for Upload {
 }
 
 impl Upload {
-    /// A part was passed on, or the end.
-    pub fn on_part(&self) {
+    /// Records that a chunk, or the end of the body, was forwarded.
+    pub fn on_chunk(&self) {
         *self.0.hold() = Progress { is_owed: false, moved_at: Instant::now() };
     }
 
-    /// The next part is awaited, or the last one was invalid. If the request fails now, the upstream is not to blame.
+    /// Records that the next chunk is awaited, or that the last one was invalid. If the request fails now, the upstream
+    /// is not to blame.
     pub fn on_owed(&self) {
         self.0.hold().is_owed = true;
     }
@@ -43,8 +44,8 @@ impl Upload {
         self.0.hold().moved_at
     }
 
-    /// Until when the upstream has time, if it has `timeout` for each part. The body itself limits how long the next
-    /// part may take.
+    /// The upstream's deadline, if it has `timeout` for each chunk. The body itself limits how long the next chunk may
+    /// take.
     pub(crate) fn deadline(&self, timeout: Duration) -> Instant {
         let Progress { is_owed, moved_at } = *self.0.hold();
         if is_owed { Instant::now() + timeout } else { moved_at + timeout }

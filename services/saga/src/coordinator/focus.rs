@@ -1,4 +1,4 @@
-//! Which saga the coordinator is working on, in case the node dies at it.
+//! Records which saga the coordinator is working on, in case that saga crashes the node.
 //!
 //! Only sagas that have changed their driver are recorded. A saga that has killed its first driver is among them, and
 //! all others cost nothing.
@@ -32,7 +32,7 @@ impl Focus {
         self.set("");
     }
 
-    /// Records this saga, whoever drives it.
+    /// Records this saga, regardless of its driver.
     pub(super) fn set(&mut self, id: &str) {
         if let Some(recorder) = self.recorder.as_ref().filter(|_| self.id != id) {
             id.clone_into(&mut self.id);

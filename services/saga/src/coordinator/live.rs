@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// After so many failures of a call in a row, an operator should look.
+/// After this many consecutive failures of a call, the saga needs an operator.
 const FAILURES_ALLOWED: u32 = 10;
 const LOCK_LEN_MAX_BYTES: usize = 512;
-/// Without a limit, a step that waits for a signal looks at the clock after this time.
+/// How often a step that waits for a signal without a time limit checks the clock.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(60) };
 /// If time alone will probably not help, thousands of sagas must not call their service all the time.
@@ -36,9 +36,9 @@ pub(super) struct Live {
     pub(super) revision: i64,
     pub(super) definition: Arc<Definition>,
     pub(super) phase: Phase,
-    /// How often the current call has failed in a row,
+    /// Consecutive failures of the current call.
     pub(super) failures: u32,
-    /// and when it may be repeated.
+    /// The earliest time to retry the current call.
     pub(super) not_before: Time,
     /// Whether the service may have got a request for the current step.
     pub(super) may_have_arrived: bool,
@@ -166,15 +166,15 @@ impl Live {
         }
     }
 
-    /// Tells everybody who waits for the next change whether it was saved.
+    /// Notifies the requests that wait for the next change whether it was saved.
     pub(super) fn respond(&mut self, refusal: Option<&Refusal>, out: &mut Vec<Effect>) {
         let id = &self.saga.id;
         let saved = |request| Effect::Saved { request, id: id.clone(), refusal: refusal.cloned() };
         out.extend(self.requests.drain(..).map(saved));
     }
 
-    /// What the answer to a call means. A response without a value that is needed later does not count: otherwise, the
-    /// saga would go on to a step that can never be called.
+    /// Interprets the result of a call. A response without a value that is needed later does not count: otherwise, the
+    /// saga would advance to a step that can never be called.
     pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> Meaning {
         let refusals = self.saga.refusals(&self.definition, at, operation);
         let meaning = meaning(response, refusals, self.definition.result_len_max_bytes());
@@ -270,10 +270,10 @@ impl Live {
 
     /// How long to wait before the next attempt.
     pub(super) fn pause(&self, unknown: &Unknown, rng: &mut Rng) -> Duration {
-        let wished = unknown.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
+        let requested_pause = unknown.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
         let failures = if unknown.is_blocked { 0 } else { self.failures };
         let pauses = if unknown.is_bug { RARE_RETRY } else { RETRY };
-        pauses.pause(failures, rng).max(wished)
+        pauses.pause(failures, rng).max(requested_pause)
     }
 
     /// The store has refused the record that should follow this one. Only an operator can help.

@@ -1,7 +1,7 @@
 //! Limits the memory of the sagas that a node drives.
 //!
-//! Their number limits the small ones. Each larger one is charged for its record and for the requests that it can have
-//! in flight, whenever a client changes it and when this node takes it over.
+//! Small sagas are limited by their number. Each larger one is charged for its record and for the requests that it can
+//! have in flight, whenever a client changes it and when this node takes it over.
 
 use super::Refusal;
 use super::live::Live;

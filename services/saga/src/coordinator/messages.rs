@@ -15,7 +15,7 @@ use std::time::Duration;
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
-    /// The time has come that [`next_deadline`](super::Coordinator::next_deadline) named.
+    /// The time returned by [`next_deadline`](super::Coordinator::next_deadline) has come.
     Tick,
     /// A version of a definition that the record store contains.
     Definition { definition: Definition, version: u32 },
@@ -30,16 +30,16 @@ pub enum Input {
     /// The running sagas that this node drives, as far as their records say. They can be slightly old.
     Driven { ids: BTreeSet<String> },
     /// The response to [`Effect::Call`].
-    Answered { saga: String, call: u64, response: CallResult },
-    /// The results of [`Effect::Commit`]: it took effect;
+    Responded { saga: String, call: u64, response: CallResult },
+    /// A result of [`Effect::Commit`]: it took effect.
     Committed { revision: i64 },
-    /// nothing was changed, because others have changed these keys;
+    /// The commit changed nothing, because others have changed these keys.
     Conflict { keys: Vec<String> },
-    /// nothing was changed, and it can be repeated;
+    /// The commit changed nothing, and can be retried.
     NotCommitted,
-    /// nothing was changed, and the store will refuse it again;
+    /// The commit changed nothing, and the store will refuse it again.
     CommitRefused { why: String },
-    /// or it may take effect, now or later.
+    /// The commit may take effect, now or later.
     CommitUnknown,
     /// The response to [`Effect::Load`]: the saga, whether it has ended or not.
     Loaded { id: String, found: Option<(Saga, i64)> },
@@ -220,7 +220,7 @@ pub(super) fn check_input(input: &Value) -> Result<(), Refusal> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServiceCall {
     pub saga: String,
-    /// Identifies the call in [`Input::Answered`].
+    /// Identifies the call in [`Input::Responded`].
     pub number: u64,
     pub step: String,
     pub operation: Operation,

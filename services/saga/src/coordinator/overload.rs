@@ -1,6 +1,6 @@
 //! A service that can carry out 200 requests a second, and 2,000 sagas that need it at once, driven by three nodes.
 //!
-//! A node that calls the service without regard to its speed gets most answers too late, and asks again. Then the
+//! A node that calls the service without regard to its speed gets most responses too late, and retries. Then the
 //! service repeats work instead of doing it.
 
 use super::{Coordinator, Effect, Input};
@@ -36,7 +36,7 @@ struct World {
     sequence: u64,
     nodes: Vec<Coordinator>,
     record_store: MemoryRecordStore,
-    /// When the service has done all that it was asked for.
+    /// When the service will have finished all queued requests.
     busy_until: Time,
     /// During this time, it refuses everything.
     outage: std::ops::Range<Time>,
@@ -95,7 +95,7 @@ impl World {
                         self.after(
                             pause,
                             node,
-                            Input::Answered { saga: call.saga, call: call.number, response },
+                            Input::Responded { saga: call.saga, call: call.number, response },
                         );
                     }
                     Effect::Ended(_) => self.ended.push(self.now),
@@ -110,7 +110,7 @@ impl World {
         assert_eq!(self.ended.len() as u64, SAGAS);
     }
 
-    /// When the caller knows what, if the service gets a request now.
+    /// The latency and the result of a request that the service gets now.
     fn serve(&mut self, timeout: Duration) -> (Duration, CallResult) {
         self.requests += 1;
         if self.outage.contains(&self.now) {

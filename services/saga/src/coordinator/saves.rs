@@ -6,7 +6,7 @@ use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A commit takes no further records beyond so many conditions and writes. One record has up to ten of each, and etcd
+/// A commit takes no further records beyond this many conditions and writes. One record has up to ten of each, and etcd
 /// allows 128 by default.
 const OPERATIONS_MAX: usize = 118;
 /// A commit with several records is not longer than this. etcd allows 1.5 MiB.
@@ -19,7 +19,7 @@ pub(super) struct Saves {
     changed: VecDeque<String>,
     /// Sagas in the current commit.
     committing: Vec<String>,
-    /// So many of the next commits contain a single record.
+    /// Remaining commits limited to one record.
     single_commits: usize,
 }
 

@@ -1,6 +1,6 @@
 //! How many calls each service gets.
 //!
-//! **Problem.** Thousands of sagas can need the same service. If all of them call it at once, it answers few of them
+//! **Problem.** Thousands of sagas can need the same service. If all of them call it at once, it serves few of them
 //! in time, and the others call again. **Idea.** Each service has a limit for calls in flight, which adapts to its
 //! latency, and a circuit breaker. The other sagas wait for their turn. **Invariant.** While a saga waits for its turn,
 //! a call to this service is in flight, and its end lets the next saga call.
@@ -101,7 +101,7 @@ impl Services {
         let seed = self.seed;
         let service = self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
         let queue = service.queues.iter_mut().find(|queue| queue.operation == operation);
-        // Nobody overtakes those who wait.
+        // A new call must not overtake the queue.
         if let Some(queue) = queue {
             queue.waiting.push_back((number, saga.to_owned()));
             return Turn::Later;
@@ -120,7 +120,7 @@ impl Services {
         }
     }
 
-    /// The call with this number has ended; without an answer, it was never made. Returns the host.
+    /// Ends the call with this number; without a response, it was never made. Returns the host.
     pub(super) fn end(&mut self, now: Time, number: u64, response: Option<&CallResult>) -> Option<String> {
         let (host, attempt) = self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
@@ -165,7 +165,7 @@ impl Services {
         None
     }
 
-    /// Checks that somebody will call the sagas that wait.
+    /// Checks that every waiting saga will be woken.
     pub(super) fn check_invariants(&self) {
         for (host, service) in &self.by_host {
             let is_called = self.calls.values().any(|(other, _)| other == host);

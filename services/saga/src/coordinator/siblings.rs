@@ -1,13 +1,13 @@
 //! The calls of steps that run at the same time as the current one.
 //!
 //! **Idea.** The record of a saga changes step by step, in their order. The services of several steps can be called at
-//! once, because the record says that all of them have started. An answer waits here until it is the turn of its step.
+//! once, because the record says that all of them have started. A response waits here until it is the turn of its step.
 //! If this node dies, another one calls these services again, one after another.
 
 use crate::response::CallResult;
 use std::collections::BTreeMap;
 
-/// The calls by the places of their steps: their numbers, and their answers.
+/// The calls by the positions of their steps: their numbers, and their results.
 #[derive(Default)]
 pub(super) struct Siblings(BTreeMap<usize, (u64, Option<CallResult>)>);
 
@@ -24,8 +24,8 @@ impl Siblings {
         self.0.insert(step, (number, None));
     }
 
-    /// Keeps an answer, if it belongs to one of these calls.
-    pub(super) fn on_answered(&mut self, number: u64, response: CallResult) {
+    /// Keeps a response, if it belongs to one of these calls.
+    pub(super) fn on_response(&mut self, number: u64, response: CallResult) {
         if let Some((_, kept)) = self.0.values_mut().find(|(own, _)| *own == number) {
             *kept = Some(response);
         }

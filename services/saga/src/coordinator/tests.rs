@@ -25,7 +25,7 @@ const TRIP: &str = r#"
     call = "http://a/flight/{input.city}"
 "#;
 
-/// The pivot needs something that the first service responds.
+/// The pivot needs a value from the first service's response.
 const USE: &str = r#"
     [saga]
     name = "trip"
@@ -106,14 +106,14 @@ impl<'a> Node<'a> {
         });
     }
 
-    /// Answers the last call.
+    /// Responds to the last call.
     fn respond(&mut self, status: u16) {
         self.respond_with(CallResult::Response { status, retry_after: None, body: Value::Null });
     }
 
     fn respond_with(&mut self, response: CallResult) {
         let call = self.calls.last().expect("a call").number;
-        self.step(Input::Answered { saga: "t".to_owned(), call, response });
+        self.step(Input::Responded { saga: "t".to_owned(), call, response });
     }
 
     fn order(&mut self, order: Order) -> Option<Refusal> {
@@ -530,7 +530,7 @@ fn steps_can_run_at_the_same_time() {
     let respond = |node: &mut Node<'_>, at: usize, status| {
         let call = node.calls[at].number;
         let response = CallResult::Response { status, retry_after: None, body: Value::Null };
-        node.step(Input::Answered { saga: "t".to_owned(), call, response });
+        node.step(Input::Responded { saga: "t".to_owned(), call, response });
     };
     for order in [[0, 1], [1, 0]] {
         let record_store = MemoryRecordStore::default();
@@ -556,7 +556,7 @@ fn steps_can_run_at_the_same_time() {
     let mut node = bundle(&record_store);
     let call = node.calls[0].number;
     let response = CallResult::Unreached("connection refused".to_owned());
-    node.step(Input::Answered { saga: "t".to_owned(), call, response });
+    node.step(Input::Responded { saga: "t".to_owned(), call, response });
     assert_eq!(node.order(cancel()), None);
     let calls: Vec<&str> = node.calls[2..].iter().map(|call| &*call.url).collect();
     assert_eq!(calls, ["http://a/hotel", "http://a/car"], "their outcomes are unknown");
@@ -644,7 +644,7 @@ fn a_changed_input_that_was_not_saved_does_not_make_it_another_saga() {
 }
 
 #[test]
-fn a_start_or_an_order_that_the_store_refuses_has_an_answer() {
+fn a_start_or_an_order_that_the_store_refuses_has_a_response() {
     let record_store = MemoryRecordStore::default();
     let mut node = Node::new("n1", 1, &record_store);
     let refusal = Some(Refusal::Store("too large".to_owned()));
@@ -669,7 +669,7 @@ fn a_saga_whose_record_is_refused_waits_for_an_operator() {
     node.respond(200);
     let call = node.calls.last().expect("a call").number;
     let response = CallResult::Response { status: 200, retry_after: None, body: POISON.into() };
-    node.step(Input::Answered { saga: "t".to_owned(), call, response });
+    node.step(Input::Responded { saga: "t".to_owned(), call, response });
     let why = node.record("t").expect("it exists").0.needs_operator.expect("it is stuck");
     assert_eq!(why, "the store refuses the next record of this saga: too large");
     let calls = node.calls.len();

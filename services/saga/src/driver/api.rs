@@ -15,9 +15,9 @@ use std::time::Duration;
 pub const PATH: &str = "/v1/sagas";
 /// The largest input of a saga, and the largest definition.
 pub const BODY_LEN_MAX_BYTES: usize = 256 << 10;
-/// How many sagas a list contains by default,
+/// The default number of sagas in a list.
 const LIST_LEN: usize = 100;
-/// and at most.
+/// The maximum number of sagas in a list.
 const LIST_LEN_MAX: usize = 1000;
 /// The length of an id that comes from an idempotency key: 128 bits.
 const ID_LEN: usize = 32;
@@ -37,7 +37,7 @@ const NO_SAGA: &str = "there is no such saga; the records of ended ones are dele
 /// The longest time that a client can wait for the end of a saga.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Answers a request whose path starts with [`PATH`]. The caller has checked that the client may send it.
+/// Handles a request whose path starts with [`PATH`]. The caller has checked that the client may send it.
 pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Response {
     let (method, body) = (request.method(), request.body());
     let path = request.uri().path().strip_prefix(PATH).unwrap_or_default().trim_start_matches('/');
@@ -60,7 +60,7 @@ pub async fn respond(sagas: &Sagas<impl RecordStore>, request: &Request) -> Resp
         (_, ["choreographies", path @ ..]) => {
             sagas.choreographies.respond(&*sagas.record_store, path, query.has("late"), request).await
         }
-        // Filters tell what the records contain.
+        // Filters would reveal what the records contain.
         ("POST", [""]) if !sagas.may_read => json_error(
             StatusCode::FORBIDDEN,
             "permission denied: only users who may read sagas can select them",
@@ -153,7 +153,7 @@ async fn begin(
 }
 
 async fn get(sagas: &Sagas<impl RecordStore>, id: &str) -> Response {
-    match sagas.poll(id).await {
+    match sagas.inspect(id).await {
         Ok(Some((saga, is_exact))) => {
             let mut record = json!(saga);
             record["has_exact_attempts"] = is_exact.into();
@@ -171,7 +171,7 @@ fn invalid(text: String) -> Response {
     json_error(StatusCode::BAD_REQUEST, &text)
 }
 
-/// The sagas that a query selects, and which part of them.
+/// The filter and the page that a query selects.
 fn selection(query: &Query) -> Result<(Filter, Page), String> {
     let number = |name: &str| {
         let value = query.value(name).map(str::parse::<u64>).transpose();

@@ -54,7 +54,7 @@ impl Choreographies {
         Choreographies { leases: Leases::new(RETENTION) }
     }
 
-    /// Answers a request for `choreographies/NAME` or `choreographies/NAME/ID`.
+    /// Handles a request for `choreographies/NAME` or `choreographies/NAME/ID`.
     pub(crate) async fn respond(
         &self,
         record_store: &impl RecordStore,

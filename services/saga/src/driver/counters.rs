@@ -10,9 +10,9 @@ pub struct Counters {
     pub compensated: AtomicU64,
     /// Requests to services, with repetitions.
     pub calls: AtomicU64,
-    /// Sagas that this node drives now,
+    /// Sagas that this node drives now.
     pub driven: AtomicU64,
-    /// and how many of them make no progress by themselves.
+    /// Driven sagas that make no progress by themselves.
     pub stuck: AtomicU64,
 }
 

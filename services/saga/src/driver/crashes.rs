@@ -1,4 +1,4 @@
-//! Parks sagas at which this node crashes.
+//! Parks sagas that crash this node.
 //!
 //! **Problem.** Other nodes take over the sagas of a node that has died. If a saga was the cause, it kills them all,
 //! again and again. **Idea.** A node writes the id of a saga that it has taken over to a file before it works on it.
@@ -27,10 +27,11 @@ const FILE_NAME: &str = "saga-crashes";
 const WIDTH: usize = 128;
 /// How many crashes the node remembers.
 const CRASHES_MAX: usize = 64;
-/// After so many crashes, a saga is parked.
+/// A saga is parked after this many crashes.
 const PARKED_AFTER: usize = 2;
 
-/// See the module. Errors of the file are ignored, because sagas must also run on a full disk.
+/// Records which saga the node was working on when it crashed. File errors are ignored, because sagas must also run on
+/// a full disk.
 pub(crate) struct Crashes {
     file: Option<File>,
     current: Mutex<String>,

@@ -22,18 +22,18 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 /// Other nodes take over the sagas of a node that has not renewed its lease for this time.
 const LEASE: Duration = Duration::from_secs(3);
-/// How often a driver renews its lease, and looks for changes that others made.
+/// How often a driver renews its lease, and polls for changes that others made.
 const MAINTENANCE: Duration = Duration::from_secs(1);
-/// After a change of drivers, each of them looks several times for sagas to take over, because they notice it at
-/// different moments,
+/// Number of sweeps for orphaned sagas after a change of drivers. Several are needed, because drivers notice the change
+/// at different moments.
 const SWEEPS: u32 = 5;
-/// and otherwise now and then.
+/// Rounds of maintenance between sweeps while the drivers do not change.
 const SWEEP_EVERY: u32 = 30;
 /// A driver without sagas gives up its lease after this many rounds of maintenance.
 const IDLE_ROUNDS_MAX: u32 = 60;
-/// The records of ended sagas share leases, which live this much longer than needed,
+/// The records of ended sagas share leases, which last this much longer than needed.
 const RETENTION_SLACK: Duration = Duration::from_secs(120);
-/// and are replaced after this time.
+/// How often the leases for ended sagas are replaced.
 const RETENTION_RENEWAL: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -54,7 +54,7 @@ pub(crate) enum Request {
     /// Read the definitions, then respond.
     Refresh(oneshot::Sender<()>),
     /// Respond with the saga, if this node drives it and its record has this revision.
-    Look {
+    GetDriven {
         id: String,
         revision: i64,
         driven: oneshot::Sender<Saga>,
@@ -64,7 +64,7 @@ pub(crate) enum Request {
 /// The id of a saga, and why the request was refused, if it was. An error means that nothing was changed.
 pub(crate) type Saved = Result<(String, Option<Refusal>), RecordStoreError>;
 
-/// Who waits for a request.
+/// The reply channels of a request.
 pub(crate) struct Pending {
     /// Gets the saga's id as soon as the change is saved or refused.
     pub(crate) saved: oneshot::Sender<Saved>,
@@ -76,7 +76,7 @@ pub(crate) struct Pending {
 enum Event {
     Input(Input),
     MaintenanceResult(MaintenanceResult),
-    /// The definitions for those who sent [`Request::Refresh`] before they were read.
+    /// The definitions, and the callers that sent [`Request::Refresh`] before they were read.
     Definitions(Vec<(Definition, u32)>, Vec<oneshot::Sender<()>>),
     /// A lease for the records of ended sagas that are kept for this time.
     Retention(Duration, Result<i64, RecordStoreError>),
@@ -87,7 +87,7 @@ struct MaintenanceResult {
     has_lease: bool,
     definitions: Vec<(Definition, u32)>,
     drivers: Vec<i64>,
-    /// If it has looked at the running sagas.
+    /// Set if this round has swept the running sagas.
     running: Option<sweep::Found>,
 }
 
@@ -117,10 +117,11 @@ struct Driver<L> {
     sweeps: u32,
     round: u32,
     idle_rounds: u32,
-    /// See [`sweep::Found::parked`].
+    /// The number of parked sagas in this driver's share, from the last sweep.
     parked: usize,
     is_maintenance_running: bool,
-    /// While the definitions are being read, who waits for the next read. One at a time limits their memory.
+    /// While the definitions are being read, the callers that wait for the next read. One read at a time limits memory
+    /// use.
     refreshing: Option<Vec<oneshot::Sender<()>>>,
     /// When to replace the leases for ended sagas.
     retention_due: Instant,
@@ -182,7 +183,7 @@ impl<L: RecordStore> Engine<L> {
                 request = self.requests.recv() => match request {
                     // Every driver reads the definitions when it registers.
                     Some(Request::Refresh(done)) => drop(done.send(())),
-                    Some(Request::Look { .. }) => {}
+                    Some(Request::GetDriven { .. }) => {}
                     request => return request.map(Some),
                 },
                 () = sleep(MAINTENANCE) => if sweep::is_needed(&*self.record_store).await {
@@ -277,7 +278,7 @@ impl<L: RecordStore> Driver<L> {
                 self.sweeps = self.sweeps.max(2 * u32::from(saga.is_parked()));
                 self.step(Input::Operate { request: number, saga, revision, order });
             }
-            Request::Look { id, revision, driven } => {
+            Request::GetDriven { id, revision, driven } => {
                 if let Some(saga) = self.coordinator.driven(&id, revision) {
                     // The client may have left.
                     let _ = driven.send(saga.clone());
@@ -313,7 +314,7 @@ impl<L: RecordStore> Driver<L> {
                     let caller = self.caller.clone();
                     self.tasks.spawn(async move {
                         let (saga, number) = (call.saga.clone(), call.number);
-                        Event::Input(Input::Answered {
+                        Event::Input(Input::Responded {
                             saga,
                             call: number,
                             response: caller.call(call).await,
@@ -427,7 +428,7 @@ impl<L: RecordStore> Driver<L> {
     }
 }
 
-/// Renews the lease, and reads what others have changed. Errors pass: the next round tries again.
+/// Renews the lease, and reads what others have changed. Errors are ignored: the next round tries again.
 async fn maintenance(
     record_store: &impl RecordStore,
     lease: i64,

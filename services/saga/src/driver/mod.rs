@@ -1,5 +1,5 @@
-//! Drives sagas: calls the services over HTTP, and saves the records in a [`RecordStore`](quorate_record_store::Record
-//! store).
+//! Drives sagas: calls the services over HTTP, and saves the records in a
+//! [`RecordStore`](quorate_record_store::RecordStore).
 //!
 //! **Problem.** When the node that drives a saga is lost, another one has to continue, and only one. **Idea.** A node
 //! that has work registers itself as a driver, with a lease. When its lease expires, the other drivers share its sagas.

@@ -24,16 +24,16 @@ use tokio::time::{Instant, sleep, timeout_at};
 const REQUESTS_MAX: usize = 1024;
 /// How long a client waits until its saga is saved.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to look for the end of a saga that another node drives.
+/// How often to poll for the end of a saga that another node drives.
 const POLL: Duration = Duration::from_millis(200);
 /// How long to repeat an operator's order while the saga is changing. In this time, a call that other calls can follow
 /// without a record has succeeded or failed, and then the record is exact.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
-/// How many records are read from the store at once,
+/// Number of records in one read from the store.
 const PAGE_LEN: usize = 500;
-/// and for one part of a list. So a request ends soon, however many sagas there are.
+/// Maximum number of records read for one page of a list. So a request ends soon, however many sagas there are.
 const READ_MAX: usize = 20_000;
-/// A part also ends when its records have this size.
+/// A page also ends when its records have this size.
 const READ_LEN_MAX_BYTES: usize = 16 << 20;
 /// How often to try again when several clients define a saga at once.
 const DEFINE_ATTEMPTS: u32 = 8;
@@ -90,7 +90,7 @@ struct Sent {
     end: oneshot::Receiver<Saga>,
 }
 
-/// A part of a list: up to `limit` sagas that come after the key `after`.
+/// A page of a list: up to `limit` sagas that come after the key `after`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page {
     pub after: String,
@@ -111,7 +111,7 @@ pub struct Changed {
     pub count: u64,
     /// Sagas that were not changed, and why.
     pub refused: Vec<(String, SagaError)>,
-    /// See [`Found`].
+    /// Where the next page begins, if there are more sagas.
     pub next: Option<String>,
 }
 
@@ -311,11 +311,11 @@ impl<L: RecordStore> Sagas<L> {
     ///
     /// # Errors
     /// [`SagaError::RecordStore`].
-    pub async fn poll(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
+    pub async fn inspect(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
         let Some(entry) = find(&*self.record_store, id).await? else { return Ok(None) };
         let Some(mut saga) = record_of(&entry) else { return Ok(None) };
         let (driven, response) = oneshot::channel();
-        let request = Request::Look { id: id.to_owned(), revision: entry.revision, driven };
+        let request = Request::GetDriven { id: id.to_owned(), revision: entry.revision, driven };
         if saga.has_ended() || self.requests.send(request).await.is_err() {
             return Ok(Some((saga, true)));
         }

@@ -12,9 +12,9 @@ use tokio::task::yield_now;
 const PAGE_LEN: usize = 500;
 /// The memory for all definitions, with all their versions.
 const DEFINITIONS_LEN_MAX_BYTES: usize = 64 << 20;
-/// The memory for the sagas that one sweep takes over,
+/// The memory for the sagas that one sweep takes over.
 const ORPHANS_LEN_MAX_BYTES: usize = 128 << 20;
-/// and for one record.
+/// The memory for one record.
 const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
 /// Whether any saga is running. This only reads the node's own data.
@@ -48,7 +48,7 @@ pub(crate) async fn running(record_store: &impl RecordStore, epoch: i64) -> Resu
         running.extend(page.iter().filter_map(Running::of));
         yield_now().await;
     }
-    // These are read last: whoever drives a saga that was read registered before.
+    // Read the drivers last: the driver of every saga that was read has registered before.
     let drivers = drivers(record_store).await?;
     let is_driven = |saga: &Running| saga.driver.as_ref().is_some_and(|driver| driver.epoch == epoch);
     let driven = running.iter().filter(|saga| is_driven(saga)).map(|saga| saga.id.clone()).collect();

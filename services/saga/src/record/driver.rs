@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// After this time, a driver looks whether it has forgotten a saga.
+/// After this time, a driver checks whether it has forgotten a saga.
 const FORGOTTEN_AFTER_MS: u64 = 30_000;
 
 /// A node that drives sagas.
@@ -17,7 +17,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// See [`Saga::may_be_orphan`](crate::Saga::may_be_orphan).
+    /// Whether this driver may have stopped driving its saga; see [`Saga::may_be_orphan`](crate::Saga::may_be_orphan).
     pub(crate) fn may_be_gone(&self, drivers: &[i64], own: i64, now_ms: u64) -> bool {
         match self.epoch == own {
             true => now_ms.saturating_sub(self.since_ms) > FORGOTTEN_AFTER_MS,

@@ -185,7 +185,7 @@ pub fn visible(id: &RegisterId, value: &Value) -> Vec<u8> {
 /// Decodes an update, or rows if `update` is [`Stamp::NEVER`].
 ///
 /// # Errors
-/// [`DecodeError`] if `body` is damaged, or needs more than so many databases.
+/// [`DecodeError`] if `body` is damaged, or needs more than `databases` databases.
 pub fn decode(body: &Bytes, update: Stamp, databases: u16) -> Result<Vec<Delta>, DecodeError> {
     let mut decoder = Decoder { input: Reader::new(body.clone()), update, key: None };
     if decoder.input.u8()? != VERSION {
@@ -204,7 +204,7 @@ pub fn decode(body: &Bytes, update: Stamp, databases: u16) -> Result<Vec<Delta>,
     Ok(deltas)
 }
 
-/// Whether `delta` is what the string before it deletes. Then the string alone says so from here on.
+/// Whether `delta` is the tombstone that the preceding string implies. If so, the string's flag replaces it.
 fn joins(last: Option<&mut Delta>, delta: &Delta) -> bool {
     let (Some(Delta::Register { id, register }), Delta::Deleted { key, upto }) = (last, delta) else {
         return false;

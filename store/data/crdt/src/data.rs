@@ -20,7 +20,7 @@ use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionV
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Shorter replies need so little memory that they are not compared with that of the node.
+/// Shorter replies need so little memory that they are not checked against the node's limit.
 const SHORT_LEN_BYTES: usize = 64 << 10;
 
 /// The result of [`MergedData::evaluate`].
@@ -48,7 +48,7 @@ pub struct DecodedUpdate {
 }
 
 impl DecodedUpdate {
-    /// Reads an update for a replica with so many databases.
+    /// Decodes an update for a replica with `databases` databases.
     ///
     /// # Errors
     /// [`DecodeError`] if `body` is damaged, or from a newer version.
@@ -99,7 +99,7 @@ impl MergedData {
         }
     }
 
-    /// Where clients read.
+    /// The dataset that clients read.
     #[must_use]
     pub fn dataset(&self) -> &Dataset {
         &self.dataset
@@ -237,7 +237,7 @@ impl MergedData {
         Ok(())
     }
 
-    /// An empty replica with the same settings, clock and audience.
+    /// An empty replica with the same settings, clock and subscriber interest.
     #[must_use]
     pub fn emptied(&self) -> MergedData {
         let mut data = MergedData::new(self.dataset.databases(), self.level);
@@ -391,7 +391,7 @@ impl MergedData {
         }
         let changed = self.commit(update, |writer| writer.command(command, &effects));
         // The dataset has added the increment to the visible value, the state to this replica's share. With fractions,
-        // the result can differ in the last digit; that of the state counts.
+        // the results can differ in the last digit. The state's result wins.
         let sums: Vec<_> = changed.into_iter().filter(|changed| changed.is_combined).collect();
         self.show(&sums);
         match (reply, sums.last().map(|changed| &changed.after)) {

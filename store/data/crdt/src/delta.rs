@@ -1,4 +1,4 @@
-//! Pieces of state: the content of updates, of rows in tables, and of the state itself.
+//! Deltas: the units of state that updates, table rows and the state itself consist of.
 
 use crate::register::Register;
 use crate::stamp::Stamp;
@@ -66,7 +66,7 @@ impl Kind {
     }
 }
 
-/// What a register holds of a key.
+/// The part of a key that a register holds.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {
     /// When it expires.
@@ -127,7 +127,8 @@ impl RegisterId {
         RegisterId { key, kind, hash: 0, part: Part::Expiry }
     }
 
-    /// Whether a scan that began at [`RegisterId::first`] must go on. It can also meet other keys with the same hash.
+    /// Whether a scan that began at [`RegisterId::first`] must continue. It can also meet other keys with the same
+    /// hash.
     pub fn may_be_of(&self, key: &Key, kind: Kind) -> bool {
         (self.key.hash, self.kind) == (key.hash, kind)
     }
@@ -147,7 +148,7 @@ impl RegisterId {
 /// For each of [`Kind::ALL`]: the registers of a key that were written at this stamp or before are deleted.
 pub type Deleted = [Stamp; Kind::ALL.len()];
 
-/// A piece of state. Merging it into a [`MergedState`](crate::state::MergedState) keeps what is newer.
+/// A unit of state. Merging it into a [`MergedState`](crate::state::MergedState) keeps what is newer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Delta {
     /// The tombstone of a whole database.

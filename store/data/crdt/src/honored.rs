@@ -183,7 +183,7 @@ pub fn refusal(command: &Command, level: &str) -> Option<Reply> {
     Some(Reply::error(format!("ERR '{name}' was not done: this keyspace is declared {level}, and {why}")))
 }
 
-/// The arguments that can be options. The options of `ZADD` are before the first score: later words are members.
+/// The arguments that can be options. The options of `ZADD` are before the first score: later arguments are members.
 fn options_of(command: &Command, from: usize) -> impl Iterator<Item = &Bytes> {
     let ends_early = command.spec().name == "zadd";
     let options = command.arguments()[from..].iter();

@@ -1,12 +1,12 @@
 //! A CRDT for Redis commands: every replica accepts writes, and all replicas converge.
 //!
-//! **Problem.** In a keyspace without a leader, each replica answers commands by itself. The other replicas learn of
+//! **Problem.** In a keyspace without a leader, each replica executes commands by itself. The other replicas learn of
 //! the writes later, and each in a different order. They must still end up with the same data.
 //!
 //! **Idea.** Each string, hash field, set member and score has a *register*: its value and the timestamp of its last
-//! write. A command is evaluated on one replica. What it wrote becomes an [`Update`], a list of small pieces of state.
-//! Other replicas merge these by keeping the newer timestamp, so the order of updates does not matter, and neither does
-//! receiving one twice.
+//! write. A command is evaluated on one replica. Its writes become an [`Update`], a list of *deltas* (small units of
+//! state). Other replicas merge these by keeping the newer timestamp, so the order of updates does not matter, and
+//! neither does receiving one twice.
 //!
 //! | concurrent commands on | result |
 //! |---|---|
@@ -22,8 +22,8 @@
 //! says which commands cannot be merged, and why.
 //!
 //! The modules, from the bottom up: `register` is the CRDT for a single element, `state` merges all of them, `write`
-//! turns commands into pieces of state, and [`MergedData`] keeps a [`Dataset`](quorate_redis_data::Dataset) next to the
-//! state, where clients read.
+//! turns commands into deltas, and [`MergedData`] keeps a [`Dataset`](quorate_redis_data::Dataset) next to the state,
+//! where clients read.
 //!
 //! **Invariant:** replicas that have the same updates show the same data, whatever order the updates came in.
 //!

@@ -24,7 +24,7 @@ pub struct Register {
     pub shares: Vec<Share>,
 }
 
-/// What one replica has added.
+/// The increments of one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Share {
     /// The first increment.
@@ -48,7 +48,7 @@ impl Register {
         self.shares.iter().fold(self.value.clone(), add)
     }
 
-    /// Whether it is text, and nobody has added to it.
+    /// Whether it holds a string value without increments.
     pub fn is_only_written(&self) -> bool {
         matches!(self.value, Value::Bytes(_)) && self.shares.is_empty()
     }

@@ -25,9 +25,9 @@ pub const TABLES: [TableId; 1] = [STATE];
 
 /// Table engines do not accept much longer keys.
 const KEY_LEN_MAX_BYTES: usize = 1024;
-/// A piece ends after so many rows, whether they are needed or not: clients wait meanwhile.
+/// Maximum number of rows scanned for one chunk, needed or not, because clients wait during the scan.
 const CHUNK_ROWS: usize = 10_000;
-/// A piece that has reached this size is complete.
+/// A chunk that has reached this size is complete.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
 
 impl MergedData {
@@ -79,13 +79,13 @@ impl MergedData {
 pub struct Chunk {
     /// For [`MergedData::merge_rows`].
     pub rows: Bytes,
-    /// Where the next piece starts; `None` if this is the last one.
+    /// Where the next chunk starts; `None` if this is the last one.
     pub next: Option<Bytes>,
 }
 
 /// Rows that a replica needs if it has only the updates in `seen`, from `from` on. Start with `None`.
 ///
-/// The replica must merge all pieces in this order, and must not serve clients in between. Then it has all updates that
+/// The replica must merge all chunks in this order, and must not serve clients in between. Then it has all updates that
 /// the tables contain.
 ///
 /// # Errors
@@ -105,7 +105,7 @@ pub fn rows_since(tables: &dyn Read, seen: &VersionVector, from: Option<&[u8]>) 
     Ok(Chunk { rows: chunk.finish(), next: None })
 }
 
-/// `key` is only there to be used again.
+/// `key` is a reusable buffer.
 fn row_key(id: &DeltaId, key: &mut Vec<u8>) -> Bytes {
     key.clear();
     codec::put_name(key, id);
@@ -169,11 +169,11 @@ mod tests {
     }
 
     #[test]
-    fn large_data_travels_in_pieces() {
+    fn large_data_is_sent_in_chunks() {
         let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
         let (mut data, mut tables) = (MergedData::new(1, "causal"), MemoryTables::new());
         for sequence in 1..=10 {
-            // Names that differ only where a row's key no longer has them.
+            // These names differ only in the suffix that the row key replaces with a hash.
             let name = [&[b'k'; 2 * KEY_LEN_MAX_BYTES], sequence.to_string().as_bytes()].concat();
             let args = vec!["set".into(), name.into(), Bytes::from(vec![b'v'; CHUNK_LEN_BYTES / 4])];
             let command = Command::parse(args, 0).unwrap();

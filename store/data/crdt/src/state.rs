@@ -243,7 +243,7 @@ impl MergedState {
             let old = self.written_before(&key, &[deletes_upto; Kind::ALL.len()], |_| true);
             self.delete(old, changed);
         } else if deletes_upto < newest && !self.stable.contains(newest.dot()) {
-            // The string is gone, and with it what it says about older writes.
+            // The string is gone, and so is the tombstone that it implied.
             self.merge_deleted(&key, &[newest; Kind::ALL.len()], changed);
         }
     }
@@ -385,7 +385,7 @@ impl MergedState {
         flushed.chain(deleted).chain(registers.map(DeltaId::Register))
     }
 
-    /// This state replaces `before`, whose rows are in the tables. Those that it does not have must be deleted.
+    /// This state replaces `before`, whose rows are in the tables. Rows that this state lacks must be deleted.
     pub fn take_place_of(&mut self, before: &MergedState) {
         let may_have_row = before.names().chain(before.unsaved.keys().cloned());
         self.unsaved.extend(may_have_row.map(|id| (id, true)));

@@ -1,6 +1,6 @@
 //! Strings whose keys have nothing else: no time to live, increments or tombstones.
 //!
-//! **Problem:** most keys are such strings, but a [`Register`] with its names has room for everything that a key can
+//! **Problem:** most keys are such strings, but a [`Register`] with its names has fields for everything that a key can
 //! have. **Idea:** these strings are in a table of their own, which takes a third of that memory.
 //!
 //! **Invariant:** `index` contains each position in `items` once.
@@ -34,7 +34,7 @@ pub struct Strings {
     writers: Vec<ReplicaId>,
 }
 
-/// The place of a string. It is valid until the next change.
+/// The position of a string. It is valid until the next change.
 #[derive(Clone, Copy)]
 pub struct StringSlot(Slot);
 
@@ -60,7 +60,7 @@ impl Strings {
         }
     }
 
-    /// See [`Register::replaces_key`].
+    /// Whether the string also deleted everything older under its key ([`Register::replaces_key`]).
     pub fn replaces_key(&self, place: StringSlot) -> bool {
         self.item(place).replaces_key
     }
@@ -74,7 +74,7 @@ impl Strings {
         Register { written, value: self.value(place), replaces_key, shares: Vec::new() }
     }
 
-    /// All strings, in the order of their places.
+    /// All strings, in the order of their positions.
     pub fn iter(&self) -> impl Iterator<Item = (RegisterId, StringSlot)> + '_ {
         (0..).zip(&self.items).map(|(place, item)| (RegisterId::string(item.key()), StringSlot(Slot(place))))
     }

@@ -94,7 +94,7 @@ impl Writer<'_> {
                 if *expiry == Expiry::Kept {
                     return self.put(&key, Kind::String, std::iter::once((&b""[..], value)));
                 }
-                // The stamp of the tombstone: see `Register::deletes_upto`.
+                // Skips one stamp, which belongs to the tombstone (`Register::deletes_upto`).
                 self.stamp();
                 let id = RegisterId::string(key.clone());
                 let register =
@@ -107,7 +107,7 @@ impl Writer<'_> {
             Change::ExpireAt { key: name, at_ms } => self.set_expiry(key(name), Value::ExpiresAt(*at_ms)),
             Change::Persist { key: name } => self.set_expiry(key(name), Value::Absent),
             Change::Delete { key: name } => self.delete(key(name)),
-            // See `MergedData::write`.
+            // `MergedData::write` handles expired keys.
             Change::Expire { .. } => {}
             other => unreachable!("other commands are translated from their arguments: {other:?}"),
         }

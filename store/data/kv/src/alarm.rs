@@ -33,7 +33,7 @@ pub enum RaisedBy {
 pub enum AlarmCommand {
     /// Raises an alarm. An operator can take over one that the system raised.
     Raise { alarm: Alarm, by: RaisedBy },
-    /// Ends an alarm, whoever raised it.
+    /// Ends an alarm, regardless of who raised it.
     Disarm { alarm: Alarm },
     /// Ends all alarms for lack of space that the system raised.
     Clear,

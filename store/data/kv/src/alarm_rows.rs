@@ -41,7 +41,7 @@ impl Alarms {
         self.raised.len()
     }
 
-    /// Who raised the alarm, if it is active.
+    /// The origin of the alarm, if it is active.
     pub(crate) fn raised_by(&self, alarm: Alarm) -> Option<RaisedBy> {
         self.raised.get(&alarm).copied()
     }

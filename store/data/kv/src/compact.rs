@@ -31,7 +31,7 @@ impl Store {
         self.meta.purged < self.meta.compacted
     }
 
-    /// See [`crate::Kv::compact_slice`].
+    /// Implements [`crate::Kv::compact_slice`].
     pub(crate) fn compact_slice(&mut self, rows_max: usize) -> Result<bool, TableError> {
         assert!(rows_max > 0, "a slice has at least one row");
         if !self.has_garbage() {

@@ -1,9 +1,9 @@
 //! Counts the keys before a page of keys in O(log n), in a tree that costs O(1) to copy.
 //!
-//! The key space is divided into pages. The name of a page is a lower bound of its keys. The first name is empty, so
-//! that every key belongs to exactly one page. The leaves of the tree contain pages with their key counts, and each
-//! node has the sum of its entries. Copies share nodes. A change copies only the path to its page, and only if an older
-//! copy still uses it.
+//! The key space is split into pages. The name of a page is a lower bound of its keys. The first name is empty, so that
+//! every key belongs to exactly one page. The leaves of the tree contain pages with their key counts, and each node has
+//! the sum of its entries. Copies share nodes. A change copies only the path to its page, and only if an older copy
+//! still uses it.
 //!
 //! **Invariant:** `keys` of a node is the sum of its entries. No node is empty except a root that is a leaf. There is
 //! at least one page.

@@ -7,7 +7,7 @@ quorate_types::coverage_points! {
     COMPACTED_IN_SLICES, "kv: a compaction took several slices";
     COMPACTED_DELETION, "kv: a compaction removed a deletion";
     READ_COMPACTED, "kv: a read was refused because its revision is compacted";
-    SESSION_ANSWERED_AGAIN, "kv: a repeated write in a session got its first response";
+    SESSION_RESPONSE_REPEATED, "kv: a repeated write in a session got its first response";
     SESSION_EVICTED, "kv: a new session replaced an idle one";
     WATCH_CAUGHT_UP, "watch: a watcher caught up from the history";
     WATCH_FELL_BEHIND, "watch: a watcher had to read events that a snapshot skipped";

@@ -55,7 +55,7 @@ pub struct Envelope {
     pub by: Option<By>,
     /// Ensures that the write is executed only once, even if the client repeats it.
     pub session: Option<SessionWrite>,
-    /// What the node that proposed the command has reserved for it. A command that needs more is rejected.
+    /// The budget that the proposing node has reserved for the command. A command that needs more is rejected.
     pub reserved: Option<Cost>,
     pub command: Command,
 }

@@ -79,8 +79,8 @@ pub struct Committed {
     pub events: Vec<Event>,
 }
 
-/// The state machine; see the crate. After any [`TableError`], it must be dropped. Everything that it committed before
-/// is consistent.
+/// The key-value state machine. After any [`TableError`], it must be dropped. Everything that it committed before is
+/// consistent.
 pub struct Kv {
     pub(crate) store: Store,
     options: KvOptions,
@@ -297,7 +297,7 @@ impl Kv {
         self.store.rows.persist_handle()
     }
 
-    /// See [`Tables::spare_len_bytes`].
+    /// How many bytes a cleanup may write now ([`Tables::spare_len_bytes`]).
     #[must_use]
     pub fn spare_len_bytes(&self) -> u64 {
         self.store.rows.spare_len_bytes()

@@ -27,7 +27,7 @@ pub const ENTRY_LEN_MAX_BYTES: u64 = 512 << 20;
 pub const PAIR_LEN_BYTES: u64 = 128;
 /// The memory of the rows and the event of a change, without keys and values.
 const CHANGE_LEN_BYTES: u64 = 1024;
-/// A row is one step, and one more for each time that it has this length.
+/// Reading a row costs one step, plus one per this many bytes.
 const STEP_LEN_BYTES: usize = 256;
 /// The steps for finding the first row of a range.
 const SEEK_STEPS: u64 = 256;
@@ -36,7 +36,7 @@ const OLD_PAIR_STEPS: u64 = 16;
 /// The steps for the index of the history, if a range with several keys is read at a given revision.
 pub(crate) const HISTORY_STEPS: u64 = REPEATED_STEPS_MAX / 32;
 
-/// What a request needs, or may need.
+/// The memory and work that a request needs, or may need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Cost {
     /// The memory for the pairs in the response.

@@ -37,7 +37,7 @@ struct Changed {
     /// The pair at the old revision.
     then: Option<KeyValue>,
     /// Whether the key exists now.
-    lifetimes: bool,
+    exists: bool,
 }
 
 type Recent = BTreeMap<Bytes, Changed>;
@@ -75,7 +75,7 @@ impl<'a> StoreState<'a> {
             }
             None => Box::new(Indexed::new(self.rows, range, revision)),
         };
-        put_back(self, range, revision, changes)
+        merge_changes(self, range, revision, changes)
     }
 
     pub(crate) fn count(&self, range: &KeyRange, at: At) -> Result<u64, TableError> {
@@ -98,10 +98,9 @@ impl<'a> StoreState<'a> {
         if !range.is_one_key()
             && let Some(recent) = recent(self, range, revision, u64::MAX)?
         {
-            let appeared =
-                recent.values().filter(|changed| changed.lifetimes && changed.then.is_none()).count();
+            let appeared = recent.values().filter(|changed| changed.exists && changed.then.is_none()).count();
             let vanished =
-                recent.values().filter(|changed| !changed.lifetimes && changed.then.is_some()).count();
+                recent.values().filter(|changed| !changed.exists && changed.then.is_some()).count();
             return Ok(self.current_count(range)? + vanished as u64 - appeared as u64);
         }
         self.first_pairs(range, At::Past(revision), 0)?.try_fold(0, |keys, pair| pair.map(|_| keys + 1))
@@ -114,17 +113,22 @@ pub(crate) fn scan<'a>(
     range: &KeyRange,
     revision: Revision,
 ) -> Result<Pairs<'a>, TableError> {
-    put_back(state, range, revision, Box::new(Indexed::new(state.rows, range, revision)))
+    merge_changes(state, range, revision, Box::new(Indexed::new(state.rows, range, revision)))
 }
 
-fn put_back<'a>(
+fn merge_changes<'a>(
     state: &StoreState<'a>,
     range: &KeyRange,
     revision: Revision,
     changes: Changes<'a>,
 ) -> Result<Pairs<'a>, TableError> {
     let now = state.current_pairs(range)?;
-    Ok(Box::new(PutBack { now: now.peekable(), changes: changes.peekable(), revision, charge: state.charge }))
+    Ok(Box::new(MergedPairs {
+        now: now.peekable(),
+        changes: changes.peekable(),
+        revision,
+        charge: state.charge,
+    }))
 }
 
 /// The pair of `key` at `revision`, which must not be below the compacted one.
@@ -185,11 +189,11 @@ fn recent(
         }
         let change = row::change(&row)?;
         if range.contains(&change.key) {
-            let lifetimes = change.put.is_some();
+            let exists = change.put.is_some();
             recent
                 .entry(change.key)
-                .and_modify(|changed| changed.lifetimes = lifetimes)
-                .or_insert_with(|| Changed { then: change.previous.map(|stored| stored.pair), lifetimes });
+                .and_modify(|changed| changed.exists = exists)
+                .or_insert_with(|| Changed { then: change.previous.map(|stored| stored.pair), exists });
         }
     }
     Ok(Some(recent))
@@ -270,14 +274,14 @@ impl Iterator for Indexed<'_> {
 
 /// Merges the current pairs with the old values of the changed keys; both are sorted by key. Skips pairs that were
 /// created later and not changed again.
-struct PutBack<'a> {
+struct MergedPairs<'a> {
     now: Peekable<Pairs<'a>>,
     changes: Peekable<Changes<'a>>,
     charge: Option<Charge<'a>>,
     revision: Revision,
 }
 
-impl Iterator for PutBack<'_> {
+impl Iterator for MergedPairs<'_> {
     type Item = Result<KeyValue, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -50,7 +50,7 @@ pub(crate) struct StoreState<'a> {
     pub(crate) compacted: Revision,
     /// Only for a committed state.
     pub(crate) bookmarks: Option<&'a Bookmarks>,
-    /// Gets the steps for old pairs.
+    /// Is charged the steps for old pairs.
     pub(crate) charge: Option<Charge<'a>>,
 }
 

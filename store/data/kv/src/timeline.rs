@@ -60,7 +60,7 @@ impl Timeline {
         Some(row.into())
     }
 
-    /// See [`crate::View::revision_at`].
+    /// Implements [`crate::View::revision_at`].
     pub(crate) fn revision_at(&self, time_ns: u64) -> Option<Revision> {
         self.0.iter().rev().find(|(at_ns, _)| *at_ns <= time_ns).map(|(_, revision)| *revision)
     }

@@ -14,9 +14,9 @@ use crate::store::{Store, Writing};
 use crate::txn::{Path, Step, check_put, plan, respond_to_range};
 use quorate_table::{Direction, TableError};
 
-/// A delete reads pairs until it has this many,
+/// Maximum number of pairs that a delete reads before it stages them.
 const DELETED_AT_ONCE: usize = 256;
-/// or their rows have this size. Then it stages them.
+/// Maximum size of the rows that a delete reads before it stages them.
 const DELETED_AT_ONCE_LEN_BYTES: usize = 1 << 20;
 
 /// The budget of a log entry, and who needs its response.

@@ -1,5 +1,5 @@
 //! Checks of requests that need no state. Front ends run them before they propose a command. The state machine repeats
-//! them when it applies the entry, so no entry can violate a rule or stop a node, whoever wrote it.
+//! them when it applies the entry, so no entry from any source can violate a rule or stop a node.
 //!
 //! These rules are part of the log format. Members with different versions must agree on them, so a release can change
 //! them only together with a new cluster version (`docs/upgrades.md`). Only front ends check other limits, such as

@@ -108,8 +108,8 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
             page += 1;
         }
         pages[page].keys += 1;
-        let lifetimes = pair.mod_revision.0 - pair.create_revision.0;
-        let fits = pair.mod_revision <= view.revision() && pair.version >= 1 && lifetimes >= pair.version - 1;
+        let age = pair.mod_revision.0 - pair.create_revision.0;
+        let fits = pair.mod_revision <= view.revision() && pair.version >= 1 && age >= pair.version - 1;
         ensure(fits, || Damage::Versions { key: pair.key.clone() })?;
         verify_written(view, &pair)?;
         if let Some(id) = pair.lease {

@@ -101,7 +101,7 @@ impl View {
         })
     }
 
-    /// What [`View::range`] needs at most. Keeps no pairs, and stops above `limit`.
+    /// The maximum cost of [`View::range`]. Keeps no pairs, and stops above `limit`.
     ///
     /// # Errors
     /// Like [`View::range_within`].
@@ -114,7 +114,7 @@ impl View {
         Ok(meter.used())
     }
 
-    /// What a valid command would need at most in this state. A transaction can also be read-only. Keeps no pairs, and
+    /// The maximum cost of a valid command in this state. A transaction can also be read-only. Keeps no pairs, and
     /// stops above `limit`.
     ///
     /// # Errors
@@ -280,7 +280,7 @@ impl View {
         Ok(Some(LeaseStatus { id, granted_ttl_s: lease.ttl_s, remaining_ttl_s, keys }))
     }
 
-    /// What the keys of the lease `id` need in a response. Stops above `limit`.
+    /// The cost of the keys of the lease `id` in a response. Stops above `limit`.
     ///
     /// # Errors
     /// [`crate::Refusal::NotReserved`], or if the tables failed.

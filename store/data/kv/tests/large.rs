@@ -30,13 +30,13 @@ fn count(kv: &Kv, range: KeyRange, revision: i64) -> i64 {
 }
 
 /// Compares the counts of random ranges at the newest revision with a simple count.
-fn check_counts(kv: &Kv, lifetimes: &[bool], rng: &mut Rng) {
+fn check_counts(kv: &Kv, exists: &[bool], rng: &mut Rng) {
     verify(&kv.view()).unwrap();
-    let keys = lifetimes.len() as u64;
+    let keys = exists.len() as u64;
     for _ in 0..50 {
         let (low, high) = (rng.below(keys), rng.below(keys));
         let inside = |low: u64, high: u64| {
-            lifetimes[low as usize..high as usize].iter().filter(|lifetimes| **lifetimes).count() as i64
+            exists[low as usize..high as usize].iter().filter(|exists| **exists).count() as i64
         };
         assert_eq!(count(kv, span(low, high), 0), if low < high { inside(low, high) } else { 0 });
         let open = KeyRange { key: key(low), end: Bytes::from_static(&[0]) };
@@ -51,7 +51,7 @@ fn counts_are_correct_while_pages_split_and_merge() {
         let mut rng = Rng::new(seed);
         let engine = MemoryEngine::new();
         let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
-        let mut lifetimes = vec![false; KEYS as usize];
+        let mut exists = vec![false; KEYS as usize];
         for round in 0..6 {
             // Sequential writes first, then shrinking and growing rounds.
             for step in 0..KEYS {
@@ -63,18 +63,18 @@ fn counts_are_correct_while_pages_split_and_merge() {
                     Command::Delete(DeleteRequest { range: KeyRange::one(key(number)), prev_kv: false })
                 };
                 apply(&mut kv, command).unwrap();
-                lifetimes[number as usize] = grows;
+                exists[number as usize] = grows;
             }
             let (low, high) = (rng.below(KEYS), rng.below(KEYS));
             if low < high && round % 2 == 1 {
                 apply(&mut kv, Command::Delete(DeleteRequest { range: span(low, high), prev_kv: false }))
                     .unwrap();
-                lifetimes[low as usize..high as usize].fill(false);
+                exists[low as usize..high as usize].fill(false);
             }
             kv.commit().unwrap();
-            check_counts(&kv, &lifetimes, &mut rng);
+            check_counts(&kv, &exists, &mut rng);
             kv = Kv::open(engine.open("kv").unwrap()).unwrap();
-            check_counts(&kv, &lifetimes, &mut rng);
+            check_counts(&kv, &exists, &mut rng);
         }
     }
 }

@@ -27,7 +27,7 @@ const MEMBERS_PER_ENTRY_MIN: usize = 128;
 /// Maximum number of bits of a hash that the directory uses.
 const DEPTH_MAX: u8 = 24;
 /// Lower bits of a hash that a cursor omits: some clients store cursors as floats, which have 53 bits.
-const CURSOR_CUT_BITS: u32 = 19;
+const CURSOR_OMITTED_BITS: u32 = 19;
 /// Buckets that one step of a walk visits for each requested member.
 const VISITS_PER_MEMBER: usize = 10;
 
@@ -83,7 +83,7 @@ impl Index {
         }
     }
 
-    /// Makes room in a full segment.
+    /// Grows or splits a full segment.
     fn grow(&mut self, id: u32, hash: u64, hash_of: &impl Fn(Slot) -> u64) {
         let segment = &mut self.segments[id as usize];
         let wanted = segment.bucket_count() + (segment.bucket_count() / 2).max(1);
@@ -149,7 +149,7 @@ impl Index {
         let (mut from, mut seen, mut visits) = (cursor, 0, count.max(1).saturating_mul(VISITS_PER_MEMBER));
         while seen < count.max(1) && visits > 0 {
             let Some(segment) = self.segment(from) else { return 0 };
-            seen += segment.at_home(from, &hash_of, &mut each);
+            seen += segment.in_home_bucket(from, &hash_of, &mut each);
             visits -= 1;
             match segment.next_home(from) {
                 Some(next) => from = next,
@@ -170,7 +170,7 @@ impl Index {
         name_of: impl Fn(Slot) -> (u64, &'a [u8]),
         mut each: impl FnMut(Slot),
     ) -> u64 {
-        let (mut next, mut seen) = (cursor << CURSOR_CUT_BITS, Vec::new());
+        let (mut next, mut seen) = (cursor << CURSOR_OMITTED_BITS, Vec::new());
         loop {
             // One more than requested, to know where to continue. A walk proceeds by buckets, which may be more
             // numerous here than elsewhere.
@@ -178,7 +178,7 @@ impl Index {
             next = self.walk(next, missing, |slot| name_of(slot).0, |slot| seen.push((name_of(slot), slot)));
             seen.sort_unstable_by_key(|(name, _)| *name);
             // Names whose cursors would be the same are returned together.
-            let cursor_at = |at: usize| seen[at].0.0 >> CURSOR_CUT_BITS;
+            let cursor_at = |at: usize| seen[at].0.0 >> CURSOR_OMITTED_BITS;
             let border = (count.max(1)..seen.len()).find(|at| cursor_at(*at) != cursor_at(*at - 1));
             if border.is_some() || next == 0 {
                 seen[..border.unwrap_or(seen.len())].iter().for_each(|(_, slot)| each(*slot));

@@ -66,8 +66,8 @@ impl Ranking {
         self.slab.has_capacity(member_len_bytes)
     }
 
-    /// Whether new members of all these lengths can be inserted. This may return `false` although there is room, but
-    /// only once half of it is used.
+    /// Whether new members of all these lengths can be inserted. This may return `false` although they would fit, but
+    /// only once half of the capacity is used.
     #[must_use]
     pub fn has_capacity_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
         self.slab.has_capacity_for(member_lens_bytes)

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_are_one_place_with_two_faces() {
+    fn both_zeros_are_equal_but_keep_their_sign() {
         let (minus, plus) = (Score::new(-0.0).unwrap(), Score::new(0.0).unwrap());
         assert_eq!(minus, plus);
         assert_eq!(minus.key(), plus.key());

@@ -10,12 +10,12 @@
 //! head    marks (2 bits) | 0: idle, the first two bytes name the next idle place; 1..=62: length + 1; 63: a length of 4 bytes follows
 //! ```
 //!
-//! The marks belong to the ranking, which reads them together with the score.
+//! The marks are two flag bits that belong to the ranking, which reads them together with the score.
 //!
 //! An entry that is longer than the largest class gets its own chunk. Empty chunks are freed. A class with more idle
 //! entries than used ones is compacted: see [`Slab::next_to_move`].
 //!
-//! **Invariant:** a class wastes at most half of its room and three chunks; a slot stays the same until its member is
+//! **Invariant:** a class wastes at most half of its space plus three chunks; a slot stays the same until its member is
 //! removed or moved.
 
 mod class;
@@ -94,7 +94,7 @@ impl Slab {
                     .is_some_and(|class| !class.open.is_empty()))
     }
 
-    /// Whether there are slots for members of all these lengths. This may return `false` although there is room, but
+    /// Whether there are slots for members of all these lengths. This may return `false` although they would fit, but
     /// only once half of the slab is used.
     pub fn has_capacity_for(&self, lens_bytes: impl Iterator<Item = usize>) -> bool {
         let (mut shared_bytes, mut own) = (0, 0);
@@ -420,7 +420,7 @@ impl Slab {
                 let state = &self.states[*chunk as usize];
                 assert!(
                     state.open_at as usize == at && (state.live as usize) < cells,
-                    "an open chunk has room"
+                    "an open chunk is not full"
                 );
             }
         }
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn freed_room_is_used_again() {
+    fn freed_space_is_reused() {
         let mut slab = Slab::default();
         let slots: Vec<Slot> = (0..10_000).map(|n| slab.insert(&[1; 14], score(n))).collect();
         let full = slab.memory_bytes();
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn room_for_many_is_room_for_each() {
+    fn capacity_for_many_implies_capacity_for_each() {
         let slab = Slab::default();
         let has_capacity = |len, count| slab.has_capacity_for(std::iter::repeat_n(len, count));
         assert!(

@@ -35,7 +35,7 @@ pub use keys::{Item, Keys};
 
 /// Minimum fill of a node that is not at an edge; a third.
 const FILL_MIN: usize = 20;
-/// Two neighbors are merged if they contain at most this together, so that a merged node has room.
+/// Two neighbors are merged if they contain at most this together, so that a merged node has free space.
 const MERGED_MAX: usize = 52;
 /// A neighbor takes some members of a full node if it contains at most this.
 const SHARE_MAX: usize = CAPACITY - 14;
@@ -211,7 +211,7 @@ impl Tree {
         }
     }
 
-    /// Inserts a member at a position of a leaf. If there is no room, makes some, and the caller must try again.
+    /// Inserts a member at a position of a leaf. If the leaf is full, makes space, and the caller must try again.
     fn put(&mut self, slab: &Slab, path: &Path, at: usize, new: (u64, Slot), fill: usize) -> bool {
         if self.leaves.get(path.leaf).len() >= fill {
             self.make_space(slab, path, at, fill);

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const SEEDS: u64 = 16;
 const OPERATIONS: usize = 600;
 
-/// The same by the plainest means.
+/// The simplest possible implementation of a ranking.
 #[derive(Default)]
 struct Model {
     order: BTreeSet<(Score, Vec<u8>)>,
@@ -147,8 +147,8 @@ fn change(rng: &mut Rng, plan: &Plan, ranking: &mut Ranking, model: &mut Model) 
     assert_eq!(ranking.len(), model.order.len());
 }
 
-/// Questions about one member and one place.
-fn send_request(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
+/// Compares queries for one member and one rank.
+fn query(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     let (member, score) = (plan.member(rng), plan.score(rng));
     assert_eq!(ranking.rank(&member), model.rank(&member));
     assert!(same(ranking.score(&member), model.scores.get(&member).copied()));
@@ -165,7 +165,7 @@ fn send_request(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     loop {
         let item = if rng.chance(1, 2) { middle.next() } else { middle.next_back() };
         let Some((member, score)) = item else { break };
-        // Which end it came from shows in its rank.
+        // Its rank shows which end it came from.
         let near_front = ranking.rank(member) == Some(rank + front.len());
         if near_front { front.push((member, score)) } else { back.push((member, score)) }
     }
@@ -174,7 +174,7 @@ fn send_request(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     assert!(front.into_iter().map(|(m, s)| (m, bits(s))).eq(expected.map(|(s, m)| (&m[..], bits(*s)))));
 }
 
-/// All at once: batches, lists, invariants.
+/// Compares everything: batches, iteration and invariants.
 fn compare(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     ranking.check_invariants();
     let listed: Vec<_> = ranking.iter(0..usize::MAX).map(|(m, s)| (m.to_vec(), bits(s))).collect();
@@ -217,7 +217,7 @@ fn gathered(rng: &mut Rng, model: &Model) -> Ranking {
     gathered
 }
 
-/// Both with so many members of a longer kind, which the plan's own changes mingle with.
+/// A ranking and a model with `members` longer members, which the plan's changes then mix with.
 fn preloaded(rng: &mut Rng, plan: &Plan, seed: u64, members: usize) -> (Ranking, Model) {
     let mut model = Model::default();
     for number in 0..members {
@@ -237,7 +237,7 @@ fn run(seed: u64, operations: usize) -> Ranking {
     for at in 0..operations {
         change(&mut rng, &plan, &mut ranking, &mut model);
         if at.is_multiple_of(16) {
-            send_request(&mut rng, &plan, &ranking, &model);
+            query(&mut rng, &plan, &ranking, &model);
         }
         if at % 100 == 99 {
             compare(&mut rng, &plan, &ranking, &model);
@@ -246,7 +246,7 @@ fn run(seed: u64, operations: usize) -> Ranking {
     ranking
 }
 
-/// Says which seed it was if the run does not come to its end.
+/// Prints the seed if the run fails.
 struct Named(u64);
 
 impl Drop for Named {

@@ -1,4 +1,4 @@
-//! Rows beside a ranking follow it, whatever happens between two writings, and the newest generation gets all of them.
+//! The stored rows follow a ranking, whatever happens between two saves, and the newest generation gets all of them.
 
 use quorate_ranking::{Ranking, Score};
 use quorate_types::Rng;
@@ -100,13 +100,13 @@ fn the_list_of_changes_is_bounded() {
     assert!(ranking.memory_bytes() - before < 100_000, "{}", ranking.memory_bytes());
 }
 
-/// Slots that were given back may lie in the middle of longer members by the time their rows are written.
+/// A freed slot can point into the middle of a longer member by the time its row is written.
 #[test]
-fn room_that_is_used_for_other_lengths_is_not_taken_for_members() {
+fn space_reused_for_other_lengths_is_not_mistaken_for_members() {
     let (mut rng, mut ranking) = (Rng::new(4), Ranking::new());
     let (mut rows, mut generation) = (Rows::new(), 0);
     for round in 0..400 {
-        // Whole chunks of one length come and go between two writings.
+        // Whole chunks of one length are allocated and freed between two saves.
         let len = 8 + 8 * rng.below(5) as usize;
         let mut all = Vec::new();
         for number in 0..rng.below(3_000) {

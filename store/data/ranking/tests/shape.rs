@@ -1,4 +1,4 @@
-//! What the structure promises beyond right answers: memory, full nodes, whole-node removal, scans, equal replicas.
+//! Properties of the structure beyond correct results: memory, full nodes, whole-node removal, scans, equal replicas.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -121,7 +121,7 @@ fn the_same_operations_leave_the_same_nodes_and_a_batch_is_its_parts() {
 }
 
 #[test]
-fn a_tall_tree_keeps_its_counts_through_batches_and_cuts() {
+fn a_tall_tree_keeps_its_counts_through_batches_and_range_removals() {
     let mut rng = Rng::new(13);
     let names: Vec<Vec<u8>> = (0..160_000).map(name).collect();
     let items: Vec<(&[u8], Score)> =
@@ -193,7 +193,7 @@ fn what_is_not_sorted_is_refused_and_named() {
 }
 
 #[test]
-fn a_scan_sees_everybody_who_stays() {
+fn a_scan_sees_every_member_that_stays() {
     let mut ranking = random(3000, 12);
     let (mut seen, mut cursor, mut steps) = (vec![0; 3000], 0, 0);
     loop {
@@ -207,7 +207,7 @@ fn a_scan_sees_everybody_who_stays() {
         if cursor == 0 {
             break;
         }
-        // Growth, new scores and removals meanwhile: every third member goes.
+        // Meanwhile, the ranking grows, scores change, and every third member is removed.
         for number in
             (steps..steps + 1).take_while(|step| *step < 200).flat_map(|step| step * 100..step * 100 + 100)
         {

@@ -56,7 +56,7 @@ pub(crate) fn is(text: &Bytes, arg: &str) -> bool {
     text.eq_ignore_ascii_case(arg.as_bytes())
 }
 
-/// The position behind the name of an option of `XREAD`, which is not another option's value.
+/// The position after the name of an option of `XREAD`, which is not another option's value.
 pub(crate) fn behind_option(arguments: &[Bytes], name: &str) -> Option<usize> {
     let mut at = 1;
     while let Some(arg) = arguments.get(at) {

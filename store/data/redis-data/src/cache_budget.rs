@@ -7,7 +7,7 @@
 //! and shrinks only if the process continues to grow. Other keyspaces take what they need of this budget. The caches
 //! get the rest: all of them are limited to the same share of their declared size.
 
-/// If the process grows by some shard beyond its limit, the budget shrinks by this many times that shard.
+/// If the process grows by some fraction beyond its limit, the budget shrinks by this many times that fraction.
 const SHRINK_FACTOR: u64 = 3;
 /// The caches may always use the limit of the process, divided by this.
 const FLOOR_SHARE: u64 = 16;
@@ -22,8 +22,8 @@ pub struct ProcessMemory {
 }
 
 impl ProcessMemory {
-    /// What requests can use for a moment, together. They may exceed the limit by a sixth: the default limit leaves
-    /// twice as much of the machine.
+    /// The memory that all requests together can use briefly. They may exceed the limit by a sixth: the default limit
+    /// leaves twice as much of the machine.
     #[must_use]
     pub fn left_for_requests(self) -> u64 {
         (self.max.saturating_add(self.max / 6).saturating_sub(self.used)).max(REQUESTS_MIN_BYTES)
@@ -68,7 +68,7 @@ pub struct ShardUsage {
 pub struct CacheUsage {
     /// The declared size.
     pub max_bytes: u64,
-    /// Whether the policy allows to evict any of its current keys.
+    /// Whether the policy allows evicting any of its current keys.
     pub can_evict: bool,
 }
 

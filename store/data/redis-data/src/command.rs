@@ -23,7 +23,7 @@ pub struct Command {
     pub(crate) resource_limit: Option<ResourceLimit>,
 }
 
-/// What a node has too little of for more data.
+/// The resource that a node lacks to store more data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ResourceLimit {
     Memory = 1,

@@ -1,7 +1,7 @@
 //! The data of a keyspace, together with what this replica needs to evaluate commands on it.
 //!
-//! Each field of [`Dataset`] is a part that keeps its own invariants. This file connects them. `inspect` only reads
-//! the state. `evaluate`, `promise` and `dry_run` change it only through effects.
+//! Each field of [`Dataset`] is a component that keeps its own invariants. This file connects them. `inspect` only
+//! reads the state. `evaluate`, `prepare` and `dry_run` change it only through effects.
 
 use crate::cache_budget::ProcessMemory;
 use crate::database::Database;
@@ -40,9 +40,9 @@ pub(crate) const EFFECT_LEN_BYTES: usize = 256;
 pub struct Dataset {
     /// The only field that is replicated and stored.
     state: ReplicatedState,
-    /// What commands may still add to the memory and to the current log entry.
+    /// Limits on what commands may add to the memory and to the current log entry.
     write_limits: WriteLimits,
-    /// What the current request may still use.
+    /// The remaining budget of the current request.
     budget: RequestBudget,
     /// Messages that wait until the effects of their commands are committed.
     published: Published,
@@ -62,7 +62,7 @@ impl Dataset {
         Dataset::of(ReplicatedState::new(Stored::default(), databases))
     }
 
-    /// Takes the place of a dataset that a script owns while it runs. It has no database.
+    /// A placeholder for the dataset while a running script owns it. It has no database.
     pub(crate) fn nowhere() -> Dataset {
         Dataset::of(ReplicatedState::default())
     }
@@ -82,12 +82,12 @@ impl Dataset {
     /// [`TableError`] if the rows cannot be read, or are damaged.
     ///
     /// # Panics
-    /// If it is to have no database.
+    /// If it would have no database.
     pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
         Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter::WHOLE)?, databases)))
     }
 
-    /// How many pieces the state should be loaded in, so that each needs little memory.
+    /// How many chunks the state should be loaded in, so that each needs little memory.
     ///
     /// # Errors
     /// As [`Dataset::load`].
@@ -95,7 +95,7 @@ impl Dataset {
         rows::chunks(tables)
     }
 
-    /// As [`Dataset::load`], but only loads the piece with this number. Each key is in one of them.
+    /// As [`Dataset::load`], but only loads the chunk with this number. Each key is in one chunk.
     ///
     /// # Errors
     /// As [`Dataset::load`].
@@ -114,7 +114,7 @@ impl Dataset {
     }
 
     /// Lets the next [`Dataset::stage`] free old pages, even if `spare_bytes` are too few to rewrite all rows. Call it
-    /// right before that, with the tables that have all earlier batches. It reads nothing if the disk has room.
+    /// right before that, with the tables that have all earlier batches. It reads nothing if the disk has enough space.
     ///
     /// # Errors
     /// [`TableError`] if a page cannot be read or is damaged. Then no page is freed.
@@ -140,7 +140,7 @@ impl Dataset {
         self.state.record(false);
     }
 
-    /// The current point.
+    /// A savepoint for the current state.
     ///
     /// # Panics
     /// If recording is off.
@@ -208,13 +208,13 @@ impl Dataset {
         self.state.set_measure(if counts { Measure::Frequency } else { Measure::Time });
     }
 
-    /// See [`Dataset::set_eviction`].
+    /// The size limit and eviction policy, if any.
     #[must_use]
     pub fn eviction(&self) -> Option<Eviction> {
         self.write_limits.eviction()
     }
 
-    /// Whether the policy allows to evict any of the current keys.
+    /// Whether the policy allows evicting any of the current keys.
     #[must_use]
     pub fn can_evict(&self) -> bool {
         self.eviction().is_some_and(|limit| limit.can_evict(&self.state))
@@ -232,12 +232,12 @@ impl Dataset {
         self.eviction().is_some_and(|limit| limit.is_exceeded(&self.state) && !limit.can_evict(&self.state))
     }
 
-    /// Sets what measures the memory. Without it, only [`Dataset::set_eviction`] limits the data.
+    /// Sets the memory meter. Without it, only [`Dataset::set_eviction`] limits the data.
     pub fn set_memory_meter(&mut self, meter: Option<Arc<dyn MemoryMeter>>) {
         self.budget.set_meter(meter);
     }
 
-    /// See [`Dataset::set_memory_meter`].
+    /// The memory meter, if one is set.
     #[must_use]
     pub fn memory_meter(&self) -> Option<&Arc<dyn MemoryMeter>> {
         self.budget.meter()
@@ -290,7 +290,7 @@ impl Dataset {
         self.write_limits.entry_len_bytes() == 0
     }
 
-    /// What the current log entry can still carry.
+    /// The remaining capacity of the current log entry.
     pub(crate) fn entry_len_bytes(&self) -> usize {
         self.write_limits.entry_len_bytes()
     }
@@ -315,7 +315,7 @@ impl Dataset {
         self.clock.set_ahead(ahead_ms);
     }
 
-    /// See [`Dataset::set_wall_clock_ahead`].
+    /// How far the wall clock is ahead of the time that commands are evaluated with.
     pub(crate) fn ahead_ms(&self) -> i64 {
         self.clock.ahead_ms()
     }
@@ -324,12 +324,12 @@ impl Dataset {
         self.clock.read_us(now)
     }
 
-    /// Sets the slots of its keys, if these are a part of a keyspace. Scripts can use no other keys.
+    /// Sets the slots of its keys, if it is a shard of a keyspace. Scripts can use no other keys.
     pub fn set_slots(&mut self, slots: Option<RangeInclusive<u16>>) {
         self.scope.set_slots(slots);
     }
 
-    /// See [`Dataset::set_slots`].
+    /// The slots of its keys, if it is a shard of a keyspace.
     #[must_use]
     pub fn slots(&self) -> Option<&RangeInclusive<u16>> {
         self.scope.slots()
@@ -343,7 +343,7 @@ impl Dataset {
         &mut self.scope
     }
 
-    /// Sets who can stop scripts. Without a supervisor, only their instructions are limited.
+    /// Sets the supervisor that can stop scripts. Without one, only their instructions are limited.
     pub fn set_supervisor(&mut self, supervisor: Option<Arc<dyn Supervisor>>) {
         self.interpreter.set_supervisor(supervisor);
     }
@@ -352,17 +352,17 @@ impl Dataset {
         &mut self.interpreter
     }
 
-    /// The loaded libraries. They are those in the database.
+    /// The loaded libraries, which match those in the database.
     pub(crate) fn libraries(&mut self) -> &mut Libraries {
         self.interpreter.libraries(self.state.library(), self.state.prepared_transactions().len())
     }
 
-    /// Notes that a script has met a locked key.
+    /// Notes that a script has accessed a locked key.
     pub(crate) fn meet_lock(&mut self) {
         self.state.meet_lock();
     }
 
-    /// Whether a script has met a locked key since the last call. Then its effects must be undone.
+    /// Whether a script has accessed a locked key since the last call. Then its effects must be undone.
     pub fn take_met_lock(&mut self) -> bool {
         self.state.take_met_lock()
     }
@@ -375,12 +375,12 @@ impl Dataset {
         self.taken_expiries.get(key)
     }
 
-    /// Sets who gets what commands publish. Without it, nothing is published.
+    /// Sets the subscribers of the messages that commands publish. Without them, nothing is published.
     pub fn set_interest(&mut self, interest: Option<Arc<dyn SubscriberInterest>>) {
         self.published.set_interest(interest);
     }
 
-    /// See [`Dataset::set_interest`].
+    /// The subscriber interest, if one is set.
     #[must_use]
     pub fn interest(&self) -> Option<&Arc<dyn SubscriberInterest>> {
         self.published.interest()

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-/// Items in a word.
+/// Items in each 64-bit word.
 const PLACES: usize = 32;
 /// The lower bit of every item: its row must be written.
 const CHANGED: u64 = 0x5555_5555_5555_5555;
@@ -26,7 +26,7 @@ fn kept(generation: u64) -> u64 {
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct DirtySet {
-    savepoints: Vec<u64>,
+    words: Vec<u64>,
     gone: Vec<Bytes>,
     /// The newest generation with a row.
     generation: u64,
@@ -41,7 +41,7 @@ impl DirtySet {
     }
 
     fn get(&self, place: usize) -> u64 {
-        self.savepoints[place / PLACES] >> (place % PLACES * 2) & 3
+        self.words[place / PLACES] >> (place % PLACES * 2) & 3
     }
 
     /// Whether the item at `place` differs from its row, or may differ.
@@ -54,37 +54,37 @@ impl DirtySet {
         self.is_left(self.get(place))
     }
 
-    fn set(&mut self, place: usize, savepoints: u64) {
-        let (arg, shift) = (&mut self.savepoints[place / PLACES], place % PLACES * 2);
-        *arg = *arg & !(3 << shift) | savepoints << shift;
+    fn set(&mut self, place: usize, bits: u64) {
+        let (word, shift) = (&mut self.words[place / PLACES], place % PLACES * 2);
+        *word = *word & !(3 << shift) | bits << shift;
     }
 
-    fn is_left(&self, savepoints: u64) -> bool {
-        savepoints & 1 == 0 && savepoints != kept(self.generation)
+    fn is_left(&self, bits: u64) -> bool {
+        bits & 1 == 0 && bits != kept(self.generation)
     }
 
     /// An item was added at `place`, at the end.
     pub(crate) fn push(&mut self, place: usize) {
-        if place / PLACES == self.savepoints.len() {
-            self.savepoints.push(0);
+        if place / PLACES == self.words.len() {
+            self.words.push(0);
         }
         self.set(place, NEW);
     }
 
     /// The item at `place` has changed, or must be written again.
     pub(crate) fn touch(&mut self, place: usize) {
-        let savepoints = self.get(place);
-        if savepoints & 1 == 0 {
-            self.left -= usize::from(self.is_left(savepoints));
+        let bits = self.get(place);
+        if bits & 1 == 0 {
+            self.left -= usize::from(self.is_left(bits));
             self.set(place, OTHER);
         }
     }
 
     /// The item at `place` is removed, and the last one takes its position.
     pub(crate) fn take(&mut self, place: usize, last: usize, name: &Bytes) {
-        let savepoints = self.get(place);
-        self.left -= usize::from(self.is_left(savepoints));
-        if savepoints != NEW {
+        let bits = self.get(place);
+        self.left -= usize::from(self.is_left(bits));
+        if bits != NEW {
             self.gone.push(name.clone());
         }
         if place != last {
@@ -116,9 +116,9 @@ impl DirtySet {
         self.fill(len, kept(generation + u64::from(are_old)));
     }
 
-    fn fill(&mut self, len: usize, savepoints: u64) {
-        self.savepoints = vec![CHANGED * savepoints; len.div_ceil(PLACES)];
-        if let Some(last) = self.savepoints.last_mut().filter(|_| !len.is_multiple_of(PLACES)) {
+    fn fill(&mut self, len: usize, bits: u64) {
+        self.words = vec![CHANGED * bits; len.div_ceil(PLACES)];
+        if let Some(last) = self.words.last_mut().filter(|_| !len.is_multiple_of(PLACES)) {
             *last &= (1 << (len % PLACES * 2)) - 1;
         }
     }
@@ -132,8 +132,7 @@ impl DirtySet {
     pub(crate) fn turn(&mut self, len: usize, generation: u64) {
         if self.generation != generation {
             assert_eq!(self.left, 0, "a generation begins when nothing before the last one is needed");
-            let changed: usize =
-                self.savepoints.iter().map(|arg| (arg & CHANGED).count_ones() as usize).sum();
+            let changed: usize = self.words.iter().map(|word| (word & CHANGED).count_ones() as usize).sum();
             (self.generation, self.left, self.next) = (generation, len - changed, 0);
         }
     }
@@ -145,9 +144,9 @@ impl DirtySet {
         }
         loop {
             // The lower bits of items in this word that are left.
-            let arg = self.savepoints[self.next / PLACES];
-            let is_old = if self.generation.is_multiple_of(2) { !(arg >> 1) } else { arg >> 1 };
-            let left = !arg & is_old & CHANGED & u64::MAX << (self.next % PLACES * 2);
+            let word = self.words[self.next / PLACES];
+            let is_old = if self.generation.is_multiple_of(2) { !(word >> 1) } else { word >> 1 };
+            let left = !word & is_old & CHANGED & u64::MAX << (self.next % PLACES * 2);
             if left != 0 {
                 self.next = self.next / PLACES * PLACES + left.trailing_zeros() as usize / 2;
                 return Some(self.next);
@@ -160,13 +159,13 @@ impl DirtySet {
     /// that the item has parts that are left.
     pub(crate) fn save(&mut self, mut each: impl FnMut(usize) -> bool) {
         let (kept, old) = (kept(self.generation), kept(self.generation + 1));
-        for (at, arg) in self.savepoints.iter_mut().enumerate() {
-            let mut changed = *arg & CHANGED;
+        for (at, word) in self.words.iter_mut().enumerate() {
+            let mut changed = *word & CHANGED;
             while changed != 0 {
                 let bit = changed.trailing_zeros();
                 let place = at * PLACES + bit as usize / 2;
                 let is_whole = each(place);
-                *arg = *arg & !(3 << bit) | if is_whole { kept } else { old } << bit;
+                *word = *word & !(3 << bit) | if is_whole { kept } else { old } << bit;
                 if !is_whole {
                     self.left += 1;
                     self.next = self.next.min(place);

@@ -4,8 +4,8 @@
 //! the caller has read all values. For a moment, they replace what this shard has. The result says what the commands
 //! would change.
 //!
-//! **Invariant:** each shard has a clock of its own. So expiries travel as the remaining time, and an expiry that the
-//! commands leave alone does not travel.
+//! **Invariant:** each shard has a clock of its own. So expiries are sent as the remaining time, and an expiry that the
+//! commands do not change is not sent.
 
 use crate::command::Command;
 use crate::dataset::Dataset;
@@ -58,9 +58,9 @@ impl Dataset {
         (len_bytes <= len_max_bytes).then(|| keys.iter().flat_map(read).collect())
     }
 
-    /// What commands would do if their keys were in this state. `state` has a [`Command::put_state`] for each key. The
-    /// response is a [`Response::DryRun`], [`MissingKeys`] or another error. `None` if it would be longer than
-    /// `len_max_bytes`.
+    /// The result that commands would have if their keys were in this state. `state` has a [`Command::put_state`] for
+    /// each key. The response is a [`Response::DryRun`], [`MissingKeys`] or another error. `None` if it would be longer
+    /// than `len_max_bytes`.
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -124,7 +124,7 @@ impl Dataset {
         self.get(*database, key).and_then(|held| held.expires_at_ms)
     }
 
-    /// The command that brings a key into its current state. `before`: the expiry that it has where it is.
+    /// The command that brings a key into its current state. `before` is its expiry in the shard that owns it.
     ///
     /// # Errors
     /// The reply, if there is no memory to read the value.

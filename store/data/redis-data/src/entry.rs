@@ -16,7 +16,7 @@ pub struct Version {
     pub(crate) is_there: bool,
 }
 
-/// A key's value, when it goes, and its last change.
+/// A key's value, its expiry, and its last change.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) value: Value,
@@ -27,7 +27,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Whether its time has come.
+    /// Whether it has expired.
     pub(crate) fn is_expired(&self, now: UnixMs) -> bool {
         self.expires_at_ms.is_some_and(|at_ms| now.0 > at_ms)
     }

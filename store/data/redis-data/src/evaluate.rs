@@ -93,7 +93,7 @@ impl Dataset {
     /// # Panics
     /// If a command's database does not exist.
     pub fn evaluate_transaction(&mut self, now: UnixMs, seed: u64, transaction: &Transaction) -> Evaluated {
-        self.evaluate_short(now, seed, transaction, usize::MAX).expect("no answers are as long")
+        self.evaluate_short(now, seed, transaction, usize::MAX).expect("no replies are that long")
     }
 
     /// The same with a limit for the size of the replies. `None` if they exceed it; nothing is done then.
@@ -222,7 +222,7 @@ impl Dataset {
             let Some((database, key)) = chosen else { break };
             let mut edit =
                 Edit { dataset: self, database, now, seed: 0, arguments: &[], effects: &mut effects };
-            // A leaderboard goes with its scores.
+            // A leaderboard is evicted together with its scores.
             let mut keys = leaderboard::scores_of(&edit.view(), &key);
             keys.push(key);
             if keys.iter().any(|key| edit.dataset.state().prepared_transactions().lock(key).is_some()) {
@@ -260,8 +260,8 @@ impl Dataset {
             }
             Run::Write(write) => {
                 let response = write(&mut edit);
-                let meets_board = may_be_leaderboard(command.spec, &response);
-                let response = if meets_board {
+                let is_leaderboard = may_be_leaderboard(command.spec, &response);
+                let response = if is_leaderboard {
                     leaderboard::evaluate(&mut edit, command.spec, write)
                 } else {
                     response

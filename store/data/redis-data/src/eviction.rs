@@ -24,7 +24,7 @@ impl Eviction {
         state.memory_bytes() - state.library().keys().memory_bytes() as u64 > self.max_memory_bytes
     }
 
-    /// Whether the policy allows to evict any of the current keys.
+    /// Whether the policy allows evicting any of the current keys.
     pub(crate) fn can_evict(self, state: &ReplicatedState) -> bool {
         state.selectable().iter().any(|database| match self.policy {
             NoEviction => false,

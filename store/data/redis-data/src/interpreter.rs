@@ -21,17 +21,17 @@ pub(crate) struct Interpreter {
 }
 
 impl Interpreter {
-    /// Sets who can stop scripts.
+    /// Sets the supervisor that can stop scripts.
     pub(crate) fn set_supervisor(&mut self, supervisor: Option<Arc<dyn Supervisor>>) {
         self.scripts.set_supervisor(supervisor.clone());
         self.libraries.set_supervisor(supervisor);
         self.loaded_from = None;
     }
 
-    /// The libraries in this database, which contains `others` beside them. Loads them if they have changed.
+    /// The libraries in this database, which also contains `others` other keys. Loads them if they have changed.
     pub(crate) fn libraries(&mut self, database: &Database, others: usize) -> &mut Libraries {
         let hash = Some(database.keys().hash());
-        // A function that was stopped takes all of them along.
+        // Stopping a function unloads all libraries.
         if self.loaded_from != hash || self.libraries.all().len() != database.len() - others {
             // The codes are slices, so this copies none of them.
             let codes: Vec<Bytes> = codes(database).into_iter().cloned().collect();

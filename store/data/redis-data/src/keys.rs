@@ -27,7 +27,7 @@ pub(crate) struct Keys {
     unwritten_len_bytes: usize,
 }
 
-/// About how much memory a key needs beside its name and value: its place, and its share of the index.
+/// About how much memory a key needs besides its name and value: its slot in the table, and its share of the index.
 const KEY_LEN_BYTES: usize = size_of::<(u64, Bytes, Entry)>() + 8;
 
 /// About how much memory a key needs.
@@ -161,7 +161,7 @@ impl Keys {
         }
     }
 
-    /// Includes parts of the value at `place` in the next [`Keys::save`], as long as there is `room`. Returns how many
+    /// Includes parts of the value at `place` in the next [`Keys::save`], as long as `capacity` lasts. Returns how many
     /// are left in the previous generation.
     pub(crate) fn carry_parts(&mut self, place: usize, generation: u64, capacity: &mut usize) -> usize {
         if !self.all.is_left(place) && !self.all.is_changed(place) {

@@ -1,9 +1,10 @@
-//! What a shard has promised to other shards of its keyspace, and what it has decided.
+//! A shard's prepared transactions, their locks, and its commit decisions.
 //!
-//! **Problem:** a shard must keep what it has promised to another one, whatever fails. **Idea:** a *promise* is a
-//! string in the database of the libraries, which clients cannot select. So is a *decision* that other shards have not
-//! carried out yet. So both are replicated, stored, compared and undone like all data. **Invariant:** the locked keys
-//! are those of the promises. A promise without keys is that of `FLUSHALL` or `FLUSHDB`, and locks all.
+//! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails. **Idea:** a
+//! *prepared transaction* is a string in the database of the libraries, which clients cannot select. So is a commit
+//! *decision* that other shards have not carried out yet. Both are replicated, stored, compared and undone like all
+//! data. **Invariant:** the locked keys are those of the prepared transactions. One without keys belongs to `FLUSHALL`
+//! or `FLUSHDB`, and locks all keys.
 //!
 //! ```text
 //! name      =  1 promise, 2 decision | deciding shard | term | number
@@ -21,22 +22,22 @@ use std::collections::BTreeMap;
 
 pub(crate) const PREPARED: u8 = 1;
 pub(crate) const DECISION: u8 = 2;
-/// The leader of this shard has encoded them.
-pub(crate) const VALID: &str = "promises and decisions can be decoded";
+/// Decoding cannot fail, because the leader of this shard has encoded these records.
+pub(crate) const VALID: &str = "prepared transactions and decisions can be decoded";
 
-/// Identifies an attempt at a transaction across shards.
+/// Identifies an attempt at a cross-shard transaction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TransactionId {
     /// The shard that decides.
     pub decider: u16,
     /// The term of its leader. No later leader can decide to commit.
     pub term: Term,
-    /// Counts in this term.
+    /// A sequence number within this term.
     pub number: u64,
 }
 
 impl TransactionId {
-    /// The name of its promise or decision.
+    /// The key under which its prepared transaction or decision is stored.
     pub(crate) fn name(self, kind: u8) -> Bytes {
         (kind, self).encoded().into()
     }
@@ -44,12 +45,12 @@ impl TransactionId {
 
 layout! { struct TransactionId { decider, term, number } }
 
-/// Whether this is the name of a promise or a decision. Names of libraries consist of letters and digits.
+/// Whether this is the name of a prepared transaction or a decision. Names of libraries consist of letters and digits.
 pub(crate) fn is_record(name: &[u8]) -> bool {
     matches!(name.first(), Some(&(PREPARED | DECISION)))
 }
 
-/// How promises use a key.
+/// How prepared transactions use a key.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Lock {
     prepared_transactions: usize,
@@ -57,22 +58,22 @@ pub(crate) struct Lock {
     pub(crate) is_written: bool,
 }
 
-/// The index of the promises and decisions.
+/// The index of the prepared transactions and decisions.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PreparedTransactions {
-    /// The keys of each promise, and whether it writes them.
+    /// The keys of each prepared transaction, and whether it writes them.
     prepared_transactions: BTreeMap<TransactionId, Vec<(Bytes, bool)>>,
     /// The other shards of each decision.
     decisions: BTreeMap<TransactionId, Vec<u16>>,
     locks: BTreeMap<Bytes, Lock>,
-    /// The promise that locks all keys. Then it is the only one.
+    /// The prepared transaction that locks all keys. If there is one, there is no other.
     of_all: Option<TransactionId>,
-    /// Whether a script has met a locked key.
+    /// Whether a script has accessed a locked key.
     has_met_lock: bool,
 }
 
 impl PreparedTransactions {
-    /// Those in the database of the libraries.
+    /// Loads the prepared transactions and decisions from the database of the libraries.
     pub(crate) fn of(database: &Database) -> PreparedTransactions {
         let mut prepared_transactions = PreparedTransactions::default();
         bug!(LocksNotLoaded, return prepared_transactions);
@@ -85,12 +86,12 @@ impl PreparedTransactions {
         prepared_transactions
     }
 
-    /// The number of promises and decisions.
+    /// The number of prepared transactions and decisions.
     pub(crate) fn len(&self) -> usize {
         self.prepared_transactions.len() + self.decisions.len()
     }
 
-    /// The database of the libraries has changed.
+    /// Updates the index after a change to the database of the libraries.
     pub(crate) fn follow(&mut self, change: &Change) {
         match change {
             Change::PutString { key, value, .. } => self.add(key, value),
@@ -132,7 +133,7 @@ impl PreparedTransactions {
         }
         self.of_all.take_if(|other| *other == id);
         for (key, _) in self.prepared_transactions.remove(&id).unwrap_or_default() {
-            let lock = self.locks.get_mut(&key).expect("a promise locks its keys");
+            let lock = self.locks.get_mut(&key).expect("a prepared transaction locks its keys");
             lock.prepared_transactions -= 1;
             if lock.prepared_transactions == 0 {
                 self.locks.remove(&key);
@@ -150,12 +151,12 @@ impl PreparedTransactions {
         self.of_all.is_some()
     }
 
-    /// Whether a promise writes a key.
+    /// Whether any prepared transaction writes a key.
     pub(crate) fn write_any(&self) -> bool {
         self.lock_all() || self.locks.values().any(|lock| lock.is_written)
     }
 
-    /// How promises use this key.
+    /// How prepared transactions use this key.
     pub(crate) fn lock(&self, key: &Bytes) -> Option<Lock> {
         let of_all = self.lock_all().then_some(Lock { prepared_transactions: 1, is_written: true });
         of_all.or_else(|| self.locks.get(key).copied())
@@ -169,12 +170,12 @@ impl PreparedTransactions {
         &self.decisions
     }
 
-    /// Whether a script has met a locked key since the last call.
+    /// Whether a script has accessed a locked key since the last call.
     pub(crate) fn take_met_lock(&mut self) -> bool {
         std::mem::take(&mut self.has_met_lock)
     }
 
-    /// Notes that a script has met a locked key.
+    /// Notes that a script has accessed a locked key.
     pub(crate) fn meet_lock(&mut self) {
         self.has_met_lock = true;
     }

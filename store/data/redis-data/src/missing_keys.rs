@@ -8,24 +8,24 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
 
-/// A script has asked for keys that it does not declare, and that are not here. All its changes were undone, so it can
+/// A script has accessed keys that it does not declare, and that are not here. All its changes were undone, so it can
 /// run again with the values of these keys.
 pub struct MissingKeys;
 
 impl MissingKeys {
-    const STRING: &str = "ERR nothing was done: a script uses keys in other shards of this keyspace without declaring \
+    const MESSAGE: &str = "ERR nothing was done: a script uses keys in other shards of this keyspace without declaring \
                         them. Declare its keys, or put the same {tag} into their names";
 
     /// The reply to the script, or to its transaction.
     #[must_use]
     pub fn reply() -> Reply {
-        Reply::error(Self::STRING)
+        Reply::error(Self::MESSAGE)
     }
 
     /// Whether this is [`MissingKeys::reply`].
     #[must_use]
     pub fn is(reply: &Reply) -> bool {
-        matches!(reply, Reply::Error(text) if text == Self::STRING)
+        matches!(reply, Reply::Error(text) if text == Self::MESSAGE)
     }
 
     /// The response to a dry run: the error, and then a reply for each key.
@@ -35,7 +35,7 @@ impl MissingKeys {
         Response::Replies([Self::reply()].into_iter().chain(keys.into_iter().map(named)).collect())
     }
 
-    /// The databases and keys that a dry run has asked for. Empty if these are the replies to anything else.
+    /// The databases and keys that a dry run was missing. Empty if these are the replies to anything else.
     #[must_use]
     pub fn named_in(replies: &[Reply]) -> Vec<(u16, Bytes)> {
         let named = |reply: &Reply| match reply {

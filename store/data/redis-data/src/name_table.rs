@@ -159,8 +159,8 @@ impl<V> NameTable<V> {
         self.dirty_set.left()
     }
 
-    /// Includes items whose row is in the previous generation in the next [`NameTable::save`], as long as there is
-    /// `room`, which each item reduces. `each` can do the same for the parts of an item.
+    /// Includes items whose row is in the previous generation in the next [`NameTable::save`], as long as `capacity`
+    /// lasts. Each item reduces it. `each` can do the same for the parts of an item.
     pub(crate) fn carry(
         &mut self,
         generation: u64,

@@ -16,7 +16,7 @@ pub(crate) const GENERATION_COMPLETE: CoveragePoint =
 const PAGE_LEN_BYTES: usize = 64 << 10;
 /// This number of bytes can always be obsolete.
 const OLD_MAX_BYTES: u64 = 4 << 10;
-/// A disk is tight with less spare room than this, or than a quarter of the pages. Then a generation begins as soon as
+/// A disk is tight with less free space than this, or than a quarter of the pages. Then a generation begins as soon as
 /// the pages divided by [`TIGHT_SHARE`] are obsolete.
 const TIGHT_SPARE_BYTES: u64 = 256 << 20;
 const TIGHT_SHARE: u64 = 8;
@@ -63,12 +63,12 @@ pub(crate) struct Pages {
     swept: (u64, bool),
 }
 
-/// What decides whether rows are written again.
+/// The sizes that decide whether rows are written again.
 #[derive(Clone, Copy)]
 pub(crate) struct Sizes {
     /// The memory of the data.
     pub(crate) memory_bytes: u64,
-    /// How much the disk has room for.
+    /// The free space on the disk.
     pub(crate) spare_bytes: u64,
 }
 
@@ -135,7 +135,7 @@ impl Pages {
         self.len_bytes > limit + OLD_MAX_BYTES && is_complete && has_changed
     }
 
-    /// Whether old rows wait to be written again, and the disk has room for all of them.
+    /// Whether old rows wait to be written again, and the disk has space for all of them.
     fn may_carry(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
         let written = self.len_bytes.saturating_sub(self.loaded_len_bytes);
         self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(written) <= spare_bytes

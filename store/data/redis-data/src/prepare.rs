@@ -1,5 +1,4 @@
-//! Evaluates, finishes and decides transactions across the shards of a keyspace. `locks` describes what the data
-//! contains about them.
+//! Prepares, finishes and decides cross-shard transactions. `locks` describes how they are stored.
 
 use crate::codec::{decode_effects, encode_effects};
 use crate::command::Command;
@@ -18,9 +17,9 @@ use quorate_types::bug;
 use quorate_types::codec::{Reader, Write, encode_list};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The keys that a promise locks, and whether it writes them.
+/// The keys that a prepared transaction locks, and whether it writes them.
 fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
-    /// Replaces the keys that an injected bug leaves out, because a promise without keys locks all.
+    /// Replaces the keys that an injected bug leaves out, because a prepared transaction without keys locks all.
     static UNUSED: Bytes = Bytes::new();
     let mut keys = BTreeMap::new();
     let watched = transaction.watched.iter().map(|(_, key, _)| {
@@ -39,7 +38,7 @@ fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMa
     keys
 }
 
-/// What a promise contains.
+/// Encodes a prepared transaction.
 fn content(transaction: &Transaction, effects: &[Effect], messages: &[Message]) -> Vec<u8> {
     let (mut value, keys) = (Vec::new(), used_keys(transaction, effects));
     value.put_varint(keys.len() as u64);
@@ -57,13 +56,13 @@ fn content(transaction: &Transaction, effects: &[Effect], messages: &[Message]) 
 }
 
 impl Dataset {
-    /// Whether there are promises or decisions.
+    /// Whether there are prepared transactions or decisions.
     #[must_use]
     pub fn has_prepared(&self) -> bool {
         self.state().prepared_transactions().len() > 0
     }
 
-    /// The promises of this shard.
+    /// The prepared transactions of this shard.
     pub fn prepared_transactions(&self) -> impl Iterator<Item = TransactionId> {
         self.state().prepared_transactions().prepared_transactions()
     }
@@ -79,7 +78,7 @@ impl Dataset {
         self.state().prepared_transactions().decisions().contains_key(&id)
     }
 
-    /// Whether a command must wait until a promise is finished, because it uses a locked key.
+    /// Whether a command must wait until a prepared transaction is finished, because it uses a locked key.
     #[must_use]
     pub fn is_blocked(&self, command: &Command, now: UnixMs) -> bool {
         if self.state().prepared_transactions().lock_nothing() {
@@ -95,8 +94,9 @@ impl Dataset {
         keys.any(|key| self.is_locked(command.database, key, writes, now))
     }
 
-    /// Whether a promise locks this key for readers, or at least for those that write it. Who sees that a key has
-    /// expired comes after everybody who has seen it before. So from then on, readers wait, too.
+    /// Whether a prepared transaction blocks this access to the key. Writers wait for any lock, readers for a write
+    /// lock. A read that sees a key as expired must come after all reads that saw it alive. So once a locked key has
+    /// expired, readers wait, too.
     #[must_use]
     pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
         let lock = self.state().prepared_transactions().lock(key);
@@ -104,9 +104,9 @@ impl Dataset {
         lock.is_some_and(|lock| lock.is_written || writes || self.database(database).is_overdue(key, now))
     }
 
-    /// Evaluates the commands of a transaction that another shard decides. The only effect is a promise: it contains
-    /// their effects, and locks their keys. There is none if a watched key has changed. `None` as in
-    /// [`Dataset::evaluate_short`].
+    /// Evaluates the commands of a transaction that another shard decides. The only effect stores the prepared
+    /// transaction, which contains their effects and locks their keys. There is no effect if a watched key has changed.
+    /// `None` as in [`Dataset::evaluate_short`].
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -134,8 +134,8 @@ impl Dataset {
         Some(Evaluated { effects, ..evaluated })
     }
 
-    /// Ends a promise. With `commits`, its effects take place. Returns all effects, which were applied; none if there
-    /// is no such promise.
+    /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if there is no such
+    /// transaction.
     pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
         let (name, database) = (id.name(PREPARED), self.library_database());
         let prepare = self.database(database).get(&name).map(|entry| &entry.value);
@@ -159,9 +159,9 @@ impl Dataset {
         effects
     }
 
-    /// Ends all promises of a shard in a backup, so that it contains exactly the committed transactions. `decided`
-    /// collects the decisions. Call this for all shards at one moment, the last shard first, because the last one
-    /// decides.
+    /// Finishes all prepared transactions of a shard in a backup, so that it contains exactly the committed
+    /// transactions. `decided` collects the decisions. Call this for all shards at one moment, the last shard first,
+    /// because the last one decides.
     pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
         decided.extend(self.state().prepared_transactions().decisions().keys());
         bug!(BackupIgnoresPrepared, return);
@@ -170,14 +170,14 @@ impl Dataset {
         }
     }
 
-    /// Whether a promise locks any key.
+    /// Whether a prepared transaction locks any key.
     #[must_use]
     pub fn has_locks(&self) -> bool {
         !self.state().prepared_transactions().lock_nothing()
     }
 
-    /// Records that this shard has decided to commit a transaction, whose promises in these other shards take place
-    /// now. Returns the effect, which was applied.
+    /// Records that this shard has decided to commit a transaction that these other shards have prepared. Returns the
+    /// effect, which was applied.
     pub fn decide(&mut self, id: TransactionId, shards: &[u16]) -> Effect {
         let mut value = Vec::new();
         encode_list(shards, &mut value);
@@ -211,7 +211,7 @@ mod tests {
     use quorate_types::{Bug, Term};
 
     #[test]
-    fn readers_wait_once_a_key_that_a_promise_has_read_has_expired() {
+    fn readers_wait_once_a_read_locked_key_has_expired() {
         let command =
             |line: &'static str| Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap();
         let waits = || {

@@ -3,7 +3,7 @@
 //! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
 //! caller takes them, and disappear if the effects are undone. They are not part of the state.
 //!
-//! The same audience includes the clients that cache values, so changed keys are reported here, too.
+//! The subscriber interest also includes the clients that cache values, so changed keys are reported here, too.
 
 use crate::effect::Effect;
 use crate::pubsub::{Message, SubscriberInterest, TrackedKeys};

@@ -34,9 +34,9 @@ pub enum Request {
     /// A request of a session, in a keyspace without a leader. The replica first waits until it has the updates that
     /// the session has seen, as far as they still exist. The response is a [`Response::Session`].
     Session { seen: VersionVector, request: Box<Request> },
-    /// A piece of a replica's data, for a backup, in a keyspace without a leader. Nodes send this, never clients.
+    /// Reads a chunk of a replica's data, for a backup, in a keyspace without a leader. Nodes send this, never clients.
     ReadRows {
-        /// Identifies the backup. All its pieces are from one state.
+        /// Identifies the backup. All its chunks are from one state.
         backup: u64,
         /// Counts from 0.
         chunk: u64,
@@ -90,32 +90,32 @@ impl OptimisticRequest {
     }
 }
 
-/// A request of one shard of a keyspace to another, about a transaction across shards.
+/// A request of one shard of a keyspace to another, about a cross-shard transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ShardRequest {
-    /// Promise the effects of these commands. The response is that to a transaction, or [`Reply::Null`] if another
-    /// transaction has locked one of the keys and this one does not wait.
+    /// Prepare these commands. The response is that to a transaction, or [`Reply::Null`] if another transaction has
+    /// locked one of the keys and this one does not wait.
     Prepare { id: TransactionId, waits: bool, watched: Vec<Watched>, commands: Vec<Command> },
-    /// The deciding shard has decided. The response is [`Reply::OK`] as soon as there is no promise.
+    /// The deciding shard has decided. The response is [`Reply::OK`] as soon as the transaction is no longer prepared.
     Finish { id: TransactionId, commits: bool },
-    /// What has the deciding shard decided? The response is 1 if it commits, 0 if it never will, and [`Reply::Null`] if
-    /// it is undecided.
+    /// Query the deciding shard for its decision. The response is 1 if it commits, 0 if it never will, and
+    /// [`Reply::Null`] if it is undecided.
     Query { id: TransactionId },
 }
 
 /// A request to one shard of a keyspace with leaders, about a backup of all shards at one moment.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BarrierRequest {
-    /// Log a *cut*: all replicas keep their rows as they are now. Then execute nothing for a moment. `backup` is
+    /// Log a *barrier*: all replicas keep their rows as they are now. Then execute nothing for a moment. `backup` is
     /// random.
     Begin { backup: u64 },
-    /// Continue. The response is the log index of the cut if that is at most `upto` and nothing has been written since,
-    /// and [`Reply::Null`] otherwise.
+    /// Continue. The response is the log index of the barrier if that is at most `upto` and nothing has been written
+    /// since, and [`Reply::Null`] otherwise.
     Resume { upto: LogIndex },
-    /// Read a piece of the rows at the cut with this log index. `reader` is new for each attempt, and `piece` counts
-    /// from 0. The response is a [`Response::Rows`], or [`Reply::Null`] if the rows are gone.
+    /// Read a chunk of the rows at the barrier with this log index. `reader` is new for each attempt, and `chunk`
+    /// counts from 0. The response is a [`Response::Rows`], or [`Reply::Null`] if the rows are gone.
     Read { barrier: LogIndex, reader: u64, chunk: u64 },
-    /// Drop the rows of all cuts of this backup.
+    /// Drop the rows of all barriers of this backup.
     End { backup: u64 },
 }
 
@@ -202,7 +202,7 @@ impl Request {
             Request::Optimistic(request) => !matches!(request, OptimisticRequest::Write { .. }),
             Request::Watch(_) | Request::ReadRows { .. } | Request::Barrier(_) | Request::Shrink(_) => true,
             Request::PutBack { .. } | Request::Shard(ShardRequest::Prepare { .. }) => false,
-            // The first one ends the promise.
+            // Only the first one finishes the prepared transaction.
             Request::Shard(ShardRequest::Finish { .. } | ShardRequest::Query { .. }) => true,
             Request::Session { request, .. } | Request::CrossShard(request) => request.can_repeat(),
         }
@@ -274,7 +274,7 @@ pub enum Response {
     Session { shown: VersionVector, response: Box<Response> },
     /// The response to a [`Request::ReadRows`] or a [`BarrierRequest::Read`].
     Rows { rows: Bytes, is_last: bool },
-    /// What an [`OptimisticRequest::DryRun`] would do.
+    /// The result of an [`OptimisticRequest::DryRun`].
     DryRun {
         replies: Vec<Reply>,
         /// A [`Command::put_state`] for each key that would change.

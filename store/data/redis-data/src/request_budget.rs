@@ -23,9 +23,9 @@ pub(crate) const LOOKUP_STEPS: usize = 10;
 pub(crate) const EDIT_STEPS: usize = 50;
 /// The memory for an element of a reply or of an intermediate result, without content that is shared.
 pub(crate) const ELEMENT_LEN_BYTES: usize = 64;
-/// A request gets this much memory without asking the meter,
+/// A request gets this much memory without a reservation from the meter.
 const UNMETERED_BYTES: usize = 128 << 10;
-/// and at least this much each time it asks.
+/// The minimum size of each reservation from the meter.
 const RESERVATION_MIN_BYTES: usize = 1 << 20;
 
 static TOO_MUCH_MEMORY: Failure = Failure::fixed(
@@ -40,7 +40,7 @@ pub(crate) static NODE_FULL: Failure = Failure::fixed(
     "OOM nothing was done: the node has no memory for this request at the moment. Try again, or request less at a time",
 );
 
-/// What a request may use.
+/// The limits of one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestLimit {
     /// Memory for replies, intermediate results, new data, and what is needed to log and undo changes.
@@ -56,7 +56,7 @@ impl Default for RequestLimit {
     }
 }
 
-/// What the current request has used. Not part of the state.
+/// The resources that the current request has used. Not part of the state.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestBudget {
     limit: RequestLimit,
@@ -114,8 +114,8 @@ impl RequestBudget {
         self.refusal.set(None);
     }
 
-    /// Ends the request, and returns its reservation: the meter can now measure what it still uses. `grown_bytes` is
-    /// asked for the growth of the data that other nodes do not know of yet.
+    /// Ends the request, and releases its reservation: the meter can now measure what it still uses. `grown_bytes`
+    /// returns the growth of the data that other nodes do not know of yet.
     pub(crate) fn end(&self, grown_bytes: impl FnOnce() -> u64) {
         let reserved_bytes = self.reserved_bytes();
         if let Some(meter) = self.meter.as_ref().filter(|_| reserved_bytes > 0) {
@@ -123,7 +123,7 @@ impl RequestBudget {
         }
     }
 
-    /// What the current request has reserved with the meter.
+    /// The memory that the current request has reserved with the meter.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         (self.granted_bytes.get() - UNMETERED_BYTES) as u64
     }
@@ -282,7 +282,7 @@ impl RequestBudget {
         let more = (all_bytes - granted).max(RESERVATION_MIN_BYTES).min(self.limit.memory_bytes - granted);
         self.granted_bytes.set(granted + more);
         let Some(meter) = &self.meter else { return Ok(()) };
-        // What this request has already used is also in the measurement.
+        // The measurement includes the memory that this request has already used.
         let unmeasured =
             meter.reserve(more as u64).running.saturating_sub((granted - UNMETERED_BYTES) as u64);
         let fits = meter.measure().is_none_or(|process| unmeasured <= process.left_for_requests());

@@ -55,7 +55,7 @@ layout! {
     }
 }
 
-/// No session is in another one.
+/// Sessions cannot be nested.
 fn is_in_session(request: &impl AsRef<Request>) -> bool {
     !matches!(request.as_ref(), Request::Session { .. } | Request::CrossShard(_))
 }
@@ -87,7 +87,7 @@ mod messages {
     }
 }
 
-/// The database and, 65536 times, the shortage that the leader must respect; then the arguments.
+/// One number (the database, plus 65536 times the resource limit that the leader must respect), then the arguments.
 impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
@@ -103,7 +103,7 @@ impl Codec for Command {
             0 => {}
             1 => command.note_resource_limit(ResourceLimit::Memory),
             2 => command.note_resource_limit(ResourceLimit::Disk),
-            _ => return Err(DecodeError::Invalid { field: "shortage" }),
+            _ => return Err(DecodeError::Invalid { field: "resource limit" }),
         }
         Ok(command)
     }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_come_back() {
+    fn requests_round_trip() {
         for request in [
             Request::Commands(commands()),
             Request::Watch(vec![(0, Bytes::new()), (9, Bytes::from_static(b"k"))]),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_come_back() {
+    fn responses_round_trip() {
         let text = Bytes::from_static(b"text");
         let pair = vec![(Reply::Bulk(text.clone()), Reply::Double(-0.0))];
         let replies = vec![
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tower_of_lists_is_refused() {
+    fn deeply_nested_lists_are_refused() {
         let mut reply = Reply::Null;
         for _ in 0..100 {
             reply = Reply::Array(vec![reply]);

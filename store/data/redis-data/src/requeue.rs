@@ -1,9 +1,9 @@
 //! Puts back elements that a command took for a client that disconnected before it got the reply.
 //!
 //! **Problem.** `BLPOP` and similar commands may take elements for clients that no longer exist, and these elements
-//! would be lost. **Idea.** The command and its reply contain what was taken, and from which end. So whoever notices
-//! that nobody reads the reply can ask the leader to undo it. **Invariant.** Later changes remain: a member that exists
-//! again keeps its score, and a moved element returns only if it is still where it was moved.
+//! would be lost. **Idea.** The command and its reply contain what was taken, and from which end. So a node that cannot
+//! deliver the reply requests that the leader undo the command. **Invariant.** Later changes remain: a member that
+//! exists again keeps its score, and a moved element returns only if it is still where it was moved.
 //!
 //! Entries of a stream go back to their group, so that another consumer gets them. If the group has read on since then,
 //! they stay pending, and other consumers can claim them immediately.
@@ -46,7 +46,7 @@ fn add(edit: &mut Edit<'_>, key: &Bytes, change: Change) -> bool {
     has_changed
 }
 
-/// What `BLPOP`, `BRPOP` and `BLMPOP` took, the outermost element first.
+/// Puts back what `BLPOP`, `BRPOP` and `BLMPOP` took. `taken` starts with the outermost element.
 fn push_back(edit: &mut Edit<'_>, name: &str, taken: &[Reply]) -> Result<bool, Failure> {
     let [Reply::Bulk(key), taken] = taken else { return Ok(false) };
     let end = match name {
@@ -61,7 +61,7 @@ fn push_back(edit: &mut Edit<'_>, name: &str, taken: &[Reply]) -> Result<bool, F
     Ok(!values.is_empty() && add(edit, key, Change::Push { key: key.clone(), end, values }))
 }
 
-/// What `BLMOVE` and `BRPOPLPUSH` moved.
+/// Moves back what `BLMOVE` and `BRPOPLPUSH` moved.
 fn move_back(edit: &mut Edit<'_>, name: &str, element: &Bytes) -> Result<bool, Failure> {
     let (from, onto) = match name {
         "blmove" => pop::ends(edit)?,
@@ -79,7 +79,7 @@ fn move_back(edit: &mut Edit<'_>, name: &str, element: &Bytes) -> Result<bool, F
     Ok(add(edit, &key, Change::Push { key: key.clone(), end: from, values: vec![element.clone()] }))
 }
 
-/// What `BZPOPMIN`, `BZPOPMAX` and `BZMPOP` took.
+/// Puts back what `BZPOPMIN`, `BZPOPMAX` and `BZMPOP` took.
 fn add_back(edit: &mut Edit<'_>, taken: &[Reply]) -> Result<bool, Failure> {
     let pair = |member: &Reply, score: &Reply| match (member, score) {
         (Reply::Bulk(member), Reply::Double(score)) => Some((member.clone(), Score::new(*score)?)),
@@ -102,7 +102,7 @@ fn add_back(edit: &mut Edit<'_>, taken: &[Reply]) -> Result<bool, Failure> {
     Ok(!scores.is_empty() && add(edit, key, Change::PutScores { key: key.clone(), scores }))
 }
 
-/// What `XREADGROUP` delivered.
+/// Returns the entries that `XREADGROUP` delivered to their group.
 fn return_entries(edit: &mut Edit<'_>, taken: &[(Reply, Reply)]) -> Result<bool, Failure> {
     let mut is_done = false;
     for (key, entries) in taken {

@@ -1,4 +1,4 @@
-//! What a command may add to the log, and to the memory of every replica.
+//! Limits what a command may add to the log, and to the memory of every replica.
 //!
 //! **Problem.** `SETBIT key 4294967295 1` has 35 bytes and creates a string of 512 MiB. `COPY` and `SUNIONSTORE` create
 //! as much as there is. Every replica would need this memory, and again after each restart, because the log contains

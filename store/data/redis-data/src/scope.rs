@@ -11,7 +11,7 @@ pub(crate) struct KeyScope {
     slots: Option<RangeInclusive<u16>>,
     /// The keys of a dry run. They can belong to other shards, so they replace the slots.
     named_keys: Option<BTreeSet<(u16, Bytes)>>,
-    /// The other keys that scripts have asked for in this dry run.
+    /// The other keys that scripts have tried to access in this dry run.
     missing: BTreeSet<(u16, Bytes)>,
 }
 
@@ -28,7 +28,7 @@ impl KeyScope {
         self.named_keys = keys;
     }
 
-    /// A script has asked for these keys, which it cannot use.
+    /// Notes that a script has tried to access these keys, which it cannot use.
     pub(crate) fn note_missing(&mut self, keys: Vec<(u16, Bytes)>) {
         if self.named_keys.is_some() {
             self.missing.extend(keys);

@@ -29,11 +29,11 @@ const REPEATED_LEN_MAX_BYTES: usize = 128;
 const NAME_LEN_BYTES: usize = 40;
 /// A cached script needs about this many times the memory of its text.
 const COMPILED_FACTOR: usize = 4;
-/// The work to compile a byte,
+/// The work to compile a byte.
 pub(crate) const COMPILE_STEPS: usize = 4;
-/// to start a script,
+/// The work to start a script.
 const START_STEPS: usize = 200;
-/// and to create an interpreter.
+/// The work to create an interpreter.
 pub(crate) const INTERPRETER_STEPS: usize = 100_000;
 const NO_SCRIPT: Failure = Failure::fixed("NOSCRIPT No matching script. Please use EVAL.");
 /// Commands of connections and servers that exist, but not for scripts.
@@ -99,7 +99,7 @@ pub(crate) fn evaluate(
 ) -> CommandResult {
     match kind {
         Kind::Text { only_reads } => run_one(edit, only_reads, resource_limit, load),
-        // Redis finds this before other mistakes.
+        // Redis checks this before other errors.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
         Kind::Name { only_reads } => run_one(edit, only_reads, resource_limit, |dataset, name| {
             dataset.interpreter().scripts.find(name).ok_or(NO_SCRIPT.into())
@@ -145,7 +145,7 @@ fn run_one(
     if must_only_read && !script.may_only_read() {
         return Err(Failure::fixed("ERR Can not execute a script with write flag using *_ro command."));
     }
-    if let Some(resource_limit) = resource_limit.filter(|_| !script.may_start_without_room()) {
+    if let Some(resource_limit) = resource_limit.filter(|_| !script.may_start_when_full()) {
         return Ok(resource_limit.refusal());
     }
     let rules = Rules {
@@ -209,7 +209,7 @@ pub(crate) fn run(
     result.unwrap_or_else(|refusal| refusal)
 }
 
-/// What the commands of a script may do.
+/// Restrictions for the commands of a script.
 pub(crate) struct Rules {
     pub(crate) only_reads: bool,
     /// Why they may not add data. This ends with the first write, so that no script is stopped halfway.
@@ -224,7 +224,7 @@ struct Commands {
     now: UnixMs,
     seeds: Rng,
     rules: Rules,
-    /// The keys of other shards that it has asked for.
+    /// The keys of other shards that it has tried to access.
     missing: Vec<(u16, Bytes)>,
     /// The work of the last command.
     steps: u64,

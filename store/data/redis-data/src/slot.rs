@@ -18,7 +18,8 @@ pub fn slot(key: &[u8]) -> u16 {
 
 /// The maximum number of [`spread_names`].
 pub(crate) const PLACES: u16 = 128;
-/// Successive names are this many places apart, so that successive shards, and all that a node leads, get few of them.
+/// Successive names are this many slot ranges apart, so that successive shards, and all that a node leads, get few of
+/// them.
 const STEP: u16 = 17;
 
 /// For each of [`PLACES`] equal ranges of slots, the smallest number with a slot in it.

@@ -72,7 +72,7 @@ const FLAG_NAMES: [&str; 10] = [
     "no_mandatory_keys",
 ];
 
-/// How a command answers.
+/// The reply of a command, or its error.
 pub(crate) type CommandResult = Result<Reply, Failure>;
 
 /// The result of a command that may block.
@@ -128,13 +128,13 @@ pub(crate) enum Keys {
     Counted(u8),
     /// The first half of what follows the word `STREAMS`.
     Streams,
-    /// The first argument, and others behind their number, which is the second.
+    /// The first argument, and others after their number, which is the second.
     FirstAndCounted,
-    /// The first argument, and those behind `STORE` or `STOREDIST`.
+    /// The first argument, and those after `STORE` or `STOREDIST`.
     FirstAndStored,
 }
 
-/// A command that there is.
+/// A supported command.
 #[derive(Debug)]
 pub struct Spec {
     /// In lowercase.
@@ -239,7 +239,7 @@ fn stored(arguments: &[Bytes]) -> Option<&Bytes> {
         if is("store") || is("storedist") {
             stored = arguments.get(at + 1).or(stored);
         }
-        // The arguments of other options can be any words.
+        // The arguments of other options can have any value.
         at += if is("limit") {
             3
         } else if ["store", "storedist", "get", "by"].into_iter().any(is) {

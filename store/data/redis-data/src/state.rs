@@ -28,11 +28,13 @@ pub(crate) struct Position {
 /// The default has no database, and allocates nothing.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ReplicatedState {
-    /// By number. Clients cannot select the last one, which has the libraries of functions and the promises.
+    /// By number. Clients cannot select the last one, which has the libraries of functions and the prepared
+    /// transactions.
     databases: Vec<Database>,
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
-    /// An index of the promises in the last database, so that a command finds its locks without decoding them.
+    /// An index of the prepared transactions in the last database, so that a command finds its locks without decoding
+    /// them.
     prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
     pages: Pages,
@@ -199,7 +201,7 @@ mod tests {
         state.record(true);
         let (before, hash) = (state.position(), state.hash());
         let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PREPARED);
-        // A promise that writes the key `a`.
+        // A prepared transaction that writes the key `a`.
         let value = Bytes::from_static(&[1, 1, b'a', 1]);
         let change = Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never };
         state.apply(&Effect { database: 1, change });

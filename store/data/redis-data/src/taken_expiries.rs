@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 /// The number of keys. Elements are put back within milliseconds.
 const KEYS_MAX: usize = 256;
 
-/// See the module.
+/// The expiries of the keys that blocking commands used most recently.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TakenExpiries {
     latest: VecDeque<((u16, StateHash), i64)>,

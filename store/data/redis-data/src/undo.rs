@@ -2,7 +2,7 @@
 //!
 //! A leader's state is ahead of the log. If it loses the leadership, its last effects may be in no log, and the next
 //! leader's entries continue from the earlier state. So a leader records what its effects replace. It calls
-//! `Dataset::mark` after the effects of each entry, `Dataset::forget` when the entry is committed, and
+//! `Dataset::savepoint` after the effects of each entry, `Dataset::forget` when the entry is committed, and
 //! `Dataset::retract` when it will never be committed.
 //!
 //! **Invariant:** after `Dataset::retract`, the state is as if the effects had never been applied, including all
@@ -17,6 +17,6 @@ pub struct Savepoint {
     pub(crate) state: Position,
     /// The number of published messages.
     pub(crate) messages: u64,
-    /// What the log entry could still carry.
+    /// The remaining capacity of the log entry at this point.
     pub(crate) entry_len_bytes: usize,
 }

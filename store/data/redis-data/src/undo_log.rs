@@ -1,7 +1,7 @@
 //! Records what changes replace, as long as they may have to be undone.
 //!
 //! A change moves the old data into the undo log, so that recording a large hash costs no more than a string. Steps are
-//! undone in reverse order. Each one then finds the state that it created, so it can refer to keys by their places.
+//! undone in reverse order. Each one then finds the state that it created, so it can refer to keys by their positions.
 //!
 //! **Invariant:** undoing all steps since a point restores the state at that point, with orders, forms and versions.
 
@@ -34,7 +34,7 @@ pub(crate) enum Before {
     Lifted(Bytes, Option<i64>, u64),
     /// Another value.
     Value(Value),
-    /// A value that was changed in a part.
+    /// The old data of a value that was partly changed.
     Part(value::Before),
     /// Another expiry.
     Expiry(Option<i64>),
@@ -42,7 +42,7 @@ pub(crate) enum Before {
     Keys(Box<(Keys, Vec<u64>)>),
 }
 
-/// To free a larger value can take longer than a heartbeat may wait.
+/// Freeing a larger value can take longer than a heartbeat may wait.
 const LARGE_BYTES: usize = 256 << 10;
 
 impl Before {

@@ -19,7 +19,7 @@ const FREQUENCY_FACTOR: u64 = 10;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Usage(Cell<u32>);
 
-/// What a use records.
+/// The statistic that a use updates.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Measure {
     #[default]

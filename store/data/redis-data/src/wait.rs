@@ -65,7 +65,7 @@ impl Command {
         self.spec.may_wait() && (is_always || behind_option(&self.arguments, "block").is_some())
     }
 
-    /// The streams that it reads from their last entries on (`$`): the places of their keys and ids.
+    /// The streams that it reads from their end (`$`): the positions of their keys and ids.
     fn read_from_end(&self) -> Vec<(usize, usize)> {
         if !matches!(self.spec.keys, Keys::Streams) || !self.spec.only_reads() {
             return Vec::new();
@@ -75,7 +75,7 @@ impl Command {
         keys.map(|key| (key, key + count)).filter(|(_, id)| self.arguments[*id] == LAST).collect()
     }
 
-    /// Reads the last entries of the streams that it reads from there on.
+    /// The commands that read the last entry of each stream that it reads from the end (`$`).
     #[must_use]
     pub fn last_entries(&self) -> Vec<Command> {
         let read = |(key, _): (usize, usize)| {
@@ -86,7 +86,8 @@ impl Command {
         self.read_from_end().into_iter().map(read).collect()
     }
 
-    /// Names these entries, so that it can be executed later as if it had been executed now.
+    /// Replaces each `$` with the id of the last entry, so that it can be executed later as if it had been executed
+    /// now.
     pub fn read_after(&mut self, last_entries: &[Reply]) {
         for ((_, id), found) in self.read_from_end().into_iter().zip(last_entries) {
             // If the key has another type, executing the command says so.
@@ -242,7 +243,7 @@ impl Waiting {
         served
     }
 
-    /// The places for a key, or for all keys of the database.
+    /// The queues of a key, or of all keys of the database.
     fn queues_at(&self, database: u16, key: Option<&Bytes>) -> Vec<QueueKey> {
         let first = (database, key.cloned().unwrap_or_default(), Group::Generic, None);
         let queues = self.by_queue.range(first..).map(|(queue_key, _)| queue_key);
@@ -271,7 +272,8 @@ impl Waiting {
         clients.into_iter().map(end).collect()
     }
 
-    /// The client that has waited longest there, of those that came after `arrival`. None if the key has another type.
+    /// The client that has waited longest in this queue, among those that came after `arrival`. None if the key has
+    /// another type.
     fn next_at(&self, queue_key: &QueueKey, arrival: u64, dataset: &Dataset, now: UnixMs) -> Option<u64> {
         let group = match dataset.live(queue_key.0, &queue_key.1, now)?.value {
             Value::List(_) => Group::List,
@@ -351,7 +353,7 @@ mod tests {
     fn served(dataset: &mut Dataset, waiting: &mut Waiting, line: &str) -> Vec<(u64, String)> {
         let effects = dataset.evaluate(NOW, 0, &command(line)).effects;
         let reply_of = |Served { client, evaluated }| {
-            let Outcome::Reply(reply) = evaluated.outcome else { panic!("a served client has its answer") };
+            let Outcome::Reply(reply) = evaluated.outcome else { panic!("a served client has its reply") };
             let mut out = Vec::new();
             reply.write(quorate_resp::Protocol::Resp2, &mut out);
             (client, String::from_utf8(out).unwrap().replace("\r\n", " "))
@@ -410,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn other_kinds_serve_nobody_and_a_wrong_target_is_told() {
+    fn other_types_serve_nobody_and_a_wrong_target_is_an_error() {
         let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
         blocked(&mut dataset, &mut waiting, 1, "BLMOVE a s LEFT RIGHT 0");
         dataset.evaluate(NOW, 0, &command("SADD s 1"));
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn all_who_wait_for_a_stream_are_served() {
+    fn all_clients_that_wait_for_a_stream_are_served() {
         let (mut dataset, mut waiting) = (Dataset::new(1), Waiting::new(9));
         dataset.evaluate(NOW, 0, &command("XADD s 1-1 a b"));
         blocked(&mut dataset, &mut waiting, 1, "XREAD BLOCK 0 STREAMS other s 0 $");

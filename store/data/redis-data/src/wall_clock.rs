@@ -26,7 +26,7 @@ impl WallClock {
     /// use it to make ids, and members of sorted sets. So each of them reads a later one.
     pub(crate) fn read_us(&mut self, now: UnixMs) -> i64 {
         let now_us = now.0.saturating_add(self.ahead_ms).saturating_mul(1000);
-        // If the clock was set back, the time is, too.
+        // If the clock was set back, the time for scripts is set back, too.
         let is_near = (0..TIME_LEAD_MAX_US).contains(&self.unread_us.saturating_sub(now_us));
         let time_us = if is_near { self.unread_us } else { now_us };
         self.unread_us = time_us.saturating_add(1);

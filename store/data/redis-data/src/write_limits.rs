@@ -14,9 +14,9 @@ pub const ENTRY_LEN_MAX_BYTES: usize = 48 << 20;
 /// Memory of a node that a measurement may not show yet, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reservations {
-    /// Of the requests that are being evaluated.
+    /// Reserved by the requests that are being evaluated.
     pub running: u64,
-    /// Of the data that requests have just added to shards.
+    /// Data that requests have just added to shards.
     pub grown: u64,
 }
 
@@ -50,22 +50,22 @@ const MEASURED_BYTES: u64 = 128 << 10;
 const ROW_COPIES: usize = 2;
 /// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
 const OVERDRAFT_SHARE: u64 = 8;
-/// What other shards add on this node counts this many times. Each of the three replicas of a shard leads other
+/// Data that other shards add on this node counts this many times. Each of the three replicas of a shard leads other
 /// shards, and may add as much at the same moment. All of that is copied to write its rows.
 const SHARDS_FACTOR: u64 = 3 * (1 + ROW_COPIES as u64);
 
-/// What is left for commands on this replica. Not part of the state.
+/// The remaining capacity for commands on this replica. Not part of the state.
 #[derive(Clone, Debug)]
 pub(crate) struct WriteLimits {
     /// The limit of a cache.
     eviction: Option<Eviction>,
-    /// What was reserved since the last measurement.
+    /// The memory reserved since the last measurement.
     unmeasured_bytes: u64,
     /// The largest size of the data so far. The process keeps the memory of deleted data, and uses it again.
     most_bytes: u64,
     /// The size of the data before the current log entry.
     before_bytes: u64,
-    /// What the current log entry can still carry.
+    /// The remaining capacity of the current log entry.
     entry_len_bytes: usize,
 }
 
@@ -151,7 +151,7 @@ impl WriteLimits {
         state.memory_bytes().saturating_sub(self.before_bytes)
     }
 
-    /// What the current log entry can still carry.
+    /// The remaining capacity of the current log entry.
     pub(crate) fn entry_len_bytes(&self) -> usize {
         self.entry_len_bytes
     }

@@ -1,4 +1,4 @@
-//! The log's form of effects: what was written is read back, noise is refused, and shipped bytes keep their meaning.
+//! The encoding of effects in the log: it round-trips, rejects noise, and never changes the meaning of released bytes.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -94,8 +94,8 @@ fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
 }
 
-/// The files lie in logs, so to say: a change here needs a new version. What came later has a file of its own, so that
-/// no older one changes. `UPDATE=1` makes one that is missing, and changes none.
+/// The files stand for existing logs: a change here needs a new version. Later additions have files of their own, so
+/// that no older file changes. `UPDATE=1` creates a missing file, and changes none.
 #[test]
 fn version_1_is_what_it_was() {
     let numbered = (0u16..).zip(every_kind());
@@ -119,7 +119,7 @@ fn version_1_is_what_it_was() {
 }
 
 #[test]
-fn what_no_board_writes_is_refused() {
+fn invalid_data_is_refused() {
     let check = |bytes: &[u8], field: &'static str| {
         assert_eq!(decoded(bytes.to_vec()), Err(DecodeError::Invalid { field }), "{bytes:?}");
     };
@@ -140,7 +140,7 @@ fn what_no_board_writes_is_refused() {
     assert_eq!(decoded(vec![1, 0, 7]), Err(DecodeError::Trailing { len_bytes: 1 }));
 }
 
-/// Of any bits that are a number's.
+/// A score from any bits that represent a number.
 fn any_score(bits: i64) -> Score {
     Score::new(f64::from_bits(bits as u64)).unwrap_or(score(1.5))
 }
@@ -209,7 +209,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_and_cut_or_changed_effects_never_panic(
+    fn noise_and_truncated_or_changed_effects_never_panic(
         change in change(),
         noise: Vec<u8>,
         position: prop::sample::Index,

@@ -1,4 +1,4 @@
-//! The page about compatibility lists the commands that there are, no more and no fewer.
+//! The compatibility page lists exactly the supported commands.
 
 use quorate_redis_data::{Group, commands};
 use std::collections::BTreeSet;

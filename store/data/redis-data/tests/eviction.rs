@@ -51,7 +51,7 @@ impl Cache {
     }
 }
 
-/// The keys 0 to 999. Those up to 499 are read later, some of them often.
+/// The keys 0 to 999. The keys up to 499 are read later, some of them often.
 fn used(policy: EvictionPolicy) -> Cache {
     let mut cache = Cache::new(policy);
     for number in 0..KEYS {

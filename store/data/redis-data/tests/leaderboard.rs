@@ -1,4 +1,4 @@
-//! Leaderboards against a list that is sorted anew for each question.
+//! Compares leaderboards with a list that is sorted again for each query.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ struct Sut {
 }
 
 impl Sut {
-    fn send_request(&mut self, line: &str) -> Reply {
+    fn execute(&mut self, line: &str) -> Reply {
         let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         let command = Command::parse(args, 0).unwrap_or_else(|refusal| panic!("{refusal:?}"));
         let evaluated = self.leader.evaluate(self.now, 0, &command);
@@ -28,7 +28,7 @@ impl Sut {
     }
 }
 
-/// Scores with the moments at which players got them.
+/// Scores with the times at which players got them.
 #[derive(Default)]
 struct Model(BTreeMap<u8, (i64, i64)>);
 
@@ -50,8 +50,8 @@ impl Model {
     fn ranked(&self, is_lowest_best: bool, by_time: bool) -> Vec<(u8, i64)> {
         let mut all: Vec<_> =
             self.0.iter().map(|(player, (score, moment))| (*player, *score, *moment)).collect();
-        // Highest scores are a sorted set from its end: names too are in reverse, unless moments decide; then only what
-        // came at once.
+        // If the highest score is best, the sorted set is read from its end, so names are in reverse order too. With
+        // ties by time, names only order scores that arrived at the same time.
         all.sort_by_key(|(player, score, moment)| {
             let moment = if by_time { *moment } else { 0 };
             let (score, player) =
@@ -73,12 +73,12 @@ fn name(player: u8) -> String {
 
 /// Otherwise, nobody would find its scores after a backup was loaded.
 #[test]
-fn with_ties_by_time_a_leaderboard_is_in_one_part() {
+fn with_ties_by_time_a_leaderboard_is_in_one_shard() {
     let mut sut = Sut { leader: Dataset::new(1), replica: Dataset::new(1), now: UnixMs(0) };
     sut.leader.set_slots(Some(0..=16_383));
-    let refused = sut.send_request("LB.CREATE weekly TIES time");
+    let refused = sut.execute("LB.CREATE weekly TIES time");
     assert!(format!("{refused:?}").contains("'{weekly}'"), "{refused:?}");
-    assert_eq!(sut.send_request("LB.CREATE {weekly} TIES time"), Reply::OK);
+    assert_eq!(sut.execute("LB.CREATE {weekly} TIES time"), Reply::OK);
 }
 
 proptest! {
@@ -92,28 +92,28 @@ proptest! {
         let (leader, replica) = (Dataset::new(1), Dataset::new(1));
         let mut sut = Sut { leader, replica, now: UnixMs(1_797_686_055_000) };
         let mut model = Model::default();
-        sut.send_request(&format!("LB.CREATE game MERGE {merge} TIES {ties} SEASON month"));
+        sut.execute(&format!("LB.CREATE game MERGE {merge} TIES {ties} SEASON month"));
         for (player, score, pause_ms) in &turns {
             sut.now.0 += pause_ms;
             model.add(merge, sut.now.0, *player, *score);
             let now = model.0[player].0 as f64;
-            prop_assert_eq!(sut.send_request(&format!("LB.ADD game {score} {}", name(*player))), Reply::Array(vec![Reply::Double(now)]));
+            prop_assert_eq!(sut.execute(&format!("LB.ADD game {score} {}", name(*player))), Reply::Array(vec![Reply::Double(now)]));
         }
         let ranked = model.ranked(merge == "min", ties == "time");
         let rows: Vec<Reply> = (1..).zip(&ranked).map(|(rank, one)| row(rank, *one)).collect();
-        prop_assert_eq!(sut.send_request("LB.TOP game 1000"), Reply::Array(rows.clone()));
+        prop_assert_eq!(sut.execute("LB.TOP game 1000"), Reply::Array(rows.clone()));
         for (at, (player, score)) in ranked.iter().enumerate() {
             let neighbours = rows[at.saturating_sub(around)..(at + around + 1).min(rows.len())].to_vec();
-            prop_assert_eq!(sut.send_request(&format!("LB.AROUND game {} {around}", name(*player))), Reply::Array(neighbours));
-            let Reply::Array(rank) = sut.send_request(&format!("LB.RANK game {}", name(*player))) else { panic!("no rank") };
+            prop_assert_eq!(sut.execute(&format!("LB.AROUND game {} {around}", name(*player))), Reply::Array(neighbours));
+            let Reply::Array(rank) = sut.execute(&format!("LB.RANK game {}", name(*player))) else { panic!("no rank") };
             prop_assert_eq!(&rank[..3], &[Reply::count(at + 1), Reply::Double(*score as f64), Reply::count(rows.len())]);
             let ahead = ranked.iter().filter(|(_, other)| {
                 if merge == "min" { other < score } else { Reverse(other) < Reverse(score) }
             });
             let estimate = [ahead.count() + 1, 0, rows.len(), 0].map(Reply::count).to_vec();
-            prop_assert_eq!(sut.send_request(&format!("LB.ESTIMATE game {score}")), Reply::Array(estimate));
+            prop_assert_eq!(sut.execute(&format!("LB.ESTIMATE game {score}")), Reply::Array(estimate));
         }
-        sut.send_request("DEL game");
-        prop_assert_eq!(sut.send_request("DBSIZE"), Reply::Integer(0));
+        sut.execute("DEL game");
+        prop_assert_eq!(sut.execute("DBSIZE"), Reply::Integer(0));
     }
 }

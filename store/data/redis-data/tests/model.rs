@@ -1,4 +1,4 @@
-//! Each kind of value against the simplest thing that could be it.
+//! Compares each type of value with its simplest model.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -35,7 +35,7 @@ fn bulks<'a>(items: impl IntoIterator<Item = &'a String>) -> Vec<Reply> {
     items.into_iter().map(bulk).collect()
 }
 
-/// The texts in a reply, in an order of their own.
+/// The texts in a reply, in a canonical order.
 fn texts(reply: &Reply) -> Vec<String> {
     let text = |item: &Reply| match item {
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -232,7 +232,7 @@ proptest! {
         }
     }
 
-    /// With one long member, which stands for many: that makes it large.
+    /// One long member stands in for many: it gives the set the large form.
     #[test]
     fn a_sorted_set_is_a_map_and_an_order(
         is_large: bool,
@@ -302,8 +302,8 @@ proptest! {
         sut.dataset.check_invariants();
     }
 
-    /// A walk in steps sees all that is there from its begin to its end, whatever comes and goes meanwhile, and on
-    /// whichever replica it goes on: also on one that had its content in another order.
+    /// A scan sees everything that exists from its start to its end, whatever is added or removed meanwhile. It can
+    /// continue on any replica, also on one that got its content in another order.
     #[test]
     fn a_walk_misses_nothing(
         size in 1..200usize,
@@ -332,7 +332,7 @@ proptest! {
         for turn in 0.. {
             let (sut, count) = (&mut suts[turn % 2], count.to_string());
             let reply = sut.send_request(&[walks, &[&cursor, "COUNT", &count]].concat());
-            let Reply::Array(parts) = reply else { panic!("a walk answers an array") };
+            let Reply::Array(parts) = reply else { panic!("a scan returns an array") };
             seen.extend(texts(&parts[1]));
             let Reply::Bulk(next) = &parts[0] else { panic!("a cursor is a string") };
             cursor = String::from_utf8_lossy(next).into_owned();

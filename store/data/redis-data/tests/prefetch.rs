@@ -1,11 +1,11 @@
-//! What came together comes out as if it had come one by one, though it was read ahead.
+//! A prefetched batch of commands has the same result as the commands one by one.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
 use quorate_redis_data::{Command, Dataset, Evaluated, UnixMs};
 use quorate_types::Rng;
 
-/// More than what is too small to be read ahead.
+/// Large enough to be prefetched.
 const MEMBERS: u64 = 31_000;
 const NOW: UnixMs = UnixMs(1_000);
 
@@ -13,17 +13,17 @@ fn command(line: &str) -> Command {
     Command::parse(quorate_resp::split_inline(line.as_bytes()).unwrap(), 0).unwrap()
 }
 
-/// Something about a few members of two large datasets, and what is neither.
+/// A random command, mostly about a few members of two large sorted sets.
 fn drawn(rng: &mut Rng) -> Command {
-    let (dataset, member) = (["a", "b"][rng.below(2) as usize], rng.below(40) * 1_000);
+    let (key, member) = (["a", "b"][rng.below(2) as usize], rng.below(40) * 1_000);
     let score = rng.below(1_000_000);
     let line = match rng.below(9) {
-        0 | 1 => format!("ZADD {dataset} {score} {member}"),
-        2 => format!("ZINCRBY {dataset} {score} {member}"),
-        3 => format!("ZADD {dataset} GT {score} {member}"),
-        4 => format!("ZADD {dataset} x {member}"),
-        5 => format!("ZREM {dataset} {member}"),
-        6 => format!("ZREVRANK {dataset} {member}"),
+        0 | 1 => format!("ZADD {key} {score} {member}"),
+        2 => format!("ZINCRBY {key} {score} {member}"),
+        3 => format!("ZADD {key} GT {score} {member}"),
+        4 => format!("ZADD {key} x {member}"),
+        5 => format!("ZREM {key} {member}"),
+        6 => format!("ZREVRANK {key} {member}"),
         7 => format!("ZADD small {score} {member}"),
         _ => format!("SET text {score}"),
     };

@@ -233,7 +233,7 @@ fn nodes_agree_on_one_of_two_changes_at_the_same_time() {
 }
 
 #[test]
-fn a_long_list_is_sent_in_pieces() {
+fn a_long_list_is_sent_in_chunks() {
     let mut cluster = Cluster::new();
     let client: Arc<dyn Subscriber> = cluster.clients[&NodeId(1)].0.clone();
     for number in 0..3_000 {

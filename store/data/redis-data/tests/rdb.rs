@@ -1,4 +1,4 @@
-//! What is written is read again, and what is damaged gives an error.
+//! Written files can be read again, and damaged files cause an error.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Whoever applies the effects has the state of who evaluated the commands, whatever time and chance were.
+//! A replica that applies the effects has the same state as the one that evaluated the commands, for any time and seed.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -54,7 +54,7 @@ impl Group {
     }
 }
 
-/// Runs a sequence in which time passes quickly; gives the log and the state.
+/// Runs a sequence in which time passes quickly. Returns the log and the state hash.
 fn run(seed: u64) -> (Vec<u8>, StateHash) {
     let mut group = Group::new();
     let mut rng = Rng::new(seed);
@@ -85,8 +85,7 @@ fn a_seed_decides_all() {
     (0..50).for_each(|seed| assert_eq!(run(seed), run(seed), "seed {seed}"));
 }
 
-/// Doing an effect twice is doing it once, but for those that shift a list, and those that move a value away from where
-/// it was.
+/// Effects are idempotent, except those that shift a list or move a value to another key.
 #[test]
 fn effects_can_be_repeated() {
     let mut repeated = 0;

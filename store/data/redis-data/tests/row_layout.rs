@@ -1,4 +1,4 @@
-//! What lies on disk keeps its meaning, and damaged rows are told as such.
+//! Stored rows keep their meaning, and damaged rows are reported.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -13,7 +13,7 @@ fn numbers(prefix: &str, count: usize) -> String {
     (0..count).fold(String::new(), |text, number| format!("{text} {prefix}{number}"))
 }
 
-/// A dataset with a value of each kind and form, but for sorted sets.
+/// A dataset with a value of each type and form, except sorted sets and streams.
 fn every_kind() -> Dataset {
     let lines = [
         "SET whole 12".to_owned(),
@@ -49,7 +49,7 @@ fn sorted_sets() -> Dataset {
     ])
 }
 
-/// So did streams.
+/// A dataset with streams, which have a golden file of their own.
 fn streams() -> Dataset {
     let mut lines: Vec<String> =
         (1..110).map(|number| format!("XADD long {number}-* name {number}")).collect();
@@ -107,16 +107,16 @@ fn format_2_is_what_it_was() {
     // Replicas of different builds compare the hashes.
     let check = |name: &str, make: fn() -> Dataset, hash| {
         let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name);
-        let told = rows(make()).iter().fold(String::new(), |mut text, (table, key, value)| {
+        let actual = rows(make()).iter().fold(String::new(), |mut text, (table, key, value)| {
             writeln!(text, "{table} {} = {}", key.escape_ascii(), value.escape_ascii()).unwrap();
             text
         });
         if !path.exists() && std::env::var_os("UPDATE").is_some() {
-            std::fs::write(&path, &told).unwrap();
+            std::fs::write(&path, &actual).unwrap();
         }
         let golden = std::fs::read_to_string(&path)
             .unwrap_or_else(|error| panic!("{}: {error}; UPDATE=1 makes it", path.display()));
-        assert_eq!(told, golden);
+        assert_eq!(actual, golden);
         let dataset = load(&rows(make())).unwrap();
         assert_eq!(dataset.state_hash(), make().state_hash());
         assert_eq!(dataset.state_hash(), StateHash(hash));
@@ -128,7 +128,7 @@ fn format_2_is_what_it_was() {
     check("rows-2-streams.txt", streams, 0x703c_4357_b6e8_a906_b231_8443_2bea_0588);
 }
 
-/// Every page cut short, changed in one bit, or missing: an error, or a dataset that works.
+/// Each page is truncated, changed in one bit, or removed. The result is an error, or a dataset that works.
 #[test]
 fn damage_is_an_error_and_no_panic() {
     let refused: usize =
@@ -163,7 +163,7 @@ fn damage(rows: &[Row]) -> usize {
     };
     for at in 0..rows.len() {
         let mut damaged = rows.to_vec();
-        // Of rows that are alike some will do.
+        // A sample of similar cases is enough.
         for len in (0..rows[at].2.len()).filter(|len| *len < 40 || len % 3 == 0) {
             damaged[at].2 = rows[at].2[..len].to_vec();
             check(&damaged);
@@ -178,7 +178,7 @@ fn damage(rows: &[Row]) -> usize {
 }
 
 #[test]
-fn what_no_board_writes_is_refused() {
+fn invalid_data_is_refused() {
     let check = |key: &[u8], value: &[u8]| {
         // Format, next incarnation, a database, and one page.
         let head = (20, b"board".to_vec(), vec![2, 9, 1, 0, 0, 0, 0, 1, 9, 0, 0]);

@@ -1,4 +1,4 @@
-//! A dataset that is built again from its rows, and the log since, is the one that they were written from.
+//! A dataset that is rebuilt from its rows and the later log equals the original.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -27,10 +27,10 @@ fn stage(dataset: &mut Dataset) -> Batch {
     batch
 }
 
-/// With the last key the last row must go, or something is forgotten for ever.
+/// Deleting the last key must delete the last row. Otherwise, rows leak.
 fn check_nothing_is_left(mut dataset: Dataset, mut tables: MemoryTables) {
     run(&mut dataset, &[b"FLUSHALL"]);
-    // Each time a page; a few of them, and what is old goes.
+    // Each round writes a page. After a few of them, the old pages are removed.
     for _ in 0..3_000 {
         run(&mut dataset, &[b"SET", b"last", b"key"]);
         run(&mut dataset, &[b"DEL", b"last"]);
@@ -40,31 +40,31 @@ fn check_nothing_is_left(mut dataset: Dataset, mut tables: MemoryTables) {
     assert_eq!(Dataset::load(&tables, 2).unwrap().state_hash(), Dataset::new(2).state_hash());
 }
 
-/// Answers that must be the same on every replica, to the last byte.
+/// Replies that must be the same on every replica, byte for byte.
 fn check_responses(one: &Dataset, other: &Dataset) {
-    let mut looks = vec!["SCAN 0 COUNT 3".to_owned(), "SCAN 4503599627370496".to_owned()];
+    let mut queries = vec!["SCAN 0 COUNT 3".to_owned(), "SCAN 4503599627370496".to_owned()];
     for kind in ["s", "h", "l", "t", "z", "x"] {
         for key in [format!("{kind}1"), format!("{kind}2")] {
-            looks.extend([
+            queries.extend([
                 format!("TYPE {key}"),
                 format!("OBJECT ENCODING {key}"),
                 format!("PEXPIRETIME {key}"),
             ]);
-            looks.extend([format!("LRANGE {key} 0 -1"), format!("LINDEX {key} -40"), format!("GET {key}")]);
-            looks.extend([format!("SSCAN {key} 0 COUNT 20"), format!("HSCAN {key} 0 COUNT 20")]);
-            looks.extend([format!("ZSCAN {key} 0 COUNT 20"), format!("ZRANGE {key} 0 -1 WITHSCORES")]);
-            looks.extend([format!("XRANGE {key} - +"), format!("XINFO STREAM {key} FULL")]);
+            queries.extend([format!("LRANGE {key} 0 -1"), format!("LINDEX {key} -40"), format!("GET {key}")]);
+            queries.extend([format!("SSCAN {key} 0 COUNT 20"), format!("HSCAN {key} 0 COUNT 20")]);
+            queries.extend([format!("ZSCAN {key} 0 COUNT 20"), format!("ZRANGE {key} 0 -1 WITHSCORES")]);
+            queries.extend([format!("XRANGE {key} - +"), format!("XINFO STREAM {key} FULL")]);
         }
     }
-    for look in looks {
-        let args = look.split(' ').map(|arg| arg.to_owned().into()).collect();
+    for query in queries {
+        let args = query.split(' ').map(|arg| arg.to_owned().into()).collect();
         let command = Command::parse(args, 0).unwrap();
         let read = |dataset: &Dataset| dataset.read(UnixMs(0), 0, &command);
-        assert_eq!(read(one), read(other), "{look}");
+        assert_eq!(read(one), read(other), "{query}");
     }
 }
 
-/// A follower that is built anew from time to time.
+/// A follower that is rebuilt from time to time.
 struct Follower {
     dataset: Dataset,
     tables: MemoryTables,
@@ -94,7 +94,7 @@ impl Follower {
 }
 
 #[test]
-fn a_board_outlives_its_process() {
+fn a_dataset_survives_a_restart() {
     for seed in 0..25 {
         let (mut leader, mut follower, mut rng) = (Dataset::new(2), Follower::new(), Rng::new(seed));
         for moment in 0..200 {
@@ -119,7 +119,7 @@ fn small_values_keep_their_order() {
             Step::Together(commands) => commands,
         };
         for args in sequence(seed).into_iter().flat_map(args) {
-            // The order of large values is another after a load.
+            // Large values have a different order after a load.
             if args.len() > 100 {
                 continue;
             }
@@ -128,14 +128,14 @@ fn small_values_keep_their_order() {
                 tables.commit(stage(&mut dataset)).unwrap();
                 let loaded = Dataset::load(&tables, 2).unwrap();
                 for key in ["a", "b", "c", "d", "e"] {
-                    for look in ["HGETALL", "SMEMBERS", "LRANGE", "HRANDFIELD", "GET", "PEXPIRETIME"] {
-                        let mut args = vec![look.into(), key.into()];
+                    for query in ["HGETALL", "SMEMBERS", "LRANGE", "HRANDFIELD", "GET", "PEXPIRETIME"] {
+                        let mut args = vec![query.into(), key.into()];
                         args.extend(
-                            (look == "LRANGE").then(|| ["0".into(), "-1".into()]).into_iter().flatten(),
+                            (query == "LRANGE").then(|| ["0".into(), "-1".into()]).into_iter().flatten(),
                         );
                         let command = Command::parse(args, 0).unwrap();
                         let read = |dataset: &Dataset| dataset.read(UnixMs(0), seed, &command);
-                        assert_eq!(read(&dataset), read(&loaded), "seed {seed}: {look} {key}");
+                        assert_eq!(read(&dataset), read(&loaded), "seed {seed}: {query} {key}");
                     }
                 }
                 dataset = loaded;
@@ -145,15 +145,16 @@ fn small_values_keep_their_order() {
     }
 }
 
-/// Collections of thousands take several stagings to be carried into a new generation, while they change.
+/// Collections with thousands of elements take several calls of `stage` to move into a new generation, while they
+/// change.
 #[test]
-fn what_counts_is_carried_into_new_generations() {
+fn live_rows_are_carried_into_new_generations() {
     carry_while_all_changes(|_| u64::MAX);
 }
 
-/// The room is often less than the data, and sometimes less than a collection.
+/// The free space is often less than the data, and sometimes less than a collection.
 #[test]
-fn what_counts_survives_when_old_pages_are_freed_one_by_one() {
+fn live_rows_survive_when_old_pages_are_freed_one_by_one() {
     carry_while_all_changes(|rng| rng.below(400_000) >> rng.below(4));
 }
 
@@ -203,7 +204,7 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
     assert_eq!(turned, 4, "the first pages are gone");
 }
 
-/// What is written all the time is never old itself; what else is in it must be taken along all the same.
+/// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.
 #[test]
 fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
     let (mut dataset, mut tables) = (Dataset::new(1), MemoryTables::new());
@@ -218,7 +219,7 @@ fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
         run(&mut dataset, &[b"ZADD", b"z", score.to_string().as_bytes(), b"7"]);
         tables.commit(stage(&mut dataset)).unwrap();
     }
-    // Some of each generation: all that there ever were would be as many as there were writings.
+    // Each generation adds some rows. Keeping all old generations would add rows for every write.
     assert!(row_count(&tables) < 45_000, "{}", row_count(&tables));
     assert_eq!(Dataset::load(&tables, 1).unwrap().state_hash(), dataset.state_hash());
 }
@@ -235,7 +236,7 @@ fn a_key_longer_than_a_page_keeps_its_parts() {
 }
 
 #[test]
-fn a_dataset_can_be_loaded_in_pieces() {
+fn a_dataset_can_be_loaded_in_chunks() {
     let (mut dataset, mut tables) = (Dataset::new(2), MemoryTables::new());
     for number in 0..200 {
         let name = number.to_string();
@@ -296,7 +297,7 @@ fn deletes_free_their_pages_without_further_writes() {
         |dataset, key| run(dataset, &[b"SET", key, b"short"]),
         |dataset, key| run(dataset, &[b"PEXPIREAT", key, b"-1"]),
     ];
-    // Of 10 MB, so many keys are kept. A tight disk frees smaller amounts.
+    // `kept` keys of 10 MB of data remain. A tight disk frees smaller amounts.
     for (delete, (spare_bytes, kept)) in
         deletes.into_iter().zip([(1_000_000, 8_000), (u64::MAX, 3_000)].repeat(2))
     {

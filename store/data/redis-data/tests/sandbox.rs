@@ -24,13 +24,13 @@ fn check(script: &str, expect: &str) {
     check_in(&mut Dataset::new(1), &["EVAL", script, "0"], expect);
 }
 
-/// Stops everything after this number of questions.
-struct Questions {
+/// Stops everything after this number of polls.
+struct PollLimit {
     left: AtomicU64,
     is_overdue: bool,
 }
 
-impl Supervisor for Questions {
+impl Supervisor for PollLimit {
     fn steps_max(&self) -> u64 {
         STEPS_MAX
     }
@@ -44,14 +44,14 @@ impl Supervisor for Questions {
     }
 }
 
-fn supervised(questions: u64) -> (Dataset, Arc<Questions>) {
-    let supervisor = Arc::new(Questions { left: AtomicU64::new(questions), is_overdue: false });
+fn supervised(polls: u64) -> (Dataset, Arc<PollLimit>) {
+    let supervisor = Arc::new(PollLimit { left: AtomicU64::new(polls), is_overdue: false });
     let mut dataset = Dataset::new(1);
     dataset.set_supervisor(Some(supervisor.clone()));
     (dataset, supervisor)
 }
 
-/// Checks that the last call of a script can be killed. What comes before it needs fewer questions.
+/// Checks that the last call of a script can be killed. The code before it needs fewer polls.
 #[track_caller]
 fn check_is_killed(script: &str) {
     check_in(&mut supervised(200).0, &["EVAL", script, "0"], KILLED);
@@ -282,8 +282,8 @@ fn loops_in_c_and_rust_can_be_killed() {
 
 /// An instruction can take a time that is proportional to the heap.
 #[test]
-fn the_supervisor_is_asked_more_often_if_the_heap_is_large() {
-    let questions = |len: &str, spin: &str| {
+fn the_supervisor_is_polled_more_often_if_the_heap_is_large() {
+    let polls = |len: &str, spin: &str| {
         let (mut dataset, supervisor) = supervised(u64::MAX);
         let script = format!(
             "local function spin() for _ = 1, 25600 do end end local early = coroutine.wrap(spin) \
@@ -293,15 +293,15 @@ fn the_supervisor_is_asked_more_often_if_the_heap_is_large() {
         u64::MAX - supervisor.left.load(Ordering::Relaxed)
     };
     for spin in ["spin", "early"] {
-        assert!((100..110).contains(&questions("1", spin)));
-        assert!(questions("4e7", spin) > 780);
+        assert!((100..110).contains(&polls("1", spin)));
+        assert!(polls("4e7", spin) > 780);
     }
 }
 
 #[test]
 fn a_script_that_has_used_up_its_time_ran_too_long() {
     let mut dataset = Dataset::new(1);
-    dataset.set_supervisor(Some(Arc::new(Questions { left: AtomicU64::new(1), is_overdue: true })));
+    dataset.set_supervisor(Some(Arc::new(PollLimit { left: AtomicU64::new(1), is_overdue: true })));
     check_in(&mut dataset, &["EVAL", "while true do end", "0"], TOO_LONG);
 }
 
@@ -354,14 +354,14 @@ fn the_position_of_an_error_is_not_searched_among_all_tail_calls() {
 }
 
 #[test]
-fn the_arguments_of_a_script_leave_room_for_the_next_one() {
+fn the_arguments_of_a_script_leave_memory_for_the_next_one() {
     let mut dataset = Dataset::new(1);
     check_in(&mut dataset, &["EVAL", "return #ARGV", "0", &"x".repeat(100 << 20)], "Integer(1)");
     check_in(&mut dataset, &["EVAL", "return #('x'):rep(5e7)", "0"], "Integer(50000000)");
 }
 
 #[test]
-fn compiled_scripts_leave_room_for_the_next_one() {
+fn compiled_scripts_leave_memory_for_the_next_one() {
     let mut dataset = Dataset::new(1);
     let functions = "function()end,".repeat(1400);
     for number in 0..400 {

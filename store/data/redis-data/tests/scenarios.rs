@@ -1,8 +1,8 @@
-//! Commands in text with what comes of them: the answer, then the effects that the log gets.
+//! Commands as text, each with its result: the reply, then the effects for the log.
 //!
-//! A line at the margin is a command as one would type it; `@` with a number sets the time in milliseconds; `#` starts
-//! a remark. The indented lines below are what came of it; `UPDATE=1` rewrites the files with what comes now. Files
-//! without times are compared with Redis, too, where one is installed (`tests/redis`).
+//! An unindented line is a command as one would type it; `@` with a number sets the time in milliseconds; `#` starts a
+//! comment. The indented lines below it are its result; `UPDATE=1` rewrites them. Files without times are compared with
+//! Redis, too, where one is installed (`tests/redis`).
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts, and read files")]
 
@@ -32,7 +32,7 @@ fn shown(reply: &Reply) -> String {
     }
 }
 
-/// What the file says if everything comes out as it does now.
+/// The file with the current results.
 fn run(input: &str) -> String {
     let (mut dataset, mut now) = (Dataset::new(16), UnixMs(0));
     let mut output = String::new();

@@ -21,15 +21,15 @@ pub(crate) fn reply(evaluated: &Evaluated) -> String {
     }
 }
 
-const QUESTIONS: u64 = 100;
+const POLLS: u64 = 100;
 
-/// Stops a script after a few questions, so that each limit is reached soon, on any machine.
-struct Impatient(AtomicU64);
+/// Stops a script after a few polls, so that each limit is reached soon, on any machine.
+struct PollLimit(AtomicU64);
 
-impl Supervisor for Impatient {
-    /// Each script begins with this question.
+impl Supervisor for PollLimit {
+    /// Each script begins with this call.
     fn steps_max(&self) -> u64 {
-        self.0.store(QUESTIONS, Ordering::Relaxed);
+        self.0.store(POLLS, Ordering::Relaxed);
         STEPS_MAX / 20
     }
 
@@ -41,7 +41,7 @@ impl Supervisor for Impatient {
 /// Runs a script that exceeds a limit after it has changed a key.
 fn check_is_undone(script: &str, expect: &str) {
     let mut dataset = Dataset::new(1);
-    let supervisor = Arc::new(Impatient(AtomicU64::new(QUESTIONS)));
+    let supervisor = Arc::new(PollLimit(AtomicU64::new(POLLS)));
     dataset.set_supervisor(Some(supervisor));
     evaluate(&mut dataset, &["SET", "key", "before"]);
     let hash = dataset.state_hash();
@@ -100,20 +100,20 @@ fn a_script_that_needs_too_much_memory_is_undone() {
         let script = format!(
             "{make} local last while true do local next = make() next[1] = last or 0 last = next end"
         );
-        let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", &script, "0"]));
-        assert!(told.contains("memory"), "{told}");
+        let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", &script, "0"]));
+        assert!(actual.contains("memory"), "{actual}");
     }
     // The memory of the reply.
     let reply = "local text, t = ('x'):rep(1e7), {} for i = 1, 100 do t[i] = text end return t";
     check_is_undone(reply, "too much memory");
 }
 
-/// What a function makes is limited, whatever it is made of.
+/// The result of a function is limited, whatever its inputs are.
 #[test]
 fn a_function_that_would_need_too_much_memory_fails() {
     let check = |script: &str, expect: &str| {
-        let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
-        assert!(told.contains(expect), "{script}: {told}");
+        let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
+        assert!(actual.contains(expect), "{script}: {actual}");
     };
     let too_large = "resulting string too large";
     check("return string.gsub(('a'):rep(1e3), 'a', ('%0'):rep(1e5))", too_large);
@@ -138,8 +138,8 @@ const STACK_LEN_BYTES: usize = 16 << 20;
 #[test]
 fn no_depth_overflows_the_stack() {
     let check = |script: &str, expect: &str| {
-        let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
-        assert!(told.contains(expect), "{script}: {told}");
+        let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
+        assert!(actual.contains(expect), "{script}: {actual}");
     };
     let run = move || {
         check(
@@ -170,8 +170,8 @@ fn no_depth_overflows_the_stack() {
 #[test]
 fn a_text_that_takes_too_long_to_compile_is_refused() {
     let check = |script: &str| {
-        let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
-        assert!(told.contains("user_script:1: too many 'and', 'or'"), "{told}");
+        let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
+        assert!(actual.contains("user_script:1: too many 'and', 'or'"), "{actual}");
     };
     check(&format!("return {} x", "x or ".repeat(30_000)));
     check("return assert(loadstring('return ' .. ('x and '):rep(30000) .. ' x', '@user_script'))");
@@ -179,8 +179,8 @@ fn a_text_that_takes_too_long_to_compile_is_refused() {
 
 #[test]
 fn a_command_that_describes_a_node_is_refused() {
-    let told = reply(&evaluate(&mut Dataset::new(1), &["EVAL", "return redis.call('INFO')", "0"]));
-    assert!(told.starts_with("ERR This command describes a node"), "{told}");
+    let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", "return redis.call('INFO')", "0"]));
+    assert!(actual.starts_with("ERR This command describes a node"), "{actual}");
 }
 
 /// Many clients use the time as the member of a sorted set, or as an id.

@@ -1,4 +1,4 @@
-//! What replicas notice when they compare their state hashes, and what they may differ in.
+//! Which differences between replicas change the state hash, and which do not.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -32,10 +32,10 @@ fn a_difference_shows() {
     differ("0 SET a b; 0 SET b a", "0 SET a a; 0 SET b b");
     differ("0 SET a 1", "0 SET a 1 PXAT 9");
     differ("0 SET a 1 PXAT 8", "0 SET a 1 PXAT 9");
-    // The same bytes, but `OBJECT ENCODING` tells them apart.
+    // The same bytes, but `OBJECT ENCODING` distinguishes them.
     differ("0 SET a 12", "0 SET a 1; 0 APPEND a 2");
     differ("0 RPUSH a b", "0 SADD a b");
-    // The order in which a small hash answers.
+    // The order in which a small hash returns its fields.
     differ("0 HSET a f 1 g 2 h 3", "0 HSET a g 2 f 1 h 3");
     differ("0 HSET a f 1 g 2", "0 HSET a f 2 g 1");
     differ("0 SADD a 1 2", "0 SADD a 1 2 x; 0 SREM a x");
@@ -61,7 +61,7 @@ fn another_way_to_the_same_state_does_not() {
     texts("0 SET a 1", "0 SET b 1; 0 FLUSHDB; 0 SET a 1");
     texts("0 ZADD a 1 x 3 y", "0 ZADD a 5 y; 0 ZINCRBY a 1 x; 0 ZADD a 9 z; 0 ZPOPMAX a; 0 ZADD a LT 3 y");
     texts("0 ZADD a 0 x", "0 ZADD a -0 x");
-    // The order of large values is that of their making, and another after they were read from rows.
+    // Large values are in insertion order, and in another order after they were loaded from rows.
     let numbers = |numbers: &mut dyn Iterator<Item = usize>| -> String {
         numbers.map(|number| format!(" n{number} v{}", "x".repeat(number))).collect()
     };

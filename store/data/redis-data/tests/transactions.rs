@@ -1,4 +1,4 @@
-//! Lists of commands that are evaluated as one, if nothing that was watched has changed.
+//! Transactions: lists of commands that are evaluated atomically, if no watched key has changed.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -61,7 +61,7 @@ fn commands_see_one_another_and_errors_stop_nothing() {
     assert_eq!(effects.len(), 4);
 }
 
-/// The file's cases; `tests/redis` asks Redis about them, too.
+/// The cases in `watch.txt`. `tests/redis` checks them against Redis, too.
 #[test]
 fn watched_keys_stop_a_transaction_if_they_changed() {
     let mut count = 0;
@@ -79,28 +79,28 @@ fn watched_keys_stop_a_transaction_if_they_changed() {
     assert!(count > 40);
 }
 
-/// What happens between `WATCH` at one time and `EXEC` at another, and whether the transaction is done then.
+/// Runs commands between `WATCH` at one time and `EXEC` at another, and checks whether the transaction is executed.
 fn check(before: &[&str], between: &[&str], times: (i64, i64), is_done: bool) {
     let mut dataset = Dataset::new(2);
-    let told = |line: &&str| command(line);
-    before.iter().map(told).for_each(|command| drop(dataset.evaluate(UnixMs(0), 0, &command)));
+    let parse = |line: &&str| command(line);
+    before.iter().map(parse).for_each(|command| drop(dataset.evaluate(UnixMs(0), 0, &command)));
     let seen = dataset.version(0, b"k", UnixMs(times.0));
-    between.iter().map(told).for_each(|command| drop(dataset.evaluate(UnixMs(times.0), 0, &command)));
-    let asked = transaction(&[("k", seen)], &["SET done 1"]);
-    let Evaluated { outcome, effects } = dataset.evaluate_transaction(UnixMs(times.1), 0, &asked);
+    between.iter().map(parse).for_each(|command| drop(dataset.evaluate(UnixMs(times.0), 0, &command)));
+    let request = transaction(&[("k", seen)], &["SET done 1"]);
+    let Evaluated { outcome, effects } = dataset.evaluate_transaction(UnixMs(times.1), 0, &request);
     assert_eq!(outcome == Outcome::Reply(Reply::NullArray), !is_done, "{before:?} {between:?} {times:?}");
     assert_eq!(effects.is_empty(), !is_done);
 }
 
 #[test]
 fn a_watched_key_may_go_by_itself() {
-    // Its time came meanwhile.
+    // The key expired in between.
     check(&["SET k 1 PXAT 50"], &[], (0, 50), true);
     check(&["SET k 1 PXAT 50"], &[], (0, 51), false);
-    // It had come already: to this watcher the key was never there, whether or not somebody removes it.
+    // It had already expired: for this watcher, the key never existed, whether or not it is removed.
     check(&["SET k 1 PXAT 50"], &[], (51, 52), true);
     check(&["SET k 1 PXAT 50"], &["INCR k", "DEL k"], (51, 52), false);
-    // It came, lived and went between.
+    // It was created and expired in between.
     check(&[], &["SET k 1 PX 5"], (0, 50), false);
 }
 
@@ -132,19 +132,19 @@ fn due_keys_come_in_order_and_in_bounds() {
     assert_eq!(keys(&dataset, 31, 9).len(), 3);
 }
 
-/// A promise to read one key and to increment another one.
+/// Prepares a transaction that reads one key and increments another one.
 fn prepare(dataset: &mut Dataset) -> (TransactionId, Vec<Effect>) {
     let id = TransactionId { decider: 3, term: Term(2), number: 1 };
-    let asked = transaction(&[], &["GET read", "INCR written"]);
+    let request = transaction(&[], &["GET read", "INCR written"]);
     let Evaluated { outcome, effects } =
-        dataset.prepare(UnixMs(0), 0, id, &asked, usize::MAX).expect("a short reply");
+        dataset.prepare(UnixMs(0), 0, id, &request, usize::MAX).expect("a short reply");
     let replies = vec![Reply::text("1"), Reply::Integer(1)];
     assert_eq!(outcome, Outcome::Reply(Reply::Array(replies)));
     (id, effects)
 }
 
 #[test]
-fn a_promise_locks_its_keys_until_it_is_finished() {
+fn a_prepared_transaction_locks_its_keys_until_it_is_finished() {
     let (mut dataset, mut replica) = (Dataset::new(1), Dataset::new(1));
     dataset.record();
     let set = dataset.evaluate(UnixMs(0), 0, &command("SET read 1 PXAT 50")).effects;
@@ -211,7 +211,7 @@ fn locked_keys_are_not_evicted() {
 }
 
 #[test]
-fn a_backup_contains_the_promises_of_decided_transactions() {
+fn a_backup_contains_prepared_transactions_that_are_decided() {
     for is_decided in [true, false] {
         let (mut shard, mut last) = (Dataset::new(1), Dataset::new(1));
         shard.record();

@@ -1,4 +1,4 @@
-//! A dataset that takes effects back equals one that never had them, in all that anybody can ask.
+//! A dataset that undoes effects is indistinguishable from one that never had them.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -6,7 +6,7 @@ use quorate_redis_data::{Command, Dataset, Evaluated, Savepoint, Transaction, Un
 use quorate_redis_oracle::{Step, sequence};
 use quorate_types::Rng;
 
-/// Evaluates one step; commands that are none are left out.
+/// Evaluates one step. Invalid commands are skipped.
 fn evaluate(dataset: &mut Dataset, step: &Step, now: UnixMs, seed: u64) -> Option<Evaluated> {
     match step {
         Step::One(args) => Some(dataset.evaluate(now, seed, &Command::parse(args.clone(), 0).ok()?)),
@@ -17,7 +17,7 @@ fn evaluate(dataset: &mut Dataset, step: &Step, now: UnixMs, seed: u64) -> Optio
     }
 }
 
-/// Two datasets that must not differ: one that goes back, and copies from the moments to which it does.
+/// A dataset that rolls back, and copies of it from its savepoints. They must not differ.
 struct Pair {
     dataset: Dataset,
     savepoints: Vec<(Savepoint, Dataset)>,
@@ -30,7 +30,8 @@ impl Pair {
         Pair { dataset, savepoints: Vec::new() }
     }
 
-    /// Marks, forgets or goes back, as `rng` has it. Gives the copy that the dataset must equal now, if it went back.
+    /// Randomly sets a savepoint, forgets one, or rolls back. After a rollback, returns the copy that the dataset must
+    /// equal.
     fn turn(&mut self, rng: &mut Rng) -> Option<Dataset> {
         match rng.below(12) {
             0..=3 => self.savepoints.push((self.dataset.savepoint(), self.dataset.clone())),
@@ -54,7 +55,7 @@ impl Pair {
 }
 
 #[test]
-fn going_back_leaves_no_trace() {
+fn a_rollback_leaves_no_trace() {
     let mut returns = 0;
     for seed in 0..120 {
         let (mut pair, mut rng) = (Pair::new(), Rng::new(seed));
@@ -63,10 +64,10 @@ fn going_back_leaves_no_trace() {
         for step in sequence(seed).into_iter().chain(sequence(seed + 1_000_000)) {
             now.0 += rng.below(100_000) as i64;
             let chance = rng.next_u64();
-            let told = evaluate(&mut pair.dataset, &step, now, chance);
-            // After a return both go on, and must give the same answers to the same chance.
+            let actual = evaluate(&mut pair.dataset, &step, now, chance);
+            // After a rollback, both continue, and must give the same replies for the same seed.
             if let Some(copy) = &mut copy {
-                assert_eq!(told, evaluate(copy, &step, now, chance), "seed {seed}: {step:?}");
+                assert_eq!(actual, evaluate(copy, &step, now, chance), "seed {seed}: {step:?}");
             }
             if let Some(other) = pair.turn(&mut rng) {
                 copy = Some(other);
@@ -85,9 +86,9 @@ fn large_collections_come_back() {
         let mut copy: Option<Dataset> = None;
         for moment in 0..300 {
             let (command, chance, now) = (crate::large::command(&mut rng), rng.next_u64(), UnixMs(moment));
-            let told = pair.dataset.evaluate(now, chance, &command);
+            let actual = pair.dataset.evaluate(now, chance, &command);
             if let Some(copy) = &mut copy {
-                assert_eq!(told, copy.evaluate(now, chance, &command), "seed {seed}: {command:?}");
+                assert_eq!(actual, copy.evaluate(now, chance, &command), "seed {seed}: {command:?}");
                 assert_eq!(pair.dataset.state_hash(), copy.state_hash(), "seed {seed}: {command:?}");
             }
             if let Some(other) = pair.turn(&mut rng) {

@@ -26,7 +26,7 @@ pub enum Origin {
 pub enum BackupError {
     #[error("cannot read {path}: {source}", path = .path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("{path} is no data directory of etcd: it has no member/snap/db", path = .path.display())]
+    #[error("{path} is not an etcd data directory: it has no member/snap/db", path = .path.display())]
     NoDatabase { path: PathBuf },
     #[error(
         "{path} is in use: stop the etcd that it belongs to, or save a snapshot of it with `quorate snapshot save`",
@@ -34,12 +34,12 @@ pub enum BackupError {
     )]
     InUse { path: PathBuf },
     #[error(
-        "{path} does not end with the checksum of a saved snapshot: it was cut short, or copied from a data directory; if it was copied, give \
+        "{path} does not end with the checksum of a saved snapshot: it was truncated, or copied from a data directory; if it was copied, give \
          --skip-hash-check",
         path = .path.display()
     )]
     NoSum { path: PathBuf },
-    #[error("{path} is damaged: its checksum is not that of its content", path = .path.display())]
+    #[error("{path} is damaged: its checksum does not match its content", path = .path.display())]
     WrongSum { path: PathBuf },
     #[error("{path}: {source}", path = .path.display())]
     Database { path: PathBuf, source: ReadError },

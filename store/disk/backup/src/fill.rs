@@ -61,8 +61,8 @@ impl Backup {
     /// Fills empty `tables` with everything up to the revision `upto`, or with everything. The store then is as if
     /// `last` was the last log entry that it applied.
     ///
-    /// With `bump`, the store's revision is higher by so much, and all earlier ones are compacted. So clients of the
-    /// old cluster never see a lower revision, and a watch from an old one reports that it has missed changes.
+    /// `bump` raises the store's revision by that amount, and compacts all earlier ones. So clients of the old cluster
+    /// never see a lower revision, and a watch from an old one reports that it has missed changes.
     ///
     /// # Errors
     /// [`FillError`].

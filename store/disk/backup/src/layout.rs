@@ -30,9 +30,9 @@ pub(crate) const CLUSTER: &[u8] = b"cluster";
 pub(crate) const AUTH: &[u8] = b"auth";
 pub(crate) const AUTH_ROLES: &[u8] = b"authRoles";
 pub(crate) const AUTH_USERS: &[u8] = b"authUsers";
-/// Buckets that etcd expects and that remain empty: before `auth`, and between `lease` and `meta`.
+/// Empty buckets that etcd expects before `auth`.
 pub(crate) const EMPTY_FIRST: [&[u8]; 1] = [b"alarm"];
-/// See [`EMPTY_FIRST`].
+/// Empty buckets that etcd expects between `lease` and `meta`.
 pub(crate) const EMPTY_LATER: [&[u8]; 2] = [b"members", b"members_removed"];
 
 pub(crate) const AUTH_ENABLED: &[u8] = b"authEnabled";
@@ -76,8 +76,8 @@ pub(crate) fn revision_key(main: Revision, sub: u64) -> Vec<u8> {
 
 /// The revision in a key of bucket `key` or in a compaction's value, and whether a deletion happened there.
 pub(crate) fn revision(key: &[u8]) -> Option<(Revision, bool)> {
-    let (revision, mark) = key.split_at_checked(REVISION_LEN_BYTES)?;
-    let is_tombstone = match mark {
+    let (revision, suffix) = key.split_at_checked(REVISION_LEN_BYTES)?;
+    let is_tombstone = match suffix {
         [] => false,
         [TOMBSTONE] => true,
         _ => return None,
@@ -107,7 +107,7 @@ pub(crate) fn encode(record: &Record, sub: u64) -> (Vec<u8>, Vec<u8>) {
     (key, message.encode_to_vec())
 }
 
-/// The record under `key`; `None` if it is none.
+/// The record under `key`; `None` if it is not a valid record.
 pub(crate) fn decode(key: &[u8], value: Vec<u8>) -> Option<Record> {
     let (revision, is_tombstone) = revision(key)?;
     let pair = mvccpb::KeyValue::decode(Bytes::from(value)).ok()?;
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_are_told_from_other_bytes() {
+    fn revisions_are_distinguished_from_other_bytes() {
         let key = revision_key(Revision(258), 1);
         assert_eq!(key, b"\0\0\0\0\0\0\x01\x02_\0\0\0\0\0\0\0\x01");
         assert_eq!(revision(&key), Some((Revision(258), false)));

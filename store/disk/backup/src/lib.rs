@@ -5,7 +5,7 @@
 //! writes etcd's format: all readable revisions in order, and the leases. [`Backup`] reads such a file from any tool,
 //! and fills empty tables with it, optionally up to an older revision. **Invariant.** After export and import, every
 //! readable revision has the same content. Memory use does not grow with the store. **Source.** etcd 3.5's buckets,
-//! drawn in `layout`; `crate::bolt` is the file format below.
+//! described in `layout`; `crate::bolt` is the underlying file format.
 //!
 //! Members are not part of a backup, because a restored cluster has new ones. For a keyspace with Redis data, the
 //! backup is a Redis dump file ([`export_redis`]).

@@ -1,8 +1,8 @@
 //! Writes Redis data to a Redis dump file.
 //!
 //! The data is in memory, and its owner cannot stop while a file is written. But a view of its tables is immutable: a
-//! second copy is loaded from it, piece by piece, and written to the file. So this temporarily needs memory for one
-//! piece.
+//! second copy is loaded from it, chunk by chunk, and written to the file. So this temporarily needs memory for one
+//! chunk.
 
 use crate::export::{ExportError, Exported};
 use quorate_crdt::MergedData;

@@ -1,6 +1,6 @@
-//! A store becomes a file and a store again; etcd's own file becomes a store.
+//! Round trips from a store to a file and back, and the import of a file that etcd wrote.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "these functions are test helpers")]
 
 use quorate_backup::bolt::{Database, Entry, Value, Writer};
 use quorate_backup::{
@@ -53,7 +53,7 @@ fn saved(view: &View, now_ns: u64, dir: &Path) -> Backup {
 
 fn apply(kv: &mut Kv, envelope: impl Into<Envelope>) {
     let (index, term) = kv.applied();
-    // Refusals are fine: what matters is what is there afterwards.
+    // Rejections are fine: only the resulting state matters.
     let _ = kv.apply(index.next(), term, Some(&envelope.into())).unwrap();
 }
 
@@ -139,7 +139,7 @@ fn a_snapshot_of_etcd_is_understood() {
     let backup = Backup::open(&of_etcd(), false).unwrap();
     assert_eq!(backup.origin(), Origin::Snapshot);
     assert_eq!(backup.keyspace().unwrap(), None);
-    // As `etcdctl snapshot status` tells it.
+    // As `etcdctl snapshot status` reports it.
     let expect = BackupStatus {
         hash: 3_771_745_186,
         revision: 73,
@@ -294,7 +294,7 @@ fn a_data_directory_is_taken_unless_it_is_in_use() {
     let database = dir.path().join("member/snap/db");
     fs::create_dir_all(database.parent().unwrap()).unwrap();
     let whole = fs::read(of_etcd()).unwrap();
-    // A data directory's file has no checksum, and more room than it uses.
+    // A data directory's file has no checksum, and has unused space at its end.
     fs::write(&database, [&whole[..whole.len() - 32], &[0; 8192]].concat()).unwrap();
     let backup = Backup::open(dir.path(), false).unwrap();
     assert_eq!((backup.origin(), fill(&backup, None).unwrap().1.keys), (Origin::DataDir, 65));

@@ -1,13 +1,13 @@
-//! What is written is read back; etcd's own file is read; damaged files give errors and nothing worse.
+//! Round trips of bbolt files, a file that etcd wrote, and damaged files, which must only cause errors.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "these functions are test helpers")]
 
 use proptest::prelude::*;
 use quorate_backup::bolt::{Database, Entry, PAGE_LEN_BYTES, ReadError, Value, WriteError, Writer};
 use std::collections::BTreeMap;
 use std::io::Cursor;
 
-/// A snapshot that etcdctl 3.5.1 saved from etcd 3.5.1; a checksum stands behind its pages.
+/// A snapshot that etcdctl 3.5.1 saved from etcd 3.5.1; a checksum follows its pages.
 const OF_ETCD: &[u8] = include_bytes!("../fixtures/etcd-3.5.1.snapshot");
 const SUM_LEN_BYTES: usize = 32;
 
@@ -179,7 +179,7 @@ proptest! {
         for (page, at, byte) in near_headers {
             file[page * PAGE_LEN_BYTES + at] = byte;
         }
-        // Whatever it is, reading it ends.
+        // Reading must terminate for any content.
         let _ = read(&file);
         let _ = read(&file[..len]);
     }

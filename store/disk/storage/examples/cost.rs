@@ -1,4 +1,5 @@
-//! What the tables and the log cost: CPU per commit and per read, memory, disk, and the latency of a synced batch.
+//! Measures the cost of the tables and the log: CPU per commit and per read, memory, disk, and the latency of a synced
+//! batch.
 //!
 //! `cargo run --release -p quorate-storage --example cost -- DIR [KEYS] [MEMTABLE_MIB]`
 //!

@@ -1,4 +1,4 @@
-//! What a data directory records of the cluster's first start.
+//! A data directory's record of the cluster's first start.
 //!
 //! **Problem:** a member that lost its disk and starts with its old flags looks like a new one. If it voted, it could
 //! elect a leader that lacks acknowledged writes. **Idea:** each new directory gets a random ID, and the initial

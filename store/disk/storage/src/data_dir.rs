@@ -1,8 +1,8 @@
 //! The identity of a data directory.
 //!
-//! If two processes use a directory, or a node uses the directory of another one, the promises to a quorum are broken:
-//! a node that starts with another node's log can vote twice. So a directory is locked while it is open, and a small
-//! file with a checksum identifies its owner. Any other node is rejected before it has changed anything.
+//! If two processes use a directory, or a node uses the directory of another one, Raft's guarantees are lost: a node
+//! that starts with another node's log can vote twice. So a directory is locked while it is open, and a small file with
+//! a checksum identifies its owner. Any other node is rejected before it has changed anything.
 //!
 //! **Invariant:** once written, the identity never changes, except for the declarations and the bootstrap record.
 //!
@@ -136,7 +136,7 @@ impl DataDir {
         self.write(disk, Identity { bootstrap, ..own })
     }
 
-    /// What the last run recorded of logs that are acknowledged before they are synced.
+    /// The last run's record of logs that are acknowledged before they are synced.
     ///
     /// # Errors
     /// [`DataDirError::Disk`].
@@ -271,7 +271,7 @@ pub enum DataDirError {
     #[error("{file} is damaged ({reason}); {REPLACE_MEMBER}")]
     Damaged {
         file: PathBuf,
-        /// What is wrong with it.
+        /// The kind of damage.
         reason: &'static str,
     },
     /// The disk failed.

@@ -5,18 +5,18 @@ use std::path::Path;
 
 /// The default reserve: space for the log, for deletes and for merges.
 const RESERVE_LEN_BYTES: u64 = 256 << 20;
-/// On a smaller disk, the reserve is only this fraction (1/n),
+/// On a smaller disk, the reserve is only this fraction (1/n).
 const RESERVE_SHARE: u64 = 20;
-/// but at least this much, because a merge needs room for several files,
+/// The minimum reserve, because a merge needs space for several files.
 const MIN_RESERVE_LEN_BYTES: u64 = 128 << 20;
-/// except if that is more than this fraction (1/n) of the disk.
+/// The reserve never exceeds this fraction (1/n) of the disk, even if that is below the minimum.
 const MAX_RESERVE_SHARE: u64 = 3;
 
 /// The free space of one disk at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FreeSpace {
     pub len_bytes: u64,
-    /// This much is for deletes, merges and elections. Writes that add data must not use it.
+    /// Space reserved for deletes, merges and elections. Writes that add data must not use it.
     pub reserve_len_bytes: u64,
 }
 

@@ -99,7 +99,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn only_a_run_that_ended_in_order_left_no_new_gap() {
+    fn only_a_run_that_shut_down_cleanly_left_no_new_gap() {
         let (disk, dir) = (FaultyDisk::new(1), Path::new("/data"));
         disk.create_dir(dir).unwrap();
         let found = || Gaps::read(&disk, dir).unwrap().complete_since(GroupId(7), Term(9));
@@ -108,7 +108,7 @@ mod tests {
         gaps.write(&disk, dir).unwrap();
         assert_eq!(found(), Term(10));
         gaps.after_end().write(&disk, dir).unwrap();
-        assert_eq!(found(), Term(5), "an older gap is still told");
+        assert_eq!(found(), Term(5), "an older gap is still reported");
         disk.create(&dir.join(GAPS_FILE)).unwrap().write_at(0, b"ended\n7 x").unwrap();
         assert_eq!(found(), Term(10));
     }

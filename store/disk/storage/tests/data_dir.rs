@@ -1,4 +1,4 @@
-//! Who may open a data directory.
+//! Ownership and locking of a data directory.
 
 use quorate_storage::disk::{Disk, RealDisk, Survivors};
 use quorate_storage::{BootstrapRecord, DataDir, DataDirError, FaultyDisk, Identity};
@@ -7,7 +7,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 const DIR: &str = "/data";
-/// Names the directory that a child process shall try to open.
+/// Names the directory that a child process tries to open.
 const CHILD_DIR: &str = "QUORATE_TEST_DATA_DIR";
 
 fn identity() -> Identity {
@@ -49,11 +49,11 @@ fn an_identity_is_kept_and_declarations_can_change() {
 }
 
 #[test]
-fn strangers_are_refused_and_told_what_to_do() {
+fn other_nodes_are_refused_with_advice() {
     let disk = FaultyDisk::new(1);
     let mut dir = established(&disk, Path::new(DIR));
-    let mut check = |asks: Identity, expect: &str| {
-        let refused = dir.establish(&disk, &asks).expect_err("it is another's").to_string();
+    let mut check = |claimed: Identity, expect: &str| {
+        let refused = dir.establish(&disk, &claimed).expect_err("it is another's").to_string();
         assert!(refused.contains(expect), "{refused}");
         assert_eq!(dir.identity(), Some(&identity()), "nothing changed");
     };

@@ -17,7 +17,7 @@ const SPACE: &str = "orders";
 const TABLE_A: TableId = TableId(1);
 const TABLE_B: TableId = TableId(200);
 
-/// Memtables so small that rows soon lie in files.
+/// Memtables so small that rows soon reach the files.
 fn options() -> TableOptions {
     TableOptions { memtable_bytes: 16 << 10, cache_bytes: 1 << 20, ..TableOptions::default() }
 }
@@ -151,7 +151,7 @@ fn a_promoted_generation_replaces_the_old_one_and_its_readers_read_on() {
     let mut old = engine.open(SPACE).expect("a new space");
     put(old.as_mut(), TABLE_A, "k", "old");
     let snapshot = old.snapshot();
-    let mut staged = engine.stage(SPACE).expect("room beside it");
+    let mut staged = engine.stage(SPACE).expect("the disk has space");
     put(staged.as_mut(), TABLE_A, "k", "thrown away");
     let mut staged = {
         drop(staged);
@@ -191,7 +191,7 @@ fn open_tables_cannot_be_opened_again() {
     assert!(engine.open(SPACE).is_ok());
 }
 
-/// What a crash at each point of `open`, `stage` and `promote` leaves, and what is found then.
+/// Checks the state after a crash at each point of `open`, `stage` and `promote`.
 #[test]
 fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
     let check = |what: &str, crash: &dyn Fn(&Path), expect: &str| {
@@ -219,10 +219,15 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
         drop(tables);
         fs::rename(beside.path().join(SPACE).join("1"), space.join("2")).expect("the same file system");
     };
-    let current =
-        |space: &Path, name: &str, content: &str| fs::write(space.join(name), content).expect("room");
+    let current = |space: &Path, name: &str, content: &str| {
+        fs::write(space.join(name), content).expect("the disk has space")
+    };
     check("nothing happened", &|_| {}, "old");
-    check("a staged directory was made", &|space| fs::create_dir(space.join("2")).expect("room"), "old");
+    check(
+        "a staged directory was made",
+        &|space| fs::create_dir(space.join("2")).expect("the disk has space"),
+        "old",
+    );
     check("it was filled", &staged, "old");
     check(
         "CURRENT was being written",
@@ -243,8 +248,8 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
     let half_made = |space: &Path| {
         fs::remove_file(space.join("CURRENT")).expect("it is there");
         fs::remove_dir_all(space.join("1")).expect("it is there");
-        fs::create_dir(space.join("1")).expect("room");
-        fs::write(space.join("1").join("list.new"), b"half").expect("room");
+        fs::create_dir(space.join("1")).expect("the disk has space");
+        fs::write(space.join("1").join("list.new"), b"half").expect("the disk has space");
     };
     check("the first start was cut short", &half_made, "");
 }
@@ -255,7 +260,7 @@ fn a_damaged_current_file_is_refused() {
         let dir = TempDir::new().expect("a directory");
         let engine = engine(dir.path());
         drop(engine.open(SPACE).expect("a new space"));
-        fs::write(dir.path().join(SPACE).join("CURRENT"), content).expect("room");
+        fs::write(dir.path().join(SPACE).join("CURRENT"), content).expect("the disk has space");
         let refused = engine.open(SPACE).err();
         assert!(matches!(refused, Some(TableError::Corrupt { .. })), "{content:?}: {refused:?}");
     }
@@ -354,10 +359,10 @@ fn a_crash_during_a_flush_leaves_the_state_before() {
     commit(tables.as_mut(), 2);
     tables.persist_handle().persist().expect("the disk works");
     drop(tables);
-    fs::write(&list, &before).expect("room");
+    fs::write(&list, &before).expect("the disk has space");
     assert_eq!(last_commit(&engine), 1);
     assert_eq!(disk_len_bytes(dir.path()), len_bytes, "the new files are removed");
-    fs::write(&list, &before[..before.len() - 1]).expect("room");
+    fs::write(&list, &before[..before.len() - 1]).expect("the disk has space");
     assert!(matches!(engine.open(SPACE).err(), Some(TableError::Corrupt { .. })));
 }
 
@@ -434,7 +439,7 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
 }
 
 #[test]
-fn the_snapshot_of_an_idle_part_keeps_no_files() {
+fn the_snapshot_of_an_idle_shard_keeps_no_files() {
     let (dir, mut rng) = (TempDir::new().expect("a directory"), Rng::new(1));
     let engine = engine(dir.path());
     let all = ShardedTables::new(engine.open(SPACE).expect("a new space"));

@@ -1,10 +1,11 @@
-//! Who runs the actors of a node.
+//! Decides which thread runs the actors of a node.
 //!
-//! **Problem.** Each actor has a thread, and a request crosses several actors. To wake the next thread costs more than
+//! **Problem.** Each actor has a thread, and a request crosses several actors. Waking the next thread costs more than
 //! most of the work that it then does.
 //!
 //! **Idea.** Any thread can run an actor, but only one at a time. A thread that gives work to an actor and has nothing
-//! else to do runs that actor itself. Under load, threads wake each other, and many requests share each wake-up.
+//! else to do runs that actor itself (*inline*). Under load, threads wake each other, and many requests share each
+//! wake-up.
 //!
 //! **Invariant.** Work that was given to an actor is either done by this thread before it sleeps, or the actor's own
 //! thread is woken.
@@ -19,22 +20,23 @@ use std::time::Duration;
 /// something else to do.
 const REQUESTS_MAX: usize = 64;
 
-/// When an actor takes longer twice in a row, it is left to its own thread. Once can also mean that its guest had no
-/// processor.
+/// An actor that exceeds this time twice in a row is left to its own thread. A single slow run can also mean that the
+/// calling thread was not scheduled.
 const QUICK: Duration = Duration::from_millis(1);
-/// When an actor takes longer once, it is left to its own thread.
+/// An actor that exceeds this time once is left to its own thread.
 const LONG: Duration = Duration::from_millis(10);
-/// For this many times as long as it took, so that the other duties of its guests seldom wait.
+/// Backoff of inline runs, as a multiple of the slow run's duration. It keeps the other work of calling threads from
+/// waiting often.
 const PAUSE_FACTOR: u32 = 16;
 
-/// Which actors a thread runs for others.
+/// Which actors a thread may run inline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Help {
-    /// Only what never waits, and takes no longer than a heartbeat can wait.
+    /// Only actors that never block, and take no longer than a heartbeat can wait.
     Short,
-    /// Also state machines, as long as they are [quick](Guests). They do not wait for the log.
+    /// Also state machines, as long as they are [quick](InlineRuns). They do not wait for the log.
     Data,
-    /// All actors, as long as they are [quick](Guests).
+    /// All actors, as long as they are [quick](InlineRuns).
     All,
 }
 
@@ -50,7 +52,7 @@ impl InlineRuns {
         now >= self.not_before
     }
 
-    /// Another thread has run the actor.
+    /// Records the duration of an inline run.
     pub fn note(&mut self, begun_at: Time, now: Time) {
         let took = now.since(begun_at);
         let was_slow = std::mem::replace(&mut self.was_slow, took > QUICK);
@@ -70,20 +72,20 @@ pub trait Actor: Send + Sync {
     fn wake(&self);
 }
 
-/// The actors that have got work from this thread.
+/// The actors that this thread has given work to.
 #[derive(Default)]
 struct Notified {
     actors: Vec<Arc<dyn Actor>>,
-    /// For how many requests.
+    /// The number of requests in that work.
     requests: usize,
 }
 
 thread_local! {
-    /// `None`: this thread runs no actors of others.
+    /// `None`: this thread runs no actors inline.
     static NOTIFIED: RefCell<Option<Notified>> = const { RefCell::new(None) };
 }
 
-/// To be called after `actor` has got work for this number of requests.
+/// Call this after giving `actor` work for this number of requests.
 pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
     let late = NOTIFIED.with_borrow_mut(|notified| {
         let Notified { actors, requests: all_requests } = notified.as_mut()?;
@@ -100,7 +102,7 @@ pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
     }
 }
 
-/// Runs the actors that have got work from this thread. The event loops that serve clients call this whenever they are
+/// Runs the actors that this thread has given work to. The event loops that serve clients call this whenever they are
 /// about to sleep. With a single request, nothing else can be done meanwhile. Several requests are worth waking the log
 /// thread: then the loop can take the next ones during the sync.
 pub fn help_before_sleep() {
@@ -113,7 +115,7 @@ pub fn help_before_sleep() {
     });
 }
 
-/// Runs the actors that have got work from this thread. From the first call on, the thread must call this or
+/// Runs the actors that this thread has given work to. After the first call, the thread must call this or
 /// [`wake_notified`] whenever it is about to sleep.
 pub fn run_notified(help: Help) {
     while let Some(actor) = next() {
@@ -121,9 +123,9 @@ pub fn run_notified(help: Help) {
             // This actor may wait for the disk. The others must not.
             wake_notified();
         }
-        let alarm = Alarm(actor);
-        if !alarm.0.try_run(help) {
-            alarm.0.wake();
+        let guard = WakeOnPanic(actor);
+        if !guard.0.try_run(help) {
+            guard.0.wake();
         }
     }
 }
@@ -142,9 +144,9 @@ pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duratio
 }
 
 /// If this thread panics in an actor, the actor's own thread learns that at once, and the node fails.
-struct Alarm(Arc<dyn Actor>);
+struct WakeOnPanic(Arc<dyn Actor>);
 
-impl Drop for Alarm {
+impl Drop for WakeOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.wake();
@@ -175,16 +177,16 @@ mod tests {
     use quorate_types::Time;
     use std::sync::{Arc, Mutex};
 
-    /// Notes what happens to it.
+    /// An actor that records the calls to it.
     #[derive(Default)]
-    struct Noted {
+    struct RecordingActor {
         events: Mutex<Vec<&'static str>>,
         /// Gets work when this runs.
         next: Option<Arc<dyn Actor>>,
         is_busy: bool,
     }
 
-    impl Actor for Noted {
+    impl Actor for RecordingActor {
         fn try_run(&self, help: Help) -> bool {
             self.events.lock().unwrap().push(match help {
                 Help::Short => "runs shortly",
@@ -200,14 +202,14 @@ mod tests {
         }
     }
 
-    fn assert_noted(actor: &Noted, expect: &[&str]) {
+    fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
         assert_eq!(std::mem::take(&mut *actor.events.lock().unwrap()), expect);
     }
 
     #[test]
-    fn work_is_done_here_or_wakes_the_thread_of_its_part() {
-        let last = Arc::<Noted>::default();
-        let first = Arc::new(Noted { next: Some(last.clone()), ..Noted::default() });
+    fn work_runs_inline_or_wakes_the_thread_of_its_actor() {
+        let last = Arc::<RecordingActor>::default();
+        let first = Arc::new(RecordingActor { next: Some(last.clone()), ..RecordingActor::default() });
         let actor: Arc<dyn Actor> = first.clone();
         notify(&actor, 1);
         assert_noted(&first, &["is woken"]);
@@ -230,8 +232,8 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_needs_its_own_thread_wakes_it() {
-        let busy = Arc::new(Noted { is_busy: true, ..Noted::default() });
+    fn an_actor_that_needs_its_own_thread_wakes_it() {
+        let busy = Arc::new(RecordingActor { is_busy: true, ..RecordingActor::default() });
         run_notified(Help::Short);
         notify(&(busy.clone() as Arc<dyn Actor>), 1);
         run_notified(Help::Short);
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn guests_pause_after_a_part_took_long() {
+    fn inline_runs_pause_after_a_slow_run() {
         let ms = Time::from_millis;
         let check = |runs: &[(u64, u64)], pauses_until: u64| {
             let mut inline_runs = InlineRuns::default();

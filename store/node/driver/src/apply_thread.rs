@@ -33,13 +33,13 @@ pub struct ApplyJob {
     /// When the job was sent.
     pub sent_at: Instant,
     /// The share of the job in a limited queue. Released after its execution.
-    pub capacity: Option<OwnedSemaphorePermit>,
+    pub permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ApplyJob {
     /// A job that is sent now.
     pub fn new(input: MachineInput) -> Self {
-        ApplyJob { input, sent_at: Instant::now(), capacity: None }
+        ApplyJob { input, sent_at: Instant::now(), permit: None }
     }
 }
 
@@ -57,7 +57,7 @@ impl ApplySender {
     pub fn new(machine: Arc<SharedMachine>, runner: Option<&Arc<Runner>>) -> ApplySender {
         let jobs = machine.jobs.clone();
         match runner {
-            Some(runner) => ApplySender { jobs, machine: runner.relieve(machine) },
+            Some(runner) => ApplySender { jobs, machine: runner.wrap(machine) },
             None => ApplySender { jobs, machine },
         }
     }
@@ -82,7 +82,7 @@ impl ApplySender {
     }
 }
 
-/// For how many requests this one counts when a thread decides whether to wake the machine's own one.
+/// The weight of a request, in ordinary requests. A thread uses it to decide whether to wake the machine's own thread.
 fn weight(request: &Request) -> usize {
     match request {
         Request::Commands(commands) | Request::Transaction { commands, .. } => match commands.len() {
@@ -127,7 +127,7 @@ impl SharedMachine {
         }
         // Runs after every job, so that a constantly full queue delays neither watchers nor leases.
         if applier.next_deadline().is_some_and(|deadline| deadline <= applier.clock.now()) {
-            // Others may wait for the job before.
+            // Other actors may be waiting for the results of the previous job.
             actors::wake_notified();
             applier.step(ApplyJob::new(MachineInput::Tick));
         }
@@ -145,7 +145,7 @@ impl Actor for SharedMachine {
         if help != Help::Short && !applier.inline_runs.may_run(begun_at) {
             return false;
         }
-        // Whoever adds more jobs meanwhile wakes the machine's own thread.
+        // A thread that adds more jobs meanwhile wakes the machine's own thread.
         let (count, mut is_done) = (self.jobs.len(), true);
         for _ in 0..count {
             let Some(job) = self.jobs.pop() else { break };
@@ -207,7 +207,7 @@ fn replaces_tables(input: &MachineInput) -> bool {
 }
 
 impl Applier {
-    /// Whether a thread with other duties can process this input.
+    /// Whether a thread with other work can process this input inline.
     fn can_run_inline(&self, now: Time, input: &MachineInput, help: Help) -> bool {
         let Some(Hosted { machine, .. }) = &self.hosted else { return false };
         let is_short = match (help, input) {
@@ -241,7 +241,7 @@ impl Applier {
     fn apply_guarded(&mut self, entries: Vec<Entry>, sent_at: Instant) {
         let apply = |applier: &mut Applier, entries: Vec<Entry>| {
             if !entries.is_empty() {
-                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, capacity: None });
+                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, permit: None });
             }
         };
         let mut unwatched = Vec::new();
@@ -283,7 +283,7 @@ impl Applier {
             self.report(Input::MachineFailed { group });
             return;
         }
-        hosted.group.look_at(&hosted.machine);
+        hosted.group.update_from_machine(&hosted.machine);
         if applies {
             let waited = self.clock.instant(now).saturating_duration_since(job.sent_at);
             self.shared.meters.pressure.apply_queue.note(waited);
@@ -296,7 +296,7 @@ impl Applier {
         let group = hosted.group.clone();
         self.execute(&group);
         self.record_spans(&traced, job.sent_at, now);
-        drop(job.capacity);
+        drop(job.permit);
     }
 
     /// The spans that proposed the traced entries of a job.
@@ -376,9 +376,9 @@ fn join(mut job: ApplyJob, jobs: &Jobs) -> ApplyJob {
             break;
         }
         match jobs.pop() {
-            Some(Some(ApplyJob { input, sent_at, capacity })) => {
+            Some(Some(ApplyJob { input, sent_at, permit })) => {
                 if let Some(input) = job.input.join(input) {
-                    jobs.put_back(Some(ApplyJob { input, sent_at, capacity }));
+                    jobs.put_back(Some(ApplyJob { input, sent_at, permit }));
                     break;
                 }
             }
@@ -397,7 +397,7 @@ fn log_postponed(keyspace: &str, lease: quorate_types::LeaseId, limit_len_bytes:
         keyspace,
         lease = format_args!("{:x}", lease.0),
         limit_len_bytes,
-        "a lease cannot expire, because the disk has no room to delete all its keys at once: delete them in smaller \
+        "a lease cannot expire, because the disk has no space to delete all its keys at once: delete them in smaller \
          steps, or free disk space"
     );
 }

@@ -67,7 +67,7 @@ impl Bootstrapping {
         self.changed.notified().await;
     }
 
-    /// Releases the data directory. With `in_order`, also records that the node shut down cleanly.
+    /// Releases the data directory. With `is_clean`, also records that the node shut down cleanly.
     pub fn end(&self, is_clean: bool) {
         if let Some(state) = self.state.hold().take().filter(|_| is_clean)
             && let Err(error) = state.end()

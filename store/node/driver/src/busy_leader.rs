@@ -1,9 +1,9 @@
 //! What clients see while the leader of a keyspace is busy with a script.
 //!
-//! **Problem.** A script blocks the apply thread of its keyspace, perhaps for minutes. **Idea.** The interpreter asks
-//! now and then whether the script may continue. That is the moment to look at the requests that wait for this thread.
+//! **Problem.** A script blocks the apply thread of its keyspace, perhaps for minutes. **Idea.** The interpreter
+//! periodically checks whether the script may continue. Each check also polls the requests that wait for this thread.
 //! As in Redis, they get `BUSY` after some time, and `SCRIPT KILL` stops the script. If its client is connected to
-//! another member, that member regularly hears that the script still runs.
+//! another member, that member is regularly notified that the script still runs.
 
 use crate::apply_thread::{ApplyJob, Jobs};
 use crate::clock::Clock;
@@ -23,17 +23,17 @@ use std::time::{Duration, Instant};
 
 /// A script that needs longer is undone, and runs again when no response waits for its end.
 const SHORT_MAX: Duration = Duration::from_millis(250);
-/// The same if the thread has other duties.
+/// The same limit for a script that runs inline, on a thread with other work.
 const INLINE_RUN_MAX: Duration = Duration::from_millis(5);
-/// When others get `BUSY`. With the short time before, this is what Redis calls `busy-reply-threshold`: 5 seconds. It
+/// When other clients get `BUSY`. Together with [`SHORT_MAX`], this is Redis' `busy-reply-threshold`: 5 seconds. It
 /// must be less than the timeout of a request.
 const BUSY_AFTER: Duration = Duration::from_millis(4_700);
 /// The time that a script gets for each step that it may take: a minute by default. A usual step needs a sixth of it.
 /// This stops a script whose instructions are slow, for example because they compare long strings.
 const STEP_TIME_MAX_NS: u64 = 60;
-/// The time that a script gets at least.
+/// The minimum time limit of a script.
 const TIME_MIN: Duration = Duration::from_secs(60);
-/// The time between two looks at the other requests.
+/// The interval at which the waiting requests are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Supervises the scripts of one group.
@@ -73,7 +73,7 @@ impl BusyLeader {
         BusyLeader { group, jobs, inbox, clock, shared, steps_max, running: Mutex::default() }
     }
 
-    /// Looks at the requests that wait, and removes those that got a response. Returns whether the script must stop.
+    /// Polls the waiting requests, and removes those that got a response. Returns whether the script must stop.
     fn poll(&self, others: &mut VecDeque<RedisRequest>, is_busy: bool) -> bool {
         let mut must_stop = false;
         let mut waits = |request: &mut RedisRequest| {

@@ -5,10 +5,10 @@ use quorate_types::Time;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-/// How wrong the wall clock of this process is on purpose.
+/// The injected skew of this process's wall clock.
 static FAULT_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Makes the wall clock of all nodes in this process wrong, for fault injection. The monotonic clock stays right.
+/// Skews the wall clock of all nodes in this process, for fault injection. The monotonic clock is not affected.
 pub fn set_clock_ahead(ahead_ms: i64) {
     FAULT_MS.store(ahead_ms, Ordering::Relaxed);
 }

@@ -138,13 +138,13 @@ impl NodeConfig {
         self
     }
 
-    /// How many handshakes each of so many ports for peers allows at a time.
+    /// The maximum number of concurrent handshakes on each peer port, if there are `ports` of them.
     pub(crate) fn handshakes_max(&self, ports: usize) -> usize {
         let all = self.open_files_max.map_or(HANDSHAKES_MAX, |files| HANDSHAKES_MAX.min(files / 8));
         (all / ports.max(1)).max(4)
     }
 
-    /// How many files the tables keep open, if they want so many.
+    /// The number of files that the tables may keep open: `wanted`, adjusted to the limit of open files.
     pub(crate) fn table_files_max(&self, wanted: usize) -> usize {
         self.open_files_max.map_or(wanted, |files| wanted.min(files * 2 / 5).max(8))
     }

@@ -26,11 +26,11 @@ const LINE_LEN_BYTES: usize = 512;
 /// A node keeps crashing if it starts after a crash twice within this many seconds.
 const LOOP_TIME_S: u64 = 300;
 
-/// See the module.
+/// The file `running` in the data directory.
 #[derive(Debug)]
 pub struct CrashFile {
     path: PathBuf,
-    /// Open from the start on, unless that has failed.
+    /// Opened at startup; empty if that failed.
     file: OnceLock<File>,
     now_s: u64,
     has_crashed: bool,
@@ -42,7 +42,7 @@ pub struct CrashFile {
 #[derive(Debug)]
 struct ShardLine {
     number: usize,
-    /// The keyspace, and the part of it.
+    /// The keyspace and the shard, for messages.
     place: String,
     /// The entry at which the node has died, until it is past it.
     suspect: Mutex<Option<Suspect>>,
@@ -99,12 +99,12 @@ impl CrashFile {
         self.has_crashed
     }
 
-    /// Whether the run before it did not either, a short time ago.
+    /// Whether the run before that also crashed, a short time ago.
     pub fn keeps_crashing(&self) -> bool {
         self.keeps_crashing
     }
 
-    /// What the operator must know about each entry at which the node has died.
+    /// A report for the operator about each entry at which the node has died.
     pub fn reports(&self) -> Vec<String> {
         let report = |shard: &ShardLine| Some(report(shard.suspect.hold().as_ref()?, &shard.place));
         self.shards.values().filter_map(report).collect()
@@ -117,7 +117,7 @@ impl CrashFile {
         }
     }
 
-    /// Replaces a line. `text` is cut if it is too long.
+    /// Replaces a line. `text` is truncated if it is too long.
     fn write(&self, number: usize, text: &str) {
         let mut line = [b' '; LINE_LEN_BYTES];
         let len_bytes = text.len().min(LINE_LEN_BYTES - 1);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const SKIPPED_FILE: &str = "skipped";
 
-/// Reads what earlier runs have left, and adds what the operator wants. Changes nothing.
+/// Reads the state that earlier runs have left, and adds the operator's options. Changes nothing.
 ///
 /// # Errors
 /// [`StartError`] if the list of skipped entries cannot be read, or if an entry belongs to no keyspace.

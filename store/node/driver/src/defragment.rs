@@ -13,7 +13,7 @@ impl Handle {
     /// deleted rows have left them. Clients continue meanwhile. The work continues if the caller stops waiting.
     ///
     /// # Errors
-    /// [`TableError::Full`] if the disk has no room for a merge. No data is lost.
+    /// [`TableError::Full`] if the disk has no space for a merge. No data is lost.
     pub async fn defragment(&self) -> Result<(), TableError> {
         let turn = self.inner.shared.defragmenting.clone().lock_owned().await;
         let mut tables = Vec::new();

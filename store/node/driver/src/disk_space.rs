@@ -1,4 +1,4 @@
-//! Whether the disks under the data directory have room for more data.
+//! Monitors the free space on the disks under the data directory.
 //!
 //! **Problem:** on a full disk, the log cannot continue, so nothing can be deleted either.
 //!
@@ -97,7 +97,7 @@ impl DiskSpace {
         self.is_low_here().then(|| self.free_len_bytes() / LOW_DELETE_SHARE)
     }
 
-    /// Whether the free space must soon show what deletes have taken and freed.
+    /// Whether the tables must be flushed soon, so that the free space reflects recent deletes.
     pub fn awaits_flush(&self) -> bool {
         self.is_low() || self.unflushed_deletes_len_bytes.load(Ordering::Relaxed) >= self.options.unit_bytes
     }
@@ -163,7 +163,7 @@ impl DiskSpace {
         }
     }
 
-    /// Removes the ballast if its space is needed, and creates it when there is plenty of room.
+    /// Removes the ballast if its space is needed, and creates it when there is plenty of free space.
     pub fn adjust_ballast(&self) {
         let Some(data_dir) = &self.data_dir else { return };
         let Some(free) = release_ballast(data_dir, &self.options) else { return };
@@ -181,7 +181,7 @@ impl DiskSpace {
 pub fn release_ballast(data_dir: &Path, options: &StorageOptions) -> Option<FreeSpace> {
     let (free, path) = (FreeSpace::of(data_dir, options.reserve_bytes)?, data_dir.join(BALLAST_FILE));
     if free.len_bytes < BALLAST_UNITS * options.unit_bytes && fs::remove_file(&path).is_ok() {
-        tracing::warn!(path = %path.display(), "the disk is full: removed the ballast, so that deletes have room");
+        tracing::warn!(path = %path.display(), "the disk is full: removed the ballast, to free space for deletes");
     }
     Some(free)
 }

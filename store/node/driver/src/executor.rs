@@ -45,7 +45,7 @@ pub struct DiskThreads {
 }
 
 pub struct Executor {
-    /// The number of this executor. The first one also does what concerns the whole node.
+    /// The number of this executor. The first one also does the node-wide work.
     position: usize,
     /// Decides for the shards of this executor.
     core: Node,
@@ -113,7 +113,7 @@ impl Executor {
         Executor { round, ..executor }
     }
 
-    /// Whether nothing waits.
+    /// Whether the inbox is empty.
     pub fn is_idle(&self) -> bool {
         self.inbox.is_empty()
     }
@@ -179,12 +179,12 @@ impl Executor {
             }
             Event::Input(Input::Peer {
                 from,
-                message: PeerMessage::WallClock { unix, asks },
+                message: PeerMessage::WallClock { unix, wants_reply },
                 sent_at,
                 ..
             }) => {
                 self.on_wall_clock(sent_at, now, from, unix);
-                if asks {
+                if wants_reply {
                     self.send_time(from, false);
                 }
             }
@@ -357,7 +357,7 @@ impl Executor {
         self.apply(group, MachineInput::Role { term, leads });
     }
 
-    /// Tells the shards which members the failure detector suspects.
+    /// Notifies the shards of the members that the failure detector suspects.
     fn update_suspected(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let suspected = self.node.roster.suspected();
         if suspected != *self.suspected {
@@ -378,7 +378,7 @@ impl Executor {
         }
     }
 
-    /// Tells the shards the time.
+    /// Passes the current time to the shards.
     fn tick(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let unix = self.node.shared.wall_clocks().common(now, self.node.clock.unix());
         self.core.step(now, Input::Tick { unix }, effects);
@@ -392,14 +392,18 @@ impl Executor {
         shared.meters.traffic.with(from).round_trip_us.store(round_trip_us, Ordering::Relaxed);
     }
 
-    fn send_time(&mut self, to: NodeId, asks: bool) {
-        self.peers.send(to, DEFAULT_GROUP, &PeerMessage::WallClock { unix: self.node.clock.unix(), asks });
+    fn send_time(&mut self, to: NodeId, wants_reply: bool) {
+        self.peers.send(
+            to,
+            DEFAULT_GROUP,
+            &PeerMessage::WallClock { unix: self.node.clock.unix(), wants_reply },
+        );
     }
 
     /// Exchanges the time with the other members, and logs which clocks are wrong.
     fn compare_clocks(&mut self, now: Time) {
         let receivers = self.node.shared.wall_clocks().receivers(now);
-        receivers.into_iter().for_each(|(to, asks)| self.send_time(to, asks));
+        receivers.into_iter().for_each(|(to, wants_reply)| self.send_time(to, wants_reply));
         let changed = self.node.shared.wall_clocks().changed();
         for (id, ahead_ms) in changed {
             let members = self.node.roster.members();
@@ -422,7 +426,8 @@ impl Executor {
         }
     }
 
-    /// Records the state of this node once per second. If somebody looks, requests that of the other members.
+    /// Records the state of this node once per second. While the history is being read, requests that of the other
+    /// members.
     fn record_history(&mut self, now: Time) {
         let Some(unix) = self.node.shared.wall_clocks().common(now, self.node.clock.unix()) else { return };
         let unix_s = unix.0.max(0).unsigned_abs() / 1000;
@@ -436,7 +441,7 @@ impl Executor {
         }
     }
 
-    /// Logs which writes the cluster does not get, because this node was removed while it was cut off.
+    /// Logs the writes that the cluster does not get, because this node was removed while it was partitioned.
     fn report_uncopied(&self) {
         for replica in self.core.replicas().filter(|replica| replica.core().uncopied() > 0) {
             let keyspace = self.node.group(replica.id()).map(|shared| &*shared.name);
@@ -467,7 +472,7 @@ impl Executor {
         self.node.shared.set_leaving(self.node.roster.known(|known| known.is_leaving()));
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.node.group(shard.id()) {
-                shard.replica().into_iter().for_each(|replica| shared.look_at_replica(replica));
+                shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
                 publish_status(shared, shard.status(), &self.node.roster);
             }
         }

@@ -9,7 +9,7 @@ use crate::keyspace::Keyspace;
 use crate::log_thread::Exit;
 use crate::machine_setup::MachineSetup;
 use crate::membership::MembersChanged;
-use crate::peers::{PeerSenders, Peers, Source, hear_peers, introduction};
+use crate::peers::{PeerSenders, Peers, Source, introduction, receive_from_peers};
 use crate::runner::Runner;
 use crate::shard_handle::ShardHandle;
 use crate::shared::GroupShared;
@@ -37,7 +37,7 @@ pub struct ExecutorThread {
     node: Node,
     /// The state machines of its groups. Each one gets a thread.
     machines: Vec<(Hosted, Arc<SharedMachine>)>,
-    /// Relieves the threads of these machines if they are shards of a keyspace.
+    /// Runs these machines in place of their own threads, if they are shards of a keyspace.
     pub runner: Option<Arc<Runner>>,
     groups: Vec<GroupId>,
     /// Where messages of peers come from.
@@ -155,7 +155,7 @@ impl ExecutorThread {
                     tokio::task::spawn_local(task);
                 }
                 if let Some(source) = source {
-                    hear_peers(source, &default_keyspace, &security);
+                    receive_from_peers(source, &default_keyspace, &security);
                 }
                 let (clock, runs_commands) = (default_keyspace.node.clock, node.replicas().next().is_some());
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);

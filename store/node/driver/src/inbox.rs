@@ -84,7 +84,7 @@ pub struct InboxReceiver {
 }
 
 impl InboxReceiver {
-    /// Whether nothing waits.
+    /// Whether all queues are empty.
     pub fn is_empty(&self) -> bool {
         self.completions.is_empty() && self.peers.is_empty() && self.requests.is_empty()
     }
@@ -99,8 +99,8 @@ impl InboxReceiver {
             let Ok(event) = self.requests.try_recv() else { break };
             events.push(event);
         }
-        // Completions are taken last and handled first. So if a peer that was informed of a durable write asks about
-        // it, this executor already knows that the write is durable.
+        // Completions are taken last and handled first. So if a peer that was informed of a durable write refers to it,
+        // this executor already knows that the write is durable.
         events.splice(0..0, std::iter::from_fn(|| self.completions.try_recv().ok()));
     }
 }

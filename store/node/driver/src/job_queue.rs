@@ -1,4 +1,4 @@
-//! The queue of an actor that has a thread of its own, which other threads can relieve.
+//! The queue of an actor that has its own thread, but that other threads can run inline.
 
 use quorate_types::Lock;
 use std::collections::VecDeque;
@@ -53,7 +53,7 @@ impl<J> JobQueue<J> {
         let _ = self.thread.set(thread::current());
     }
 
-    /// Nobody takes jobs any more.
+    /// Closes the queue: no more jobs are taken.
     pub fn close(&self) {
         *self.jobs.hold() = None;
     }
@@ -62,7 +62,7 @@ impl<J> JobQueue<J> {
         self.thread.get().is_some_and(|thread| thread.id() == thread::current().id())
     }
 
-    /// Lets the thread look at the queue.
+    /// Wakes the thread, so that it polls the queue.
     pub fn wake(&self) {
         if let Some(thread) = self.thread.get() {
             thread.unpark();

@@ -44,7 +44,7 @@ pub enum LogJob {
         /// The traced entries, if there are any.
         traced: Option<TracedAppend>,
     },
-    /// See [`quorate_node::Effect::CompactLog`].
+    /// Executes [`quorate_node::Effect::CompactLog`].
     Compact { group: GroupId, upto: LogIndex, retention: Retention },
     /// Finds entries for a follower, which the maintenance thread then reads.
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
@@ -226,7 +226,7 @@ impl LogWriter {
         let is_idle = self.clock.now() >= self.written_at + IDLE_BEFORE_HOUSEKEEPING;
         if self.batches_since >= BATCHES_PER_STEP || self.needs_maintenance && is_idle {
             self.batches_since = 0;
-            // Others may wait for what was just written.
+            // Other actors may be waiting for this write.
             actors::wake_notified();
             self.needs_maintenance = self.log.maintain()?;
             self.publish_sizes();
@@ -279,10 +279,10 @@ fn write_batch(
     let is_one_group = done.len() == 1;
     for (group, Done { write, mut then }) in done {
         if let Some((inbox, peers)) = exits.get(&group) {
-            // The executor must know of a durable write before peers do, because they may ask about it at once.
+            // The executor must know of a durable write before peers do, because their next messages may refer to it.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
-            // Peers wait for these messages, so they are sent without a detour through the executor. Those of several
-            // groups take it, because the executor sends all of them with one system call.
+            // Peers wait for these messages, so they bypass the executor. Messages of several groups go through the
+            // executor, because it sends all of them with one system call.
             then.retain(|(to, group, message)| !(is_one_group && peers.send_now(*to, *group, message)));
             if !then.is_empty() {
                 inbox.complete(Event::Send(then));

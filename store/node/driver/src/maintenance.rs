@@ -159,7 +159,7 @@ fn read_snapshot(maintained: &mut Maintained, request: &ChunkRequest) {
         tracing::info!(keyspace = maintained.shard.group.name, %to, index = %chunk.meta.index, "sending a snapshot to a member");
     }
     if chunk.as_ref().is_some_and(|chunk| chunk.last) {
-        tracing::info!(keyspace = maintained.shard.group.name, %to, "sent the last piece of a snapshot");
+        tracing::info!(keyspace = maintained.shard.group.name, %to, "sent the last chunk of a snapshot");
     }
     let input = Input::SnapshotRead { group: maintained.shard.group.id, to, chunk };
     maintained.shard.inbox.complete(Event::Input(input));

@@ -7,11 +7,11 @@ use std::sync::mpsc;
 
 /// Work for the maintenance thread.
 pub enum MaintenanceJob {
-    /// See [`quorate_node::Effect::ReadSnapshot`].
+    /// Executes [`quorate_node::Effect::ReadSnapshot`].
     ReadSnapshot { group: GroupId, request: ChunkRequest },
-    /// See [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
+    /// Executes [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
     ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
-    /// See [`quorate_node::Effect::Persist`].
+    /// Executes [`quorate_node::Effect::Persist`].
     Persist { group: GroupId, index: LogIndex },
     /// Stops the thread.
     Stop,
@@ -22,7 +22,7 @@ pub enum MaintenanceJob {
 pub struct MaintenanceSender(mpsc::Sender<MaintenanceJob>);
 
 impl MaintenanceSender {
-    /// Sends a job. At most one piece per follower waits at a time.
+    /// Sends a job. At most one chunk per follower waits at a time.
     pub fn send(&self, job: MaintenanceJob) {
         // The channel is closed when the node is stopping.
         let _ = self.0.send(job);

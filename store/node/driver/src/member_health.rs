@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What this node believes about another member.
+/// The health of another member, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemberHealth {
     pub state: MemberState,
-    /// See [`Detector::phi_thousandths`].
+    /// The suspicion level: [`Detector::phi_thousandths`].
     pub phi_thousandths: u64,
     /// How long ago its last message arrived.
     pub silence: Duration,
@@ -27,7 +27,7 @@ pub struct HealthMonitor {
 }
 
 impl HealthMonitor {
-    /// Knows no members yet. The seed must differ between nodes and starts: answers to an earlier process must not
+    /// Knows no members yet. The seed must differ between nodes and starts: responses to an earlier process must not
     /// count.
     pub fn new(me: NodeId, now: Time, seed: u64) -> HealthMonitor {
         let (detector, members) = (Detector::new(me, now, seed), Arc::from([]));
@@ -77,7 +77,7 @@ impl HealthMonitor {
         messages
     }
 
-    /// What is known about each other member.
+    /// The health of each other member.
     pub fn health(&self, now: Time) -> BTreeMap<NodeId, MemberHealth> {
         let health = |id: NodeId| MemberHealth {
             state: self.detector.state(id),

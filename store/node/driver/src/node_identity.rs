@@ -1,4 +1,4 @@
-//! Which node this is: by its data, by the cluster that it joins, or by its start options.
+//! Determines the identity of this node: from its data, from the cluster that it joins, or from its start options.
 
 use crate::config::NodeConfig;
 use crate::start_error::StartError;
@@ -11,7 +11,7 @@ use quorate_types::{ClusterId, DirectoryId, NodeId};
 pub struct NodeIdentity {
     pub cluster: ClusterId,
     pub me: NodeId,
-    /// The first voters of the default keyspace, if it is new. None for a node that joins: a leader tells it.
+    /// The first voters of the default keyspace, if it is new. Empty for a node that joins: it gets them from a leader.
     pub initial_voters: Vec<NodeId>,
     /// Whether this is an initial member that starts for the first time.
     pub is_new: bool,
@@ -22,8 +22,8 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Finds it out. A node that is to join a cluster and has no data asks the members of that cluster, for half a
-    /// minute at most.
+    /// Determines the identity. A joining node without data queries the members of the cluster, for at most half a
+    /// minute.
     ///
     /// # Errors
     /// [`StartError`]; nothing was changed.

@@ -179,7 +179,7 @@ impl Source {
 }
 
 /// Passes the messages of peers to the executors of their groups.
-pub fn hear_peers(source: Source, default_keyspace: &Keyspace, security: &PeerSecurity) {
+pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security: &PeerSecurity) {
     let accepted = |to_replicas| {
         let node = default_keyspace.node.clone();
         let deliver = async move |from, group, message, sent_at| {

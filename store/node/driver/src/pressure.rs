@@ -15,7 +15,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 /// The number of the window is stored above this many bits of microseconds.
 const MICROS_BITS: u32 = 40;
 /// A wait that is shorter than this fraction (1/n) of a request did not make it slow.
-const BLAMED_PART: u32 = 4;
+const BLAMED_FRACTION: u32 = 4;
 /// A request with a message or response of this size is slow because of its size.
 const LARGE_LEN_BYTES: usize = 1 << 20;
 /// No sync is in progress.
@@ -82,13 +82,13 @@ pub struct Pressure {
 pub struct Evidence {
     /// Writing to the log of this node and syncing it. Includes a write that is still in progress.
     pub log_sync: Duration,
-    /// See [`Pressure::executor_queue`].
+    /// The longest recent wait in [`Pressure::executor_queue`].
     pub executor_queue: Duration,
-    /// See [`Pressure::apply_queue`].
+    /// The longest recent wait in [`Pressure::apply_queue`].
     pub apply_queue: Duration,
-    /// See [`Pressure::apply`].
+    /// The longest recent duration in [`Pressure::apply`].
     pub apply: Duration,
-    /// See [`Pressure::run_queue`].
+    /// The longest recent wait in [`Pressure::run_queue`].
     pub run_queue: Duration,
     /// The round trip to the slowest peer.
     pub round_trip: Duration,
@@ -116,7 +116,7 @@ impl Evidence {
     pub fn cause(&self, took: Duration, len_bytes: usize) -> Cause {
         let cpu = self.executor_queue.max(self.apply_queue).max(self.apply).max(self.run_queue);
         let waits = [(self.log_sync, Cause::Disk), (self.round_trip, Cause::Network), (cpu, Cause::Cpu)];
-        let blamed = waits.into_iter().filter(|(wait, _)| *wait >= took / BLAMED_PART);
+        let blamed = waits.into_iter().filter(|(wait, _)| *wait >= took / BLAMED_FRACTION);
         match blamed.max_by_key(|(wait, _)| *wait) {
             Some((_, cause)) => cause,
             None if len_bytes >= LARGE_LEN_BYTES => Cause::Client,

@@ -88,7 +88,7 @@ impl PeerSecret {
 
     /// Starts an exchange. `channel` identifies the TLS session; it is empty without TLS.
     pub fn begin(&self, channel: &[u8]) -> Proof {
-        let mut proof = Proof { secret: self.clone(), used: 0, said: Vec::new() };
+        let mut proof = Proof { secret: self.clone(), used: 0, transcript: Vec::new() };
         proof.add(&[channel.len() as u8]);
         proof.add(channel);
         proof
@@ -127,19 +127,19 @@ pub struct Proof {
     secret: PeerSecret,
     /// The secret that this exchange uses.
     used: usize,
-    said: Vec<u8>,
+    transcript: Vec<u8>,
 }
 
 impl Proof {
     /// Adds a message that either side has sent.
-    pub fn add(&mut self, said: &[u8]) {
-        self.said.extend_from_slice(said);
+    pub fn add(&mut self, message: &[u8]) {
+        self.transcript.extend_from_slice(message);
     }
 
     pub fn of(&self, side: Side) -> [u8; PROOF_LEN_BYTES] {
         let mut context = hmac::Context::with_key(&self.secret.0[self.used]);
         context.update(side.label());
-        context.update(&self.said);
+        context.update(&self.transcript);
         let mut proof = [0; PROOF_LEN_BYTES];
         proof.copy_from_slice(context.sign().as_ref());
         proof
@@ -147,8 +147,8 @@ impl Proof {
 
     /// Whether the other side has proved its identity. The rest of the exchange uses the secret of that side.
     pub fn accepts(&mut self, side: Side, proof: &[u8; PROOF_LEN_BYTES]) -> bool {
-        let said = [side.label(), &self.said].concat();
-        let found = self.secret.0.iter().position(|key| hmac::verify(key, &said, proof).is_ok());
+        let transcript = [side.label(), &self.transcript].concat();
+        let found = self.secret.0.iter().position(|key| hmac::verify(key, &transcript, proof).is_ok());
         self.used = found.unwrap_or(self.used);
         found.is_some()
     }
@@ -161,14 +161,14 @@ mod tests {
     #[test]
     fn a_proof_is_valid_for_one_exchange_and_one_side() {
         let secret = PeerSecret::draw().expect("random");
-        let conversation = |secret: &PeerSecret, channel: &[u8], said: &[u8]| {
+        let conversation = |secret: &PeerSecret, channel: &[u8], transcript: &[u8]| {
             let mut proof = secret.begin(channel);
-            proof.add(said);
+            proof.add(transcript);
             proof
         };
         let proof = conversation(&secret, b"", b"hello").of(Side::Dialler);
-        let check = |secret: &PeerSecret, channel: &[u8], said: &[u8], side, expect: bool| {
-            assert_eq!(conversation(secret, channel, said).accepts(side, &proof), expect);
+        let check = |secret: &PeerSecret, channel: &[u8], transcript: &[u8], side, expect: bool| {
+            assert_eq!(conversation(secret, channel, transcript).accepts(side, &proof), expect);
         };
         check(&secret, b"", b"hello", Side::Dialler, true);
         check(&secret, b"", b"hello", Side::Accepter, false);

@@ -1,5 +1,5 @@
-//! What a node itself changes in the list of members. When it starts, it publishes its name, addresses and keyspaces,
-//! because they may have changed while it was down.
+//! A node's own changes to the list of members. When it starts, it publishes its name, addresses and keyspaces, because
+//! they may have changed while it was down.
 
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_kv::{Command, Envelope};
@@ -8,7 +8,7 @@ use quorate_node::declaration;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How long a node waits before it looks at the list again.
+/// The pause before a node checks the list again.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(500);
 
 /// Proposes a change once. The node repeats it while the list does not show it.
@@ -17,9 +17,9 @@ pub fn propose(runtime: &Handle, keyspace: Keyspace, change: MemberCommand) {
     runtime.spawn(async move { keyspace.execute(change, RequestOptions::default()).await });
 }
 
-/// Changes the list until it says the same of this node as its settings. Then it finds out whether a keyspace of the
-/// cluster is missing here. One that is declared later does not count, nor one that was declared here before: nodes get
-/// a new configuration one after another.
+/// Changes the list until its entry for this node matches the node's settings. Then checks whether a keyspace of the
+/// cluster is missing here. A keyspace that is declared later does not count, nor one that was declared here before:
+/// nodes get a new configuration one after another.
 pub async fn publish(keyspace: Keyspace) {
     let config = &keyspace.node.config;
     let me = Member {

@@ -39,13 +39,13 @@ pub(crate) enum Job {
 pub struct PubSub {
     clock: Clock,
     broker: RwLock<Broker>,
-    /// See [`Broker::known_until`].
+    /// The latest value of [`Broker::known_until`].
     known_until: watch::Sender<u64>,
     outbox: Mutex<Outbox>,
     /// To the executor that sends the outbox, once it runs.
     executor: OnceLock<Inbox>,
     jobs: SyncSender<Job>,
-    /// For the thread.
+    /// The jobs for the thread.
     waiting: Mutex<Receiver<Job>>,
     /// The size of all messages from other nodes that wait for the thread.
     received_len_bytes: AtomicUsize,
@@ -53,7 +53,7 @@ pub struct PubSub {
     notifications: AtomicU16,
     /// [`Broker::pause`]. The lowest bit says that only writes wait.
     paused_until: AtomicU64,
-    /// The broker's.
+    /// Shared with the broker.
     script_monitors: Arc<ScriptMonitors>,
     tracked_keys: Arc<TrackedKeys>,
 }

@@ -104,8 +104,8 @@ impl Roster {
     }
 
     /// Accesses the known members. Must not change the set of accepted nodes.
-    pub fn known<T>(&self, send_request: impl FnOnce(&mut KnownMembers) -> T) -> T {
-        send_request(&mut self.state.hold().known)
+    pub fn known<T>(&self, access: impl FnOnce(&mut KnownMembers) -> T) -> T {
+        access(&mut self.state.hold().known)
     }
 
     /// Sets the list of members, which is in the log now.
@@ -126,7 +126,7 @@ impl Roster {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// See [`Members::bootstrap_id`]; 0 if this node does not know it.
+    /// The cluster's [`Members::bootstrap_id`]; 0 if this node does not know it.
     pub fn bootstrap_id(&self) -> u64 {
         self.known(|known| known.list().bootstrap_id)
     }

@@ -1,9 +1,9 @@
 //! A thread that runs the state machines of many shards.
 //!
-//! **Problem.** With many shards, nearly every request concerns another machine. To wake its thread costs more than the
-//! request, on the leader and on each follower.
+//! **Problem.** With many shards, nearly every request concerns a different machine. Waking its thread costs more than
+//! the request, on the leader and on each follower.
 //!
-//! **Idea.** Their wake-ups go to one thread per executor, which runs the machines as a [guest](crate::actors). So many
+//! **Idea.** Their wake-ups go to one thread per executor, which runs the machines [inline](crate::actors). So many
 //! requests share a wake-up. A machine that was slow is left to its own thread for a while, and so are long scripts and
 //! snapshots.
 
@@ -12,7 +12,7 @@ use crate::job_queue::JobQueue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After this time, what the actors have sent does not wait for more.
+/// Maximum time that the output of the actors is held back for batching.
 const ROUND_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
@@ -22,12 +22,12 @@ pub struct Runner {
 }
 
 /// An actor that wakes a runner instead of its own thread.
-struct Relieved {
+struct RunnerActor {
     actor: Arc<dyn Actor>,
     runner: Arc<Runner>,
 }
 
-impl Actor for Relieved {
+impl Actor for RunnerActor {
     fn try_run(&self, help: Help) -> bool {
         self.actor.try_run(help)
     }
@@ -39,16 +39,16 @@ impl Actor for Relieved {
 }
 
 impl Runner {
-    /// The same actor, which this runner relieves.
-    pub fn relieve(self: &Arc<Self>, actor: Arc<dyn Actor>) -> Arc<dyn Actor> {
-        Arc::new(Relieved { actor, runner: self.clone() })
+    /// Wraps an actor, so that its wake-ups go to this runner.
+    pub fn wrap(self: &Arc<Self>, actor: Arc<dyn Actor>) -> Arc<dyn Actor> {
+        Arc::new(RunnerActor { actor, runner: self.clone() })
     }
 
     /// Runs on the runner's thread until [`Runner::stop`].
     pub fn run(&self) {
         self.woken.open();
         actors::run_on_own_thread(&self.woken, || {
-            // What these actors send leaves together.
+            // The output of these actors is sent as one batch.
             let begun_at = Instant::now();
             for _ in (0..self.woken.len()).take_while(|_| begun_at.elapsed() < ROUND_MAX) {
                 let actor = self.woken.pop()??;
@@ -93,7 +93,7 @@ mod tests {
     fn only_an_actor_that_needs_long_wakes_its_own_thread() {
         let runner = Arc::<Runner>::default();
         let actors = [true, false].map(|needs_long| Arc::new(Noted { needs_long, ..Noted::default() }));
-        actors.iter().for_each(|actor| runner.relieve(actor.clone()).wake());
+        actors.iter().for_each(|actor| runner.wrap(actor.clone()).wake());
         runner.stop();
         runner.run();
         let seen = actors.map(|actor| (actor.has_run.load(Relaxed), actor.is_woken.load(Relaxed)));

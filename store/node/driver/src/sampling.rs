@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 impl Handle {
-    /// What happened on each member after the Unix time `after_s`, one sample per second, for up to an hour. The other
-    /// members send their samples only while somebody reads them, so the first result lacks them.
+    /// The samples of each member after the Unix time `after_s`, one per second, for up to an hour. The other members
+    /// send their samples only while they are being read, so the first result lacks them.
     #[must_use]
     pub fn history(&self, after_s: u64) -> BTreeMap<NodeId, Vec<Sample>> {
         self.inner.shared.history.read(self.inner.clock.now(), self.inner.me, after_s)

@@ -1,4 +1,4 @@
-//! Divides the memory of a node among the scripts that run at the same time.
+//! Shares the memory of a node among the scripts that run at the same time.
 //!
 //! **Problem.** Each shard has an interpreter of its own, so a pipeline can start a script in each of them. **Idea.** A
 //! script may use half of what the node has left, without the shares of the scripts that are running.

@@ -1,4 +1,4 @@
-//! Publishes the status of a shard, and logs what operators must know about its members.
+//! Publishes the status of a shard, and logs changes of its members for operators.
 
 use crate::roster::Roster;
 use crate::shared::GroupShared;

@@ -93,7 +93,7 @@ impl GroupShared {
                 shared
             }
         };
-        shared.look_at(machine);
+        shared.update_from_machine(machine);
         shared
     }
 
@@ -126,12 +126,12 @@ impl GroupShared {
     pub fn of_replica(replica: &Replica, keyspace: Keyspace) -> Self {
         let status = ShardStatus::of_replica(replica);
         let shared = GroupShared::with(status, keyspace, no_keys(), replica.persist_handle());
-        shared.look_at_replica(replica);
+        shared.update_from_replica(replica);
         shared
     }
 
     /// Copies the status of the replica.
-    pub fn look_at_replica(&self, replica: &Replica) {
+    pub fn update_from_replica(&self, replica: &Replica) {
         let mut redis = self.redis();
         redis.sizes.clear();
         redis.sizes.extend(replica.database_sizes());
@@ -192,7 +192,7 @@ impl GroupShared {
     }
 
     /// Copies the state of the machine that operators need.
-    pub fn look_at(&self, machine: &Machine) {
+    pub fn update_from_machine(&self, machine: &Machine) {
         match machine {
             Machine::Keys(machine) => {
                 self.slow_watchers.store(machine.slow_watchers() as u64, Ordering::Relaxed);
@@ -225,7 +225,7 @@ impl GroupShared {
         self.is_reloading.load(Ordering::Relaxed)
     }
 
-    /// See [`GroupShared::is_reloading`].
+    /// Sets [`GroupShared::is_reloading`].
     pub fn set_reloading(&self, is_reloading: bool) {
         self.is_reloading.store(is_reloading, Ordering::Relaxed);
     }

@@ -227,8 +227,8 @@ impl Running {
         self.peer_address
     }
 
-    /// For each log entry at which this node has died, and which it is not past yet: who sent it, and what an operator
-    /// can do. The node has logged the same at its start.
+    /// A report for each log entry at which this node has died, and which it is not past yet. It names the sender and
+    /// what an operator can do. The node has logged the same reports at its start.
     #[must_use]
     pub fn crash_reports(&self) -> Vec<String> {
         self.crash_file.iter().flat_map(|file| file.reports()).collect()

@@ -21,7 +21,7 @@ impl Threads {
         Threads { node: node.to_owned(), shared: shared.clone(), running: Vec::new() }
     }
 
-    /// Starts a thread for this part of the node.
+    /// Starts a thread for this component of the node.
     ///
     /// # Errors
     /// [`StartError::System`].
@@ -30,9 +30,9 @@ impl Threads {
         part: &'static str,
         body: impl FnOnce() + Send + 'static,
     ) -> Result<(), StartError> {
-        let alarm = Alarm { part, shared: self.shared.clone() };
+        let guard = PanicGuard { part, shared: self.shared.clone() };
         let guarded = move || {
-            let _alarm = alarm;
+            let _guard = guard;
             body();
         };
         let thread = std::thread::Builder::new().name(format!("{}-{part}", self.node));
@@ -51,12 +51,12 @@ impl Threads {
 }
 
 /// Reports a failure if its thread panics.
-struct Alarm {
+struct PanicGuard {
     part: &'static str,
     shared: Arc<NodeShared>,
 }
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.shared.fail(NodeFailure::Panicked { part: self.part });

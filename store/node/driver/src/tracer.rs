@@ -38,7 +38,7 @@ pub struct Span {
     pub parent: Option<SpanId>,
     pub name: &'static str,
     /// Whether the span is the response to an external call.
-    pub responses_call: bool,
+    pub is_server_span: bool,
     /// The start in nanoseconds since 1970, on the clock of the member.
     pub start_unix_ns: u64,
     pub end_unix_ns: u64,
@@ -153,7 +153,7 @@ impl Tracer {
             context,
             parent,
             name,
-            responses_call: false,
+            is_server_span: false,
             start_unix_ns: end_unix_ns.saturating_sub(lasted_ns),
             end_unix_ns,
             attributes: Vec::new(),

@@ -1,11 +1,11 @@
 //! The requests that wait on this node for their completion, by number.
 //!
 //! Any thread registers requests. The apply thread completes writes and Redis requests, an executor completes all
-//! others. The numbers are spread over 16 shards, so these threads seldom block each other.
+//! others. The numbers are spread over 16 lock stripes, so these threads seldom block each other.
 //!
-//! **Problem:** to complete a request from another thread wakes the thread of its client, which costs more than many a
-//! request. **Idea:** if several clients share a thread with its own event loop, one task on that thread completes all
-//! of them.
+//! **Problem:** completing a request from another thread wakes the thread of its client, which often costs more than
+//! the request. **Idea:** if several clients share a thread with its own event loop, one task on that thread completes
+//! all of them.
 
 use quorate_node::{RedisResponse, WriteResult};
 use quorate_types::{Lock, RequestFailure, UNANSWERED};
@@ -40,11 +40,11 @@ type Delivery = (oneshot::Sender<Completion>, Completion);
 struct Waiter {
     sender: oneshot::Sender<Completion>,
     /// The event loop of the client's thread, if the thread has one of its own.
-    home: Option<Handle>,
+    event_loop: Option<Handle>,
 }
 
 /// The event loop of this thread, if it has one of its own and runs this task.
-fn home() -> Option<Handle> {
+fn event_loop() -> Option<Handle> {
     let handle = tokio::task::try_id().and_then(|_| Handle::try_current().ok())?;
     (handle.runtime_flavor() == RuntimeFlavor::CurrentThread).then_some(handle)
 }
@@ -80,7 +80,7 @@ impl Waiters {
             sequence = self.next.fetch_add(1, Ordering::Relaxed);
         }
         let (sender, receiver) = oneshot::channel();
-        self.shard(sequence).insert(sequence, Waiter { sender, home: home() });
+        self.shard(sequence).insert(sequence, Waiter { sender, event_loop: event_loop() });
         (Waiting { waiters: self, sequence }, receiver)
     }
 
@@ -93,24 +93,28 @@ impl Waiters {
 
     /// Completes those of these requests that still wait.
     pub fn complete_all(&self, completions: Vec<(u64, Completion)>) {
-        let mut away: Vec<(Handle, Vec<Delivery>)> = Vec::new();
+        let mut by_event_loop: Vec<(Handle, Vec<Delivery>)> = Vec::new();
         for (sequence, completion) in completions {
-            let Some(Waiter { sender, home }) = self.shard(sequence).remove(&sequence) else { continue };
-            match home {
+            let Some(Waiter { sender, event_loop }) = self.shard(sequence).remove(&sequence) else {
+                continue;
+            };
+            match event_loop {
                 // The client may have disconnected at this moment.
                 None => drop(sender.send(completion)),
-                Some(home) => match away.iter_mut().find(|(other, _)| other.id() == home.id()) {
-                    Some((_, all)) => all.push((sender, completion)),
-                    None => away.push((home, vec![(sender, completion)])),
-                },
+                Some(event_loop) => {
+                    match by_event_loop.iter_mut().find(|(other, _)| other.id() == event_loop.id()) {
+                        Some((_, all)) => all.push((sender, completion)),
+                        None => by_event_loop.push((event_loop, vec![(sender, completion)])),
+                    }
+                }
             }
         }
-        for (home, all) in away {
+        for (event_loop, all) in by_event_loop {
             let deliver = |(sender, completion): Delivery| drop(sender.send(completion));
             if all.len() == 1 {
                 all.into_iter().for_each(deliver);
             } else {
-                home.spawn(async move { all.into_iter().for_each(deliver) });
+                event_loop.spawn(async move { all.into_iter().for_each(deliver) });
             }
         }
     }

@@ -49,20 +49,20 @@ pub struct WatchSender {
 impl WatchSender {
     /// Sends a request. The results arrive as messages. Waits while too many requests of the stream are unprocessed.
     pub async fn request(&self, request: WatchRequest) {
-        let capacity = self.capacity.clone().acquire_many_owned(room_len_bytes(&request)).await;
+        let permit = self.capacity.clone().acquire_many_owned(permit_len_bytes(&request)).await;
         let input = MachineInput::Watch { stream: self.stream, request };
-        self.shard.apply.send(ApplyJob { capacity: capacity.ok(), ..ApplyJob::new(input) });
+        self.shard.apply.send(ApplyJob { permit: permit.ok(), ..ApplyJob::new(input) });
     }
 
     /// Like [`WatchSender::request`], but returns false and sends nothing if it would have to wait. The first request
     /// of a new stream never has to.
     #[must_use]
     pub fn try_request(&self, request: WatchRequest) -> bool {
-        let Ok(capacity) = self.capacity.clone().try_acquire_many_owned(room_len_bytes(&request)) else {
+        let Ok(permit) = self.capacity.clone().try_acquire_many_owned(permit_len_bytes(&request)) else {
             return false;
         };
         let input = MachineInput::Watch { stream: self.stream, request };
-        self.shard.apply.send(ApplyJob { capacity: Some(capacity), ..ApplyJob::new(input) });
+        self.shard.apply.send(ApplyJob { permit: Some(permit), ..ApplyJob::new(input) });
         true
     }
 
@@ -83,7 +83,7 @@ impl Drop for WatchSender {
     }
 }
 
-fn room_len_bytes(request: &WatchRequest) -> u32 {
+fn permit_len_bytes(request: &WatchRequest) -> u32 {
     let keys = match request {
         WatchRequest::Create(spec) => spec.range.key.len() + spec.range.end.len(),
         WatchRequest::Cancel { .. } | WatchRequest::Progress | WatchRequest::Refuse(_) => 0,

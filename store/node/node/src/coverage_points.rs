@@ -4,7 +4,7 @@ quorate_types::coverage_points! {
     // Requests.
     PROVED_LOST, "node: a request was proposed again because no log contains it";
     REJECTED_AND_RETRIED, "node: a request was tried again after a rejection";
-    READ_ASKED_AGAIN, "node: a rejected read was retried";
+    READ_RETRIED, "node: a rejected read was retried";
     STALE_READ_SERVED, "node: a read was served at once because it may be stale";
     GIVEN_UP_FOR_SNAPSHOT, "node: the outcome of a request was unknown after a snapshot";
     EXPIRED_UNSENT, "node: a request timed out before it was sent";
@@ -19,7 +19,7 @@ quorate_types::coverage_points! {
     TERM_ONLY_IN_TABLES, "node: only the tables knew the newest term";
     // Snapshots.
     SNAPSHOT_BEGUN_OVER, "node: a snapshot began while an earlier one was unfinished";
-    SNAPSHOT_FROM_KEPT_VIEW, "node: a snapshot that began again was cut from the view that was kept";
+    SNAPSHOT_FROM_KEPT_VIEW, "node: a snapshot that began again was read from the view that was kept";
     // Leases.
     LEASES_TAKEN_OVER, "node: a new leader took over leases that had not expired";
     EXPIRY_PROPOSED_AGAIN, "node: the expiry of leases was proposed again";
@@ -43,11 +43,11 @@ quorate_types::coverage_points! {
     FORWARDED_OUTCOME_UNKNOWN, "node: the outcome of a Redis request was unknown because its leader was gone";
     WAIT_RENEWED, "node: a follower renewed a blocking Redis command";
     WAITS_OF_LOST_MEMBER_ENDED, "node: clients stopped waiting at the leader because their node did not respond";
-    TRANSACTION_DECIDED, "node: a transaction across shards was committed";
-    TRANSACTION_LOCKED, "node: a transaction across shards began again because a key was locked";
+    TRANSACTION_DECIDED, "node: a cross-shard transaction was committed";
+    TRANSACTION_LOCKED, "node: a cross-shard transaction began again because a key was locked";
     SHARDS_READ, "node: keys in several shards were read at one moment";
-    PREPARE_RESOLVED, "node: a shard asked what became of a transaction that it had promised";
-    BARRIER_READ, "node: a backup read the rows of a shard as they were at its cut";
+    PREPARE_RESOLVED, "node: a shard queried the outcome of a transaction that it had prepared";
+    BARRIER_READ, "node: a backup read the rows of a shard as they were at its barrier";
     BARRIER_TOO_OLD, "node: a shard had continued before the others reached the moment of a backup";
     SCRIPT_MET_LOCK, "node: a script was undone because it used a locked key";
     // Without a leader.

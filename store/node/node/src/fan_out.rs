@@ -1,10 +1,10 @@
-//! Commands for a keyspace that is divided into shards.
+//! Routes commands to the shards of a keyspace, and merges their replies.
 //!
 //! **Problem:** each shard executes commands on its own, and a command can concern several of them. **Idea:** as in
 //! Redis Cluster, the keys of a command must be together, so it belongs to one shard. Commands that concern all keys
-//! are divided: each shard gets its own command, and their replies are merged. So are the few commands that treat each
-//! key alone. Shards with leaders execute these in a transaction, so that they take effect at one moment
-//! (`machine/redis/speculative_replica/cross_shard.rs`).
+//! fan out: each shard gets its own command, and their replies are merged. The same applies to the few commands that
+//! treat each key independently. Shards with leaders execute these in a transaction, so that they take effect
+//! atomically (`machine/redis/speculative_replica/cross_shard.rs`).
 //!
 //! **Invariant:** each shard gets its commands in the order in which they arrived. There is no order between shards.
 
@@ -53,18 +53,18 @@ pub struct ShardMap {
     pub have_leaders: bool,
 }
 
-/// Commands that arrived together, divided by shard.
+/// Commands that arrived together, split by shard.
 pub struct FanOut {
     shards: ShardMap,
-    /// Whether commands that treat each key alone are divided.
-    divides_keys: bool,
+    /// Whether commands that treat each key independently are split.
+    splits_keys: bool,
     commands: BTreeMap<usize, Vec<Command>>,
     /// In the order of the original commands. An error is the reply to a command that is not executed.
     splits: Vec<Result<SplitCommand, Reply>>,
 }
 
 impl ShardMap {
-    /// The part of a key.
+    /// The shard of a key.
     #[must_use]
     pub fn of(self, key: &[u8]) -> usize {
         route(key, self.count)
@@ -72,13 +72,13 @@ impl ShardMap {
 
     /// Whether the keys of this command are in several shards, which may execute it in a transaction.
     #[must_use]
-    pub fn are_spanned(self, command: &Command) -> bool {
+    pub fn spans_shards(self, command: &Command) -> bool {
         self.have_leaders && self.crossing(command.keys()).is_some()
     }
 
     /// Whether the command deletes the keys of all shards, which may execute it in a transaction.
     #[must_use]
-    pub fn are_flushed(self, command: &Command) -> bool {
+    pub fn flushes_all_shards(self, command: &Command) -> bool {
         self.have_leaders && self.count > 1 && matches!(command.spec().name, "flushall" | "flushdb")
     }
 
@@ -89,7 +89,8 @@ impl ShardMap {
     /// The reply, if the keys cannot be used together.
     pub fn place(self, request: Request) -> Result<(usize, Request), Reply> {
         let refusal = match &request {
-            Request::Commands(commands) if matches!(&commands[..], [only] if self.are_flushed(only)) => {
+            Request::Commands(commands) if matches!(&commands[..], [only] if self.flushes_all_shards(only)) =>
+            {
                 return Ok((self.count - 1, Request::CrossShard(Box::new(request))));
             }
             Request::Commands(commands) => self.crossing(commands.iter().flat_map(Command::keys)),
@@ -158,7 +159,7 @@ impl ShardMap {
     }
 }
 
-/// Whether a command does the same with each of its keys, so that it can be divided.
+/// Whether a command does the same with each of its keys, so that it can be split.
 fn treats_keys_alone(command: &Command) -> bool {
     match command.spec().name {
         "del" | "exists" | "mget" | "touch" | "unlink" => true,
@@ -174,22 +175,22 @@ fn computed_keys_error(command: &Command) -> Option<Reply> {
 }
 
 impl FanOut {
-    /// Divides commands for a keyspace with these shards.
+    /// Splits commands for a keyspace with these shards.
     #[must_use]
     pub fn new(commands: Vec<Command>, shards: ShardMap) -> FanOut {
         FanOut::with(commands, shards, !shards.have_leaders)
     }
 
-    /// Divides the commands of a transaction over these shards.
+    /// Splits the commands of a transaction among these shards.
     #[must_use]
     pub fn of_transaction(commands: Vec<Command>, shards: ShardMap) -> FanOut {
         FanOut::with(commands, shards, true)
     }
 
-    fn with(commands: Vec<Command>, shards: ShardMap, divides_keys: bool) -> FanOut {
-        let mut fan_out = FanOut { shards, divides_keys, commands: BTreeMap::new(), splits: Vec::new() };
+    fn with(commands: Vec<Command>, shards: ShardMap, splits_keys: bool) -> FanOut {
+        let mut fan_out = FanOut { shards, splits_keys, commands: BTreeMap::new(), splits: Vec::new() };
         for command in commands {
-            let splits = fan_out.divide(command);
+            let splits = fan_out.split_command(command);
             fan_out.splits.push(splits);
         }
         fan_out
@@ -205,7 +206,7 @@ impl FanOut {
         (shard, commands.len() - 1)
     }
 
-    fn divide(&mut self, command: Command) -> Result<SplitCommand, Reply> {
+    fn split_command(&mut self, command: Command) -> Result<SplitCommand, Reply> {
         let (name, is_read) = (command.spec().name, command.spec().is_read());
         let in_all =
             |merge| Ok((merge, (0..self.shards.count).map(|shard| (shard, command.clone())).collect()));
@@ -220,14 +221,14 @@ impl FanOut {
             ("function", b"load" | b"delete" | b"flush" | b"restore") => in_all(Merge::Same),
             ("script" | "function", b"kill") => in_all(Merge::AnySuccess),
             ("scan", _) => self.scan(&command),
-            ("mget", _) if self.divides_keys => {
+            ("mget", _) if self.splits_keys => {
                 let (commands, positions) = self.by_key(&command, 1);
                 Ok((Merge::Positions(positions), commands))
             }
-            ("mset", _) if self.divides_keys && treats_keys_alone(&command) => {
+            ("mset", _) if self.splits_keys && treats_keys_alone(&command) => {
                 Ok((Merge::Same, self.by_key(&command, 2).0))
             }
-            _ if self.divides_keys && treats_keys_alone(&command) => {
+            _ if self.splits_keys && treats_keys_alone(&command) => {
                 Ok((Merge::Sum, self.by_key(&command, 1).0))
             }
             _ => match computed_keys_error(&command).or_else(|| self.shards.crossing(command.keys())) {
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_divided_and_their_replies_merged() {
+    fn commands_are_split_and_their_replies_merged() {
         let number = Reply::Integer;
         check("get foo", &[(2, "get foo")], &[Reply::text("a")], Reply::text("a"));
         check(

@@ -1,7 +1,7 @@
 //! Requests that one node forwards to another, and the responses on their way back.
 
 use crate::input::Effect;
-use crate::machine::redis::PASSED_ON_LEN_MAX_BYTES;
+use crate::machine::redis::FORWARDED_LEN_MAX_BYTES;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Origin, RedisMessage, RedisResponse, ToMachine};
 use quorate_redis_data::Response;
@@ -33,7 +33,7 @@ pub(crate) fn respond(
         }
         (Origin::Member(to, number), mut response) => {
             if let Ok(RedisResponse { body, .. }) = &mut response
-                && body.len_bytes() > PASSED_ON_LEN_MAX_BYTES
+                && body.len_bytes() > FORWARDED_LEN_MAX_BYTES
             {
                 *body = too_long(body);
             }

@@ -52,7 +52,7 @@ pub enum Input {
         /// may be too old.
         sent_at: Time,
     },
-    /// Requests of Redis clients, in order of arrival. Each one is answered by [`Effect::Respond`] or [`Effect::Fail`].
+    /// Requests of Redis clients, in order of arrival. Each one ends with [`Effect::Respond`] or [`Effect::Fail`].
     Redis {
         group: GroupId,
         requests: Vec<RedisRequest>,
@@ -112,7 +112,7 @@ pub enum Input {
     LogGrown { group: GroupId },
     /// The response to [`Effect::ReadLog`]. Empty if the log on disk no longer has `first`.
     LogRead { group: GroupId, to: NodeId, first: LogIndex, entries: Vec<Entry> },
-    /// The response to [`Effect::ReadSnapshot`]. `None` if the piece could not be read.
+    /// The response to [`Effect::ReadSnapshot`]. `None` if the chunk could not be read.
     SnapshotRead { group: GroupId, to: NodeId, chunk: Option<SnapshotChunk> },
     /// The response to [`Effect::StoreSnapshot`].
     SnapshotStored { group: GroupId, index: LogIndex, sequence: u64 },
@@ -172,23 +172,23 @@ pub struct LogRequest {
     pub max_bytes: usize,
 }
 
-/// The next piece of a snapshot that a follower needs.
+/// The next chunk of a snapshot that a follower needs.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChunkRequest {
     pub to: NodeId,
-    /// The log position of the snapshot. `None` for the first piece of a new snapshot.
+    /// The log position of the snapshot. `None` for the first chunk of a new snapshot.
     pub index: Option<LogIndex>,
     pub sequence: u64,
     /// The members for a new snapshot, if the machine has not applied any others.
     pub members: Configuration,
 }
 
-/// A piece of a snapshot for a follower.
+/// A chunk of a snapshot for a follower.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotChunk {
     /// The log position and the members of the whole snapshot.
     pub meta: SnapshotMeta,
-    /// The position of the piece: 0, 1, 2, …
+    /// The position of the chunk: 0, 1, 2, …
     pub sequence: u64,
     pub data: Bytes,
     pub last: bool,
@@ -232,9 +232,9 @@ pub enum Effect {
     PublishMessages { messages: Vec<Message> },
     /// Read entries from the log on disk after the earlier appends, then respond with [`Input::LogRead`].
     ReadLog { group: GroupId, request: LogRequest },
-    /// Read a piece of a snapshot, then respond with [`Input::SnapshotRead`].
+    /// Read a chunk of a snapshot, then respond with [`Input::SnapshotRead`].
     ReadSnapshot { group: GroupId, request: ChunkRequest },
-    /// Store a piece of a snapshot, then respond with [`Input::SnapshotStored`].
+    /// Store a chunk of a snapshot, then respond with [`Input::SnapshotStored`].
     StoreSnapshot { group: GroupId, chunk: SnapshotChunk },
     /// Make the committed tables of the shard durable, then respond with [`Input::Durable`] and `index`.
     Persist { group: GroupId, index: LogIndex },

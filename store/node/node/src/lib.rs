@@ -1,7 +1,7 @@
 //! A complete node without I/O. Production and the simulator run the same code.
 //!
-//! **Problem:** the many shards of a node must agree on one order of events, but disks, sockets and clocks respond in
-//! any order.
+//! **Problem:** the many components of a node must agree on one order of events, but disks, sockets and clocks respond
+//! in any order.
 //!
 //! **Idea:** two kinds of state machines without I/O. [`Node`] replicates: it contains the Raft groups and the requests
 //! that wait for them. [`Machine`] executes: it owns the data of one group and its watchers. A driver executes their

@@ -38,7 +38,7 @@ pub struct Optimistic {
     shards: ShardMap,
     /// Whether the client waits for the reply to a transaction.
     is_transaction: bool,
-    /// What the client watches.
+    /// The keys that the client watches.
     watched: Vec<Watched>,
     commands: Vec<Command>,
     /// The keys that scripts have used without declaring them.

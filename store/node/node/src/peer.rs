@@ -40,7 +40,7 @@ pub enum PeerMessage {
     WallClock {
         unix: UnixMs,
         /// Whether the receiver must respond with its own time at once.
-        asks: bool,
+        wants_reply: bool,
     },
     /// Requests the receiver's samples after this Unix time, in seconds. No shard handles it.
     HistoryRequest { after_s: u64 },
@@ -166,7 +166,7 @@ layout! {
         5 = Probe(message),
         6 = PubSub(message as pubsub_message),
         7 = LowDisk { max_delete_len_bytes },
-        8 = WallClock { unix as unix_ms, asks },
+        8 = WallClock { unix as unix_ms, wants_reply },
         9 = HistoryRequest { after_s },
         10 = History { samples as samples },
     }

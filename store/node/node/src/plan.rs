@@ -188,7 +188,7 @@ fn plan_keyspace(keyspace: &Keyspace) -> KeyspacePlan {
 
 /// The guarantees of the level, adjusted to the other settings of the keyspace.
 fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
-    let promised = guarantee(keyspace.level, operation);
+    let of_level = guarantee(keyspace.level, operation);
     match operation {
         _ if keyspace.replicas.is_some() => {
             // Other nodes forward requests to a replica. Each side of a partition can have too few replicas of a shard.
@@ -211,23 +211,23 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
         }
         Operation::Get | Operation::Range | Operation::Read if keyspace.max_staleness_ms.is_some() => {
             let minority_side = "serves reads until too stale";
-            Guarantee { minority_side, pacelc: Pacelc::ConsistentWhenPartitioned, ..promised }
+            Guarantee { minority_side, pacelc: Pacelc::ConsistentWhenPartitioned, ..of_level }
         }
         Operation::Write if keyspace.durability == Durability::Memory && keyspace.level.has_leader() => {
             let guarantee = match keyspace.level {
                 Level::Linearizable => "linearizable, lost if a majority crashes",
                 _ => "one order, lost if a majority crashes",
             };
-            Guarantee { guarantee, ..promised }
+            Guarantee { guarantee, ..of_level }
         }
         Operation::Read if keyspace.reads.is_some_and(|nodes| nodes > 1) => {
             let guarantee = "newest of what the asked nodes have";
-            Guarantee { guarantee, round_trips: COPY, majority_side: FEW, minority_side: FEW, ..promised }
+            Guarantee { guarantee, round_trips: COPY, majority_side: FEW, minority_side: FEW, ..of_level }
         }
         Operation::Write | Operation::Transaction if keyspace.writes == Some(1) => {
-            Guarantee { round_trips: NONE, majority_side: CONTINUES, minority_side: CONTINUES, ..promised }
+            Guarantee { round_trips: NONE, majority_side: CONTINUES, minority_side: CONTINUES, ..of_level }
         }
-        _ => promised,
+        _ => of_level,
     }
 }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that starts waits this long for the clocks of the others. It is alone if it gets none.
 const START_MAX: Duration = Duration::from_secs(1);
-/// A message that was under way for longer does not count.
+/// A message that was in transit for longer does not count.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// The difference between two monotonic clocks grows by less than 1 ms in this time.
 const DRIFT_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const WRONG_MS: i64 = 1_000;
 /// A wall clock, compared with the monotonic clock of this node.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
-    /// What the wall clock showed when the monotonic clock was at 0.
+    /// The wall-clock time when the monotonic clock was at 0.
     epoch_ms: i64,
     error_ms: i64,
     at: Time,
@@ -51,7 +51,7 @@ pub struct WallClocks {
     me: NodeId,
     started_at: Time,
     sent_at: Option<Time>,
-    /// See [`Reading::epoch_ms`].
+    /// The [`Reading::epoch_ms`] of this node's own wall clock.
     own_epoch_ms: i64,
     /// The other members. `None` as long as nothing is known of their clocks.
     others: BTreeMap<NodeId, Option<Reading>>,
@@ -181,11 +181,11 @@ mod tests {
     fn clocks(ahead_ms: &[i64]) -> WallClocks {
         let mut clocks = WallClocks::new(NodeId(1), Time::from_millis(10_000));
         clocks.set_members(&members(ahead_ms.len() as u64));
-        hear(&mut clocks, 10_010, ahead_ms);
+        receive(&mut clocks, 10_010, ahead_ms);
         clocks
     }
 
-    fn hear(clocks: &mut WallClocks, at_ms: i64, ahead_ms: &[i64]) {
+    fn receive(clocks: &mut WallClocks, at_ms: i64, ahead_ms: &[i64]) {
         let at = Time::from_millis(at_ms as u64);
         for (id, ahead_ms) in (2..).zip(&ahead_ms[1..]) {
             clocks.on_time(at, at, NodeId(id), UnixMs(UNIX_MS + at_ms + ahead_ms));
@@ -218,7 +218,7 @@ mod tests {
         let mut clocks = clocks(&[0, 10, 20]);
         assert_eq!(common_ms(&mut clocks, 11_000, 3_600_000), Some(20));
         assert_eq!(common_ms(&mut clocks, 12_000, -3_600_000), Some(10));
-        hear(&mut clocks, 13_000, &[0, -9_000, 20]);
+        receive(&mut clocks, 13_000, &[0, -9_000, 20]);
         assert_eq!(common_ms(&mut clocks, 13_000, 0), Some(0));
     }
 
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(common_ms(&mut clocks, 10_900, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 11_000, 6_000), Some(6_000), "it is alone");
         assert_eq!(clocks.receivers(Time::from_millis(11_000)), [(NodeId(2), true), (NodeId(3), true)]);
-        hear(&mut clocks, 11_000, &[6_000, 0]);
+        receive(&mut clocks, 11_000, &[6_000, 0]);
         assert_eq!(clocks.receivers(Time::from_millis(11_100)), [(NodeId(3), true)]);
         assert_eq!(clocks.receivers(Time::from_millis(12_000)), [(NodeId(2), false), (NodeId(3), true)]);
     }
@@ -237,15 +237,15 @@ mod tests {
     #[test]
     fn the_message_with_the_shortest_round_trip_counts() {
         let mut clocks = clocks(&[0, 0]);
-        let mut hear = |sent_ms: u64, now_ms: u64, unix_ms: i64| {
+        let mut receive = |sent_ms: u64, now_ms: u64, unix_ms: i64| {
             let (sent_at, now) = (Time::from_millis(sent_ms), Time::from_millis(now_ms));
             clocks.on_time(sent_at, now, NodeId(2), UnixMs(UNIX_MS + unix_ms));
             clocks.ahead_ms()[&NodeId(2)]
         };
-        assert_eq!(hear(10_500, 10_700, 10_700), 0, "it was sent at the end of this time");
-        assert_eq!(hear(11_000, 13_000, 90_000), 0, "it took too long");
-        assert_eq!(hear(13_000, 13_200, 19_100), 6_000, "the clock was changed");
-        assert_eq!(hear(14_000, 14_010, 20_010), 6_005);
+        assert_eq!(receive(10_500, 10_700, 10_700), 0, "it was sent at the end of this time");
+        assert_eq!(receive(11_000, 13_000, 90_000), 0, "it took too long");
+        assert_eq!(receive(13_000, 13_200, 19_100), 6_000, "the clock was changed");
+        assert_eq!(receive(14_000, 14_010, 20_010), 6_005);
     }
 
     #[test]
@@ -255,11 +255,11 @@ mod tests {
         for (ahead_ms, expect) in
             [(6_500, None), (900, None), (8_000, Some(7_980)), (30, Some(0)), (900, None)]
         {
-            hear(&mut clocks, 11_000, &[0, ahead_ms, 20]);
+            receive(&mut clocks, 11_000, &[0, ahead_ms, 20]);
             let expect: Vec<_> = expect.map(|ahead_ms| (NodeId(2), ahead_ms)).into_iter().collect();
             assert_eq!(clocks.changed(), expect, "{ahead_ms}");
         }
-        hear(&mut clocks, 12_000, &[-5_000, 0, 20]);
+        receive(&mut clocks, 12_000, &[-5_000, 0, 20]);
         assert_eq!(clocks.changed(), [(NodeId(1), -5_000)]);
     }
 }

@@ -35,7 +35,7 @@ struct Cluster {
     /// Nodes without a connection to others.
     cut_off: Vec<NodeId>,
     /// A node whose clock is an hour ahead.
-    hasty: Option<NodeId>,
+    skewed: Option<NodeId>,
     /// Empty: the nodes do not compare their clocks.
     clocks: BTreeMap<NodeId, WallClocks>,
     outcomes: BTreeMap<u64, Result<Vec<Reply>, RequestFailure>>,
@@ -118,7 +118,7 @@ impl Cluster {
             list: Arc::new(list),
             sent: VecDeque::new(),
             cut_off: Vec::new(),
-            hasty: None,
+            skewed: None,
             clocks: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             shown: BTreeMap::new(),
@@ -171,7 +171,7 @@ impl Cluster {
             let unix_ms = 1_700_000_000_000 + (self.now.0 / 1_000_000) as i64;
             for node in self.members.keys().copied().collect::<Vec<_>>() {
                 self.step(node, Input::Members { list: self.list.clone() });
-                let show = |id: NodeId| UnixMs(unix_ms + if self.hasty == Some(id) { 3_600_000 } else { 0 });
+                let show = |id: NodeId| UnixMs(unix_ms + if self.skewed == Some(id) { 3_600_000 } else { 0 });
                 let mut unix = Some(show(node));
                 if let Some(clocks) = self.clocks.get_mut(&node) {
                     let others = NODES.map(NodeId).into_iter().filter(|id| !self.cut_off.contains(id));
@@ -285,8 +285,8 @@ fn clocks_that_are_ahead_do_not_delete_keys() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     assert_eq!(cluster.get(1, "SET session 1 EX 60"), Reply::OK);
-    for hasty in [Some(NodeId(2)), Some(NodeId(3)), Some(NodeId(1)), None] {
-        cluster.hasty = hasty;
+    for skewed in [Some(NodeId(2)), Some(NodeId(3)), Some(NodeId(1)), None] {
+        cluster.skewed = skewed;
         cluster.run(2_000);
     }
     assert_eq!(cluster.get(1, "EXISTS session"), Reply::Integer(1));
@@ -303,13 +303,13 @@ fn count_with_wrong_clocks() -> Reply {
     cluster.clocks = NODES.map(NodeId).map(compare).into();
     cluster.run(100);
     assert_eq!(cluster.get(3, "SET calls 97 EX 60"), Reply::OK);
-    for hasty in NODES {
-        cluster.hasty = Some(NodeId(hasty));
+    for skewed in NODES {
+        cluster.skewed = Some(NodeId(skewed));
         cluster.run(100);
-        // A node that is cut off remembers the clocks of the others.
-        cluster.cut_off = vec![NodeId(hasty)];
+        // A partitioned node remembers the clocks of the others.
+        cluster.cut_off = vec![NodeId(skewed)];
         cluster.run(2_000);
-        cluster.get(hasty, "INCR calls");
+        cluster.get(skewed, "INCR calls");
         cluster.cut_off.clear();
         cluster.run(3_000);
     }
@@ -460,12 +460,12 @@ fn a_client_can_set_the_quorum_of_a_request() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.cut_off = vec![NodeId(3)];
-    let send_request = |args| Request::Commands(vec![command(args)]);
+    let request_of = |args| Request::Commands(vec![command(args)]);
     let quorum = |reads, writes| Quorum { reads, writes };
-    let quick = cluster.demand(1, send_request("SET key 1"), quorum(None, Some(1)));
+    let quick = cluster.demand(1, request_of("SET key 1"), quorum(None, Some(1)));
     assert!(cluster.outcomes.contains_key(&quick), "its own disk is enough");
-    let written = cluster.demand(1, send_request("SET key 2"), quorum(None, Some(3)));
-    let read = cluster.demand(1, send_request("GET key"), quorum(Some(2), None));
+    let written = cluster.demand(1, request_of("SET key 2"), quorum(None, Some(3)));
+    let read = cluster.demand(1, request_of("GET key"), quorum(Some(2), None));
     let wait = cluster.wait(1, 2, 300);
     cluster.run(200);
     assert_eq!(cluster.outcomes[&read], Ok(vec![Reply::Bulk(Bytes::from_static(b"2"))]));
@@ -479,7 +479,7 @@ fn a_client_can_set_the_quorum_of_a_request() {
     cluster.run(1_000);
     for late in [quorum(Some(3), None), quorum(None, Some(9))] {
         let request =
-            cluster.demand(1, send_request(if late.reads.is_some() { "GET key" } else { "SET key 3" }), late);
+            cluster.demand(1, request_of(if late.reads.is_some() { "GET key" } else { "SET key 3" }), late);
         cluster.run(if late.reads.is_some() { 1_100 } else { 10 });
         assert_eq!(cluster.outcomes[&request], Err(RequestFailure::TooFewReplicas));
     }

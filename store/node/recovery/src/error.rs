@@ -20,7 +20,7 @@ pub enum OpenError {
     #[error("keyspace {keyspace}: {source}")]
     Machine { keyspace: String, source: quorate_kv::OpenError },
     /// The tables of a keyspace are older than the start of its log.
-    #[error("keyspace {keyspace}: {source}: shards of the data directory are missing; {REPLACE_MEMBER}")]
+    #[error("keyspace {keyspace}: {source}: parts of the data directory are missing; {REPLACE_MEMBER}")]
     TablesBehindLog { keyspace: String, source: TablesBehindLog },
     /// A keyspace has data here but no log.
     #[error(

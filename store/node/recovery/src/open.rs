@@ -39,7 +39,7 @@ pub struct Plan<'a> {
     /// The initial record of a new directory.
     pub bootstrap: BootstrapRecord,
     pub declarations: &'a Declarations,
-    /// See [`RecoveredReplica::start`]: the time in seconds.
+    /// The time in seconds, for [`RecoveredReplica::start`].
     pub start: u32,
     /// The settings of the Raft cores.
     pub raft: Config,
@@ -54,7 +54,7 @@ pub struct Plan<'a> {
     /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
     /// acknowledged. An operator sets this if the members that may still have these entries will never return.
     pub accepts_loss: bool,
-    /// What the node does about log entries at which it may die.
+    /// How the node handles log entries at which it may die.
     pub crash_recovery: CrashRecovery,
 }
 
@@ -312,7 +312,7 @@ impl Opener<'_> {
             None
         };
         if keyspace.durability == Durability::Memory || self.gaps.has(id) {
-            self.look_for_gap(keyspace, id, &mut restored, had_log)?;
+            self.check_for_gap(keyspace, id, &mut restored, had_log)?;
         }
         let Some(machine) = machine else { return Ok(None) };
         tracing::info!(
@@ -426,7 +426,7 @@ impl Opener<'_> {
 
     /// After a crash, a log that is acknowledged before it is synced may lack its end. The entries that other members
     /// rely on are from its last term or earlier ones, so the node starts a new term at once.
-    fn look_for_gap(
+    fn check_for_gap(
         &mut self,
         keyspace: &Keyspace,
         id: GroupId,

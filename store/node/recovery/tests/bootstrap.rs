@@ -23,7 +23,7 @@ struct Member {
     /// The directory of each member that is recorded on this disk.
     recorded: [DirectoryId; MEMBERS],
     /// Whether the bootstrap with this disk is complete.
-    takes_part: bool,
+    participates: bool,
 }
 
 impl Member {
@@ -33,7 +33,7 @@ impl Member {
             running: None,
             directory: DirectoryId(0),
             recorded: [DirectoryId(0); MEMBERS],
-            takes_part: false,
+            participates: false,
         }
     }
 }
@@ -100,13 +100,13 @@ impl Cluster {
 
     fn poll(&mut self, at: usize) {
         let member = &mut self.members[at];
-        if !member.takes_part && member.running.as_ref().is_some_and(|running| !running.is_pending()) {
-            member.takes_part = true;
+        if !member.participates && member.running.as_ref().is_some_and(|running| !running.is_pending()) {
+            member.participates = true;
             self.completed += 1;
         }
-        let taking_part: Vec<usize> = (0..MEMBERS).filter(|at| self.members[*at].takes_part).collect();
-        for one in &taking_part {
-            for other in taking_part.iter().filter(|other| *other != one) {
+        let participants: Vec<usize> = (0..MEMBERS).filter(|at| self.members[*at].participates).collect();
+        for one in &participants {
+            for other in participants.iter().filter(|other| *other != one) {
                 let known = self.members[*one].recorded[*other];
                 assert_eq!(
                     known, self.members[*other].directory,
@@ -147,7 +147,7 @@ fn all_members_participate_although_each_one_crashes_once() {
         for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             assert!(!cluster.register(from, to, true));
         }
-        assert!(cluster.members.iter().all(|member| member.takes_part), "round {round}");
+        assert!(cluster.members.iter().all(|member| member.participates), "round {round}");
         cluster.crash(round);
     }
 }

@@ -40,16 +40,16 @@ fn raft_5_2_a_majority_elects_and_a_minority_does_not() {
 fn raft_5_2_a_vote_is_given_once_in_a_term_even_over_a_restart() {
     let mut cluster = Cluster::of_voters(3);
     let vote = Body::Vote { last_index: LogIndex(0), last_term: Term(0), transfer: false };
-    let send_request = |cluster: &mut Cluster, from| {
+    let request_vote = |cluster: &mut Cluster, from| {
         cluster.step(id(1), Input::Message { from, message: Message { term: Term(5), body: vote.clone() } });
         cluster.network.pop_back().expect("a vote request gets a response").2.body
     };
-    assert_eq!(send_request(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
-    assert_eq!(send_request(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
+    assert_eq!(request_vote(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
+    assert_eq!(request_vote(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
     cluster.crash(id(1));
     cluster.restart(id(1));
-    assert_eq!(send_request(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
-    assert_eq!(send_request(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
+    assert_eq!(request_vote(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
+    assert_eq!(request_vote(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
 }
 
 #[test]
@@ -215,15 +215,15 @@ fn raft_figure_2_a_candidate_requests_votes_only_after_its_own_vote_is_durable()
 #[test]
 fn raft_figure_2_a_repeated_vote_request_waits_for_the_disk_too() {
     let mut voter = Lone::follower(&[]);
-    let send_request = |voter: &mut Lone| {
+    let request_vote = |voter: &mut Lone| {
         let body = Body::Vote { last_index: LogIndex(0), last_term: Term(0), transfer: false };
         voter.step(Input::Message { from: id(2), message: Message { term: Term(5), body } });
         voter.sent_to(2)
     };
-    assert_eq!(send_request(&mut voter), []);
-    assert_eq!(send_request(&mut voter), []);
+    assert_eq!(request_vote(&mut voter), []);
+    assert_eq!(request_vote(&mut voter), []);
     voter.persist();
-    assert_eq!(send_request(&mut voter), [Body::VoteReply { granted: true, gap_before: Term(0) }]);
+    assert_eq!(request_vote(&mut voter), [Body::VoteReply { granted: true, gap_before: Term(0) }]);
 }
 
 #[test]

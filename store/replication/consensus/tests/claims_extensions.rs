@@ -10,7 +10,7 @@ use quorate_consensus::raft::{
 use quorate_types::{Bytes, LogIndex, Term};
 use std::time::Duration;
 
-fn responds(lone: &Lone) -> Vec<Effect> {
+fn responses(lone: &Lone) -> Vec<Effect> {
     let is_response = |effect: &&Effect| {
         matches!(effect, Effect::ReadReady { .. } | Effect::ReadRejected { .. } | Effect::Rejected { .. })
     };
@@ -58,13 +58,13 @@ fn dissertation_4_2_3_members_that_hear_from_a_leader_refuse_to_vote() {
     let mut cluster = Cluster::of_voters(3);
     cluster.elect(id(1));
     let vote = |transfer| Body::Vote { last_index: LogIndex(9), last_term: Term(9), transfer };
-    let send_request = |cluster: &mut Cluster, transfer| {
+    let request_vote = |cluster: &mut Cluster, transfer| {
         let message = Message { term: Term(9), body: vote(transfer) };
         cluster.step(id(2), Input::Message { from: id(3), message });
         cluster.raft(id(2)).term()
     };
-    assert_eq!(send_request(&mut cluster, false), Term(1));
-    assert_eq!(send_request(&mut cluster, true), Term(9), "except if the leader requested the election");
+    assert_eq!(request_vote(&mut cluster, false), Term(1));
+    assert_eq!(request_vote(&mut cluster, true), Term(9), "except if the leader requested the election");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn dissertation_3_10_a_leader_aborts_an_overdue_transfer() {
     leader.step(Input::TransferLeadership { to: id(3) });
     leader.propose(1);
     let ids = vec![ProposalId { origin: id(1), sequence: 1 }];
-    assert_eq!(responds(&leader), [Effect::Rejected { ids, reason: Rejection::Transferring }]);
+    assert_eq!(responses(&leader), [Effect::Rejected { ids, reason: Rejection::Transferring }]);
     leader.effects.clear();
     leader.hear(2, Body::HeartbeatReply { round: 0 });
     leader.now = leader.now + Duration::from_millis(299);
@@ -105,7 +105,7 @@ fn dissertation_3_10_a_leader_aborts_an_overdue_transfer() {
     leader.now = leader.now + Duration::from_millis(1);
     leader.step(Input::Tick);
     leader.propose(2);
-    assert_eq!(responds(&leader), []);
+    assert_eq!(responses(&leader), []);
 }
 
 #[test]
@@ -142,12 +142,12 @@ fn dissertation_4_3_a_joint_configuration_needs_both_majorities() {
 fn raft_8_a_new_leader_serves_no_read_before_its_first_commit() {
     let mut leader = Lone::leader(&[1]);
     leader.step(Input::Read { id: ReadId(1) });
-    assert_eq!((responds(&leader), last_round(&leader)), (Vec::new(), None));
+    assert_eq!((responses(&leader), last_round(&leader)), (Vec::new(), None));
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(2) });
     let round = last_round(&leader).expect("the first commit starts a round");
     leader.step(Input::Applied { index: LogIndex(2) });
     leader.hear(2, Body::HeartbeatReply { round });
-    assert_eq!(responds(&leader), [Effect::ReadReady { id: ReadId(1), index: LogIndex(2) }]);
+    assert_eq!(responses(&leader), [Effect::ReadReady { id: ReadId(1), index: LogIndex(2) }]);
 }
 
 #[test]
@@ -159,11 +159,11 @@ fn dissertation_6_4_a_round_serves_only_reads_that_started_before_it() {
     leader.step(Input::Read { id: ReadId(3) });
     assert_eq!(last_round(&leader), Some(first), "the next round waits for this one");
     leader.hear(2, Body::HeartbeatReply { round: first });
-    assert_eq!(responds(&leader), [Effect::ReadReady { id: ReadId(1), index: LogIndex(1) }]);
+    assert_eq!(responses(&leader), [Effect::ReadReady { id: ReadId(1), index: LogIndex(1) }]);
     let second = last_round(&leader).expect("the next round starts at once");
     assert!(second > first);
     leader.hear(3, Body::HeartbeatReply { round: second });
-    assert_eq!(responds(&leader).len(), 3);
+    assert_eq!(responses(&leader).len(), 3);
 }
 
 #[test]
@@ -183,15 +183,15 @@ fn dissertation_6_4_a_follower_repeats_a_read_request_until_there_is_no_leader()
     follower.step(Input::Read { id: ReadId(1) });
     follower.now = follower.now + Duration::from_millis(50);
     follower.step(Input::Tick);
-    let asked: Vec<Body> =
+    let requests: Vec<Body> =
         follower.sent_to(2).into_iter().filter(|body| matches!(body, Body::ReadIndex { .. })).collect();
-    assert!(asked.len() == 2 && asked[0] == asked[1], "the same request twice");
+    assert!(requests.len() == 2 && requests[0] == requests[1], "the same request twice");
     for _ in 0..4 {
         follower.now = follower.now + Duration::from_millis(300);
         follower.step(Input::Tick);
     }
     let reason = Rejection::NotLeader { leader: None };
-    assert_eq!(responds(&follower), [Effect::ReadRejected { id: ReadId(1), reason }]);
+    assert_eq!(responses(&follower), [Effect::ReadRejected { id: ReadId(1), reason }]);
 }
 
 #[test]
@@ -206,10 +206,10 @@ fn dissertation_6_4_1_a_lease_serves_reads_until_it_expires() {
     // The lease starts when the round was sent: 150 ms less twice 5 %.
     leader.now = leader.now + Duration::from_millis(114);
     leader.step(Input::Read { id: ReadId(1) });
-    assert_eq!(responds(&leader).len(), 1);
+    assert_eq!(responses(&leader).len(), 1);
     leader.now = leader.now + Duration::from_millis(1);
     leader.step(Input::Read { id: ReadId(2) });
-    assert_eq!((responds(&leader).len(), last_round(&leader)), (1, Some(round + 1)));
+    assert_eq!((responses(&leader).len(), last_round(&leader)), (1, Some(round + 1)));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn dissertation_6_4_1_a_transfer_ends_all_leases() {
     leader.step(Input::TransferLeadership { to: id(2) });
     assert_eq!(leader.sent_to(2), [Body::TimeoutNow]);
     leader.step(Input::Read { id: ReadId(1) });
-    assert_eq!(responds(&leader), []);
+    assert_eq!(responses(&leader), []);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_leader_with_too_many_uncommitted_bytes_is_overloaded() {
     for sequence in 1..=4 {
         leader.propose(sequence);
     }
-    let refused: Vec<u64> = responds(&leader)
+    let refused: Vec<u64> = responses(&leader)
         .iter()
         .map(|effect| match effect {
             Effect::Rejected { ids, reason: Rejection::Overloaded } => ids[0].sequence,
@@ -289,7 +289,7 @@ fn reads_beyond_the_limit_are_rejected() {
     for read in 1..=3 {
         leader.step(Input::Read { id: ReadId(read) });
     }
-    assert_eq!(responds(&leader), [Effect::ReadRejected { id: ReadId(3), reason: Rejection::Overloaded }]);
+    assert_eq!(responses(&leader), [Effect::ReadRejected { id: ReadId(3), reason: Rejection::Overloaded }]);
     leader.hear(3, Body::ReadIndex { id: ReadId(99) });
     assert!(leader.sent_to(3).contains(&Body::ReadIndexReply { id: ReadId(99), index: None }));
 }
@@ -342,7 +342,7 @@ fn a_rejection_is_processed_once() {
         let reason = Rejection::Overloaded;
         follower.hear(2, Body::ForwardRejected { forward, ids: ids.clone(), reason });
     }
-    assert_eq!(responds(&follower).len(), 1);
+    assert_eq!(responses(&follower).len(), 1);
 }
 
 #[test]
@@ -388,7 +388,7 @@ fn a_member_with_a_failed_disk_acknowledges_nothing() {
     assert!(!member.effects.iter().any(|effect| matches!(effect, Effect::Append { .. })));
     member.propose(1);
     member.step(Input::Read { id: ReadId(1) });
-    assert_eq!(responds(&member).len(), 2, "it rejects both");
+    assert_eq!(responses(&member).len(), 2, "it rejects both");
 }
 
 /// Not from the papers: no member should start without its log. But if one does, its lost entries must not count for
@@ -413,8 +413,8 @@ fn a_follower_that_lost_its_log_counts_for_no_commit() {
     assert!(leader.raft.lost_logs().is_empty(), "the follower has the log again");
 }
 
-/// Ours: a member that forgot its log may elect a leader without committed entries. Who has them must neither follow it
-/// nor end.
+/// Not from the papers: a member that forgot its log may elect a leader without committed entries. A member that has
+/// them must neither follow that leader nor stop.
 #[test]
 fn nobody_follows_a_leader_that_lacks_committed_entries() {
     let append = |previous: u64, terms: &[u64], commit| Body::Append {

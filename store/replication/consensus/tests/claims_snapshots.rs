@@ -151,7 +151,7 @@ fn a_log_that_does_not_contain_the_snapshot_is_reset() {
     check(&[5, 4, 4], 2, true);
 }
 
-/// A leader with a compacted log of 3 entries. It has sent member 3 a snapshot at 3, which has one piece.
+/// A leader with a compacted log of 3 entries. It has sent member 3 a snapshot at 3, which has one chunk.
 fn leader_that_sent_a_snapshot() -> Lone {
     let mut leader = Lone::leader_with(&[1, 1], |config| config.max_log_tail_entries = 0);
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(3) });
@@ -303,7 +303,7 @@ fn a_leader_notices_that_writes_outrun_a_member() {
 }
 
 #[test]
-fn a_large_piece_gets_more_time_before_it_is_repeated() {
+fn a_large_chunk_gets_more_time_before_it_is_repeated() {
     let mut leader = leader_that_reads_its_disk();
     leader.step(Input::LogRead { to: id(3), first: LogIndex(3), entries: Vec::new() });
     let configuration = leader.raft.configuration().clone();

@@ -1,4 +1,4 @@
-//! The numbers that an operator or a test may choose.
+//! Settings that an operator or a test can choose.
 
 use quorate_types::NodeId;
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Durability {
 pub struct Config {
     pub node: NodeId,
     pub durability: Durability,
-    /// W: an update is replicated when so many replicas have a copy, or all if there are fewer.
+    /// W: an update is replicated when this many replicas have a copy, or all if there are fewer.
     pub write_copies: usize,
     /// Whether a write needs `write_copies` even if fewer replicas are reachable. If not, copies on all reachable
     /// replicas are enough.

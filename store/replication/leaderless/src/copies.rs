@@ -20,8 +20,8 @@ use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A write that needs a number of copies is accepted while enough replicas are at most so many response timeouts
-/// behind. An overload then makes writes slower, and more of it is refused before clients stop waiting.
+/// A write that needs a number of copies is accepted while enough replicas lag by at most this many response timeouts.
+/// An overload then slows writes down, and a larger one gets them rejected before clients stop waiting.
 pub(crate) const MAX_LAG_TIMEOUTS: u32 = 3;
 
 /// What is known of another replica.
@@ -29,7 +29,7 @@ pub(crate) struct Peer {
     pub(crate) heard_at: Time,
     /// The newest epoch in which it announced its version.
     epoch: Option<Epoch>,
-    /// See [`Acknowledgment`] for this and the next two.
+    /// This field and the next two are from the peer's [`Acknowledgment`]s.
     pub(crate) version: VersionVector,
     pub(crate) durable: VersionVector,
     unix_ms: i64,
@@ -62,9 +62,9 @@ struct Common {
 ///
 /// **Invariant:** `version` never shrinks.
 pub(crate) struct Stability {
-    /// What was reported as stable, even before a restart.
+    /// The updates that were reported as stable, including before a restart.
     version: VersionVector,
-    /// What will be stable once everything is here that the others had.
+    /// The updates that become stable once this replica has everything that the others had.
     next: Option<Common>,
 }
 
@@ -81,7 +81,7 @@ impl Stability {
         self.version.merge(stable);
     }
 
-    /// What the others have announced no longer holds.
+    /// Discards state that depends on the earlier announcements of other replicas.
     pub(crate) fn restart(&mut self) {
         self.next = None;
     }
@@ -251,7 +251,7 @@ impl Leaderless {
             (self.config.is_strict || copies.is_some(), copies.unwrap_or(self.config.write_copies));
         let max_lag = MAX_LAG_TIMEOUTS * self.config.response_timeout;
         let is_replicable = || self.replicas.has_quorum(|_| copies, |node| self.takes_copies(node, max_lag));
-        // Nobody would hear of a write on a node that has left the cluster.
+        // No other replica would receive a write from a node that has left the cluster.
         let is_member = !self.replicas.removed.contains(&self.replica.node);
         let can_write =
             self.has_data() && !self.is_starting() && !self.is_stopped && is_member && self.has_capacity();

@@ -6,7 +6,7 @@ quorate_types::coverage_points! {
     LOG_FULL, "leaderless: updates were dropped because the log is too slow";
     WAITING_FULL, "leaderless: an update was dropped because too many wait";
     STABILITY_WAITED, "leaderless: nothing was reported as stable because updates are missing";
-    CHUNK_FETCHED_AGAIN, "leaderless: a piece of rows was asked for again";
+    CHUNK_FETCHED_AGAIN, "leaderless: a chunk of rows was requested again";
     LATE_ROWS_DROPPED, "leaderless: late rows were dropped";
     ROWS_OF_TWO_STATES, "leaderless: rows were requested again because they came from two states";
     ROWS_MERGED, "leaderless: a replica caught up by rows";

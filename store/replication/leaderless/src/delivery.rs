@@ -1,7 +1,7 @@
 //! Delivering updates in causal order.
 //!
-//! Problem: messages are lost and reordered, but no replica may show an answer without its question. Idea: an update
-//! names what its writer had delivered before, and waits until all of that is here. So the delivered updates are
+//! Problem: messages are lost and reordered, but no replica may show an effect without its cause. Idea: an update lists
+//! the updates that its writer had delivered before, and waits until all of them are here. So the delivered updates are
 //! always complete up to one number per replica.
 //!
 //! **Invariant:** `version` contains an update only together with its causes.
@@ -27,7 +27,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Drops the update if there is no room. It will be fetched later.
+    /// Drops the update if the queue is full. It will be fetched later.
     fn insert(&mut self, from: NodeId, update: Update, max_bytes: usize) {
         let len_bytes = self.len_bytes + update.len_bytes();
         if self.updates.contains_key(&update.dot) {
@@ -75,7 +75,7 @@ impl Waiting {
 
 /// The updates that this replica has.
 ///
-/// **Invariant:** whatever enters `version` also enters `journal` and `recent`.
+/// **Invariant:** everything that enters `version` also enters `journal` and `recent`.
 pub(crate) struct CausalLog {
     pub(crate) journal: Journal,
     version: VersionVector,
@@ -203,7 +203,7 @@ impl Leaderless {
         let is_new = |(replica, sequence): &(ReplicaId, u64)| {
             *replica != self.replica && *sequence > self.log.written.get(*replica).unwrap_or(0)
         };
-        // Those of the later updates are implied.
+        // The dependencies of the later updates are implied.
         let mut dependencies = self.log.version.iter().filter(is_new).collect();
         let mut updates = Vec::with_capacity(new.len());
         for NewUpdate { time, body } in new {

@@ -5,8 +5,8 @@
 //! and otherwise rows of the state. There is no other way to catch up, and nothing is sent twice on suspicion.
 //!
 //! **Invariant:** rows count only for the open request, and only if their state has everything that was reported as
-//! stable here; and nothing more is, until they are merged. So rows cannot bring back data whose tombstone is deleted
-//! here.
+//! stable here. Nothing more is reported as stable until they are merged. So rows cannot bring back data whose
+//! tombstone is deleted here.
 //!
 //! Source: Petersen et al.: "Flexible update propagation for weakly consistent replication" (Bayou, 1997).
 
@@ -17,10 +17,10 @@ use crate::message::{Body, Fetch, RequestId, Rows};
 use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::time::Duration;
 
-/// After so many requests without a response, another replica is asked.
+/// After this many requests without a response, another replica is tried.
 const MAX_ATTEMPTS: u32 = 5;
-/// The next response may take a second longer for each this many bytes of the last one. Otherwise, repeated responses
-/// would fill a slow link.
+/// The timeout for the next response grows by one second per this many bytes of the last one. Otherwise, repeated
+/// responses would fill a slow link.
 const SLOWEST_BYTES_PER_S: usize = 128 << 10;
 
 /// The state of catching up.
@@ -34,7 +34,7 @@ pub(crate) struct Fetcher {
     first_choice: NodeId,
     /// The size of the last response, even if it came too late. 0 once nothing is missing.
     response_len_bytes: usize,
-    /// See [`Leaderless::row_rounds`].
+    /// The value of [`Leaderless::row_rounds`].
     rounds: u32,
     copied_len_bytes: u64,
 }
@@ -46,7 +46,7 @@ struct Open {
     fetch: Fetch,
     attempts: u32,
     chunk: Chunk,
-    /// The state that the first piece came from: its number and its version.
+    /// The state that the first chunk came from: its number and its version.
     state: (u64, VersionVector),
 }
 
@@ -83,7 +83,7 @@ impl Fetcher {
         Some(open.source)
     }
 
-    /// When the next request is sent, unless a piece of rows is being stored.
+    /// When the next request is sent, unless a chunk of rows is being stored.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due.filter(|_| !self.is_storing())
     }
@@ -93,7 +93,7 @@ impl Fetcher {
     }
 }
 
-/// The side that lacks something.
+/// The replica that catches up.
 impl Leaderless {
     /// How often this replica has merged rows since it last had all updates. Each round brings what was written during
     /// the previous one. So the number keeps growing if writes outrun the link.
@@ -227,7 +227,7 @@ impl Leaderless {
     pub(crate) fn on_rows_stored(&mut self, out: &mut Vec<Effect>) {
         let mut open = self.fetcher.open.take().expect("rows are stored for an open request");
         match open.chunk {
-            Chunk::Wanted => unreachable!("a piece was being stored"),
+            Chunk::Wanted => unreachable!("a chunk was being stored"),
             Chunk::BeingStored => {
                 open.fetch.sequence += 1;
                 self.send_fetch(Open { attempts: 1, chunk: Chunk::Wanted, ..open }, out);
@@ -245,10 +245,10 @@ impl Leaderless {
     }
 }
 
-/// The side that has it.
+/// The replica that serves a fetch.
 impl Leaderless {
     pub(crate) fn on_fetch(&self, from: NodeId, fetch: Fetch, out: &mut Vec<Effect>) {
-        // Later pieces are requested with the version that the replica had at first.
+        // Later chunks are requested with the version that the replica had at first.
         let is_first = fetch.sequence == 0;
         // A replica without any data gets all rows. Any other one has what is stable, unless its disk has lost it.
         let mut is_outdated =
@@ -258,7 +258,8 @@ impl Leaderless {
             return self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }
         if fetch.version.is_empty() {
-            // The rows lack tombstones of these updates, so the receiver must also recognize who needs them.
+            // The rows lack the tombstones of these updates, so the receiver must also be able to recognize replicas
+            // that need them.
             self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }
         let missing = || self.log.recent().missing_in(&fetch.version, self.config.max_message_bytes);

@@ -1,4 +1,4 @@
-//! Which incarnation a replica is after a start, and what it does if its disk has lost data.
+//! Chooses a replica's incarnation after a start, and handles a disk that has lost data.
 //!
 //! Problem: nothing in a data directory shows that it is an old copy, for example from a snapshot of a virtual machine.
 //! A replica that starts from one has forgotten updates that others have, and the tombstones that they have deleted

@@ -1,4 +1,4 @@
-//! What goes into the core and what comes out of it.
+//! Inputs and effects of the core.
 
 use crate::message::{Fetch, Message, Record, Rows, Update};
 use crate::replicas::{Epoch, Replicas};
@@ -72,12 +72,12 @@ pub enum Effect {
         /// This replica has every update that any replica made before this time.
         unix_ms: i64,
     },
-    /// Read one piece of the state for another replica, then respond with [`Input::RowsRead`]. Piece 0 selects the
-    /// current state, which must contain everything that was delivered before this effect. Later pieces must come
-    /// from the same state. If it is gone, do not respond. A request can be repeated: respond with the same piece.
+    /// Read one chunk of the state for another replica, then respond with [`Input::RowsRead`]. Chunk 0 selects the
+    /// current state, which must contain everything that was delivered before this effect. Later chunks must come
+    /// from the same state. If it is gone, do not respond. A request can be repeated: respond with the same chunk.
     ReadRows { to: NodeId, fetch: Fetch },
-    /// Keep one piece of another replica's state aside, then respond with [`Input::RowsStored`]. Piece 0 replaces
-    /// what was kept before. With the last piece, merge all pieces into the state. Store the result durably with the
+    /// Stage one chunk of another replica's state, then respond with [`Input::RowsStored`]. Chunk 0 discards the chunks
+    /// that were staged before. With the last chunk, merge all chunks into the state. Store the result durably with the
     /// merged version before you respond.
     StoreRows { rows: Rows },
     /// This new replica has everything that it needs to replace an old one. Repeated every few seconds until the set of
@@ -88,7 +88,7 @@ pub enum Effect {
     DataLost,
 }
 
-/// What a core starts from. The driver stores the first four fields with the rows, in the same batch.
+/// The state that a core starts from. The driver stores the first four fields with the rows, in the same batch.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Recovered {
     /// [`crate::Leaderless::version`] when the rows were written.

@@ -1,4 +1,4 @@
-//! What is in the log, and how much of it is durable.
+//! Tracks the content of the log, and how much of it is durable.
 //!
 //! Problem: an acknowledgment is a promise about the disk, but the core cannot wait for a disk. Idea: the records of
 //! one step are one write, together with the messages that depend on it. Writes become durable in order, and each one

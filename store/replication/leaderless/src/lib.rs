@@ -1,7 +1,7 @@
 //! Leaderless replication with causal delivery.
 //!
-//! Problem: every replica accepts writes, even while it is cut off from the others. In the end all replicas must show
-//! the same data, and no replica may show an effect without its cause.
+//! Problem: every replica accepts writes, even during a network partition. Eventually, all replicas must show the same
+//! data, and no replica may show an effect without its cause.
 //!
 //! Idea: each replica numbers its updates, and an update names what its writer had seen. A replica delivers an update
 //! only after its causes. So one [`VersionVector`] describes exactly what a replica has. Everything else follows from
@@ -85,7 +85,7 @@ enum Data {
     Present,
     /// The replica is new.
     Missing,
-    /// See [`Leaderless::is_outdated`].
+    /// The replica lacks stable updates ([`Leaderless::is_outdated`]).
     Outdated,
 }
 
@@ -191,7 +191,7 @@ impl Leaderless {
             peer.heard_at = self.now;
         }
         if !self.has_data() {
-            // It needs the rows of another replica first, and has nothing to say to others.
+            // It needs the rows of another replica first, and has nothing to send to others.
             match body {
                 Body::Rows(rows) => self.on_rows(rows, out),
                 Body::Acknowledge(has) if self.fetcher.is_open(has.request) => {

@@ -18,12 +18,13 @@ use crate::{Data, Leaderless};
 use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many response timeouts, a removed replica has time to hand over its updates.
+/// Time for a removed replica to hand over its updates, in response timeouts.
 const REMOVED_TIMEOUTS: u32 = 3;
-/// After so many, a report of an arrival may be lost. Each one is an entry in the log that all members share.
+/// After this many response timeouts, an arrival report may be lost. Each report is an entry in the log that all
+/// members share.
 const REPORT_TIMEOUTS: u32 = 5;
 
-/// The way of this replica into the newest set.
+/// This replica's progress in joining the newest set.
 pub(crate) struct Arrival {
     /// When it learned of the set.
     since: Time,
@@ -94,8 +95,8 @@ impl Leaderless {
         is_known && self.replicas.since(from).is_some_and(|since| epoch >= since)
     }
 
-    /// A new replica asks the old ones for their versions, until the set changes again. So does one that stays, if
-    /// there are only fewer replicas.
+    /// A new replica queries the old ones for their versions, until the set changes again. A remaining replica does the
+    /// same if the change only removes replicas.
     pub(crate) fn check_arrival(&mut self, out: &mut Vec<Effect>) {
         let is_due = |at| self.now.since(at) >= REPORT_TIMEOUTS * self.config.response_timeout;
         let must_report =
@@ -108,8 +109,8 @@ impl Leaderless {
     /// Whether enough old replicas have responded. The others are then too few to acknowledge a write or to serve a
     /// fresh read without knowing this epoch.
     ///
-    /// Those that have left the cluster must respond too, because some updates may only be there. But nobody waits for
-    /// long: they may never come back.
+    /// Replicas that have left the cluster must respond too, because some updates may only be there. But the wait for
+    /// them is short: they may never come back.
     pub(crate) fn has_arrival_quorum(&self, heard: &BTreeSet<NodeId>) -> bool {
         let Replicas { current, removed, .. } = &self.replicas;
         let (old, write_copies, read_copies) =

@@ -1,4 +1,4 @@
-//! What replicas send to each other, and what is in their logs.
+//! The messages between replicas, and the records in their logs.
 
 use crate::replicas::{Epoch, Replicas};
 use quorate_types::{Bytes, Dot, ReplicaId, VersionVector};
@@ -68,11 +68,11 @@ pub enum Body {
     Updates { request: Option<RequestId>, updates: Vec<Update> },
     /// The sender's version.
     Acknowledge(Acknowledgment),
-    /// Asks for the receiver's version. The response is [`Body::Acknowledge`].
+    /// Requests the receiver's version. The response is [`Body::Acknowledge`].
     Query { request: RequestId },
-    /// Asks for what the sender lacks. The response is [`Body::Updates`] or [`Body::Rows`].
+    /// Requests the updates that the sender lacks. The response is [`Body::Updates`] or [`Body::Rows`].
     Fetch(Fetch),
-    /// A piece of the sender's state, for a replica that lacks updates that the sender has no longer in memory.
+    /// A chunk of the sender's state, for a replica that lacks updates that are no longer in the sender's memory.
     Rows(Rows),
 }
 
@@ -96,18 +96,18 @@ pub struct Fetch {
     pub request: RequestId,
     /// The sender's version. It is empty if the sender has no data at all, and then the response must be rows.
     pub version: VersionVector,
-    /// The next piece of [`Rows`] that the sender wants; 0 in the first request.
+    /// The next chunk of [`Rows`] that the sender wants; 0 in the first request.
     pub sequence: u64,
 }
 
-/// A piece of a replica's state.
+/// A chunk of a replica's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rows {
     /// The [`Fetch`] that this responds to.
     pub request: RequestId,
-    /// The position of this piece: 0, 1, 2, …
+    /// The position of this chunk: 0, 1, 2, …
     pub sequence: u64,
-    /// A random number for each state that is sent. Pieces with different numbers do not belong together.
+    /// A random number for each state that is sent. Chunks with different numbers do not belong together.
     pub state: u64,
     /// The version of the state.
     pub version: VersionVector,

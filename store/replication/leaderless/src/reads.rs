@@ -1,4 +1,4 @@
-//! Reads that ask several replicas.
+//! Reads that query several replicas.
 //!
 //! Problem: a replica may lack a write that was acknowledged elsewhere. Idea: ask other replicas for their versions,
 //! and serve the read when all of that is here. If R + W > N, at least one of R replicas has every write that had W
@@ -16,7 +16,7 @@ use crate::message::{Body, RequestId};
 use quorate_types::{NodeId, Time, VersionVector, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What waits for responses.
+/// The purpose of a query.
 #[derive(PartialEq)]
 pub(crate) enum Waiter {
     /// Batches of reads, each with the number of replicas that it must hear from.
@@ -30,9 +30,9 @@ pub(crate) enum Waiter {
 /// A query to the other replicas. There is at most one for each kind of waiter.
 pub(crate) struct Read {
     waiter: Waiter,
-    /// Who has responded, including this replica.
+    /// The replicas that have responded, including this one.
     heard: BTreeSet<NodeId>,
-    /// What they have.
+    /// The updates that these replicas have.
     pub(crate) version: VersionVector,
     pub(crate) deadline: Time,
 }
@@ -97,7 +97,7 @@ impl Leaderless {
             return;
         }
         let reads = std::mem::take(&mut self.reads.next);
-        // A replica that is cut off says so at once. Its clients need not wait for responses that will not come.
+        // A partitioned replica fails the read at once. Its clients need not wait for responses that will not come.
         let is_possible =
             |(_, copies): &(ReadId, usize)| self.replicas.has_quorum(|_| *copies, |node| self.is_heard(node));
         let (reads, impossible): (Vec<_>, Vec<_>) = reads.into_iter().partition(is_possible);

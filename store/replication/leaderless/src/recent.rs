@@ -4,7 +4,7 @@ use crate::message::Update;
 use quorate_types::VersionVector;
 use std::collections::VecDeque;
 
-/// Room for so many updates is always kept.
+/// The buffer never shrinks below this many updates.
 const KEPT_LEN: usize = 512;
 
 /// **Invariant:** this contains every delivered update that is not in `before`, in the order of delivery.
@@ -40,7 +40,7 @@ impl Recent {
         while self.updates.front().is_some_and(|oldest| stable.contains(oldest.dot)) {
             self.drop_oldest();
         }
-        // What a long partition took is given back.
+        // Frees the memory that a long network partition used.
         let needed = 2 * self.updates.len().max(KEPT_LEN);
         if needed < self.updates.capacity() / 2 {
             self.updates.shrink_to(needed);

@@ -1,9 +1,9 @@
-//! Which nodes keep the data, and how that changes.
+//! The nodes that store the data, and how that set changes.
 //!
 //! Problem: when nodes join or leave, their data must move first, and no acknowledged write may get lost meanwhile.
-//! Idea: a list outside of this protocol keeps one [`Placement`] for each set of data. First the new nodes copy the
-//! data, in addition to the old ones, so that no write waits for a copy on a node without data. Then the old and the
-//! new nodes both count. The old ones are dropped when the new ones report that they have everything.
+//! Idea: the member list, outside this protocol, has one [`Placement`] for each set of data. First the new nodes copy
+//! the data, in addition to the old ones, so that no write waits for a copy on a node without data. Then the old and
+//! the new nodes both count. The old ones are dropped when the new ones report that they have everything.
 //!
 //! **Invariant:** each change has a later epoch, and a node that leaves comes back as a new replica without data.
 
@@ -15,10 +15,10 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Epoch(pub u64);
 
-/// Nodes that keep the data, each with the epoch in which it started without data.
+/// Nodes that store the data, each with the epoch in which it started without data.
 pub type Members = BTreeMap<NodeId, Epoch>;
 
-/// The nodes that keep the data. While data moves, there are two sets, and copies and responses are needed in each of
+/// The nodes that store the data. While data moves, there are two sets, and copies and responses are needed in each of
 /// them.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Replicas {
@@ -50,7 +50,7 @@ impl Replicas {
         self.current != self.next
     }
 
-    /// Whether there are only fewer replicas than before.
+    /// Whether the change only removes replicas.
     #[must_use]
     pub fn is_shrinking(&self) -> bool {
         self.is_moving() && self.next.keys().all(|node| self.current.contains_key(node))
@@ -92,12 +92,12 @@ impl Replicas {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Placement {
     pub replicas: Replicas,
-    /// The nodes that should keep the data in the end. `replicas.next` also has the old ones until the new ones have
+    /// The nodes that should eventually store the data. `replicas.next` also has the old ones until the new ones have
     /// copied it.
     pub target: BTreeSet<NodeId>,
     /// The nodes that have reported their arrival in this epoch.
     pub arrived: BTreeSet<NodeId>,
-    /// How many nodes should keep the data; all of them unless given.
+    /// The replication factor. `None`: all nodes store the data.
     pub copies: Option<u8>,
 }
 
@@ -109,7 +109,7 @@ impl Placement {
         Placement { replicas: Replicas::fixed(target.iter().copied()), target, ..Placement::default() }
     }
 
-    /// All data is lost. It starts anew on `nodes`, with nothing.
+    /// All data is lost. Starts again on `nodes`, empty.
     pub fn start_anew(&mut self, nodes: BTreeSet<NodeId>) {
         let epoch = Epoch(self.replicas.epoch.0 + 1);
         let current: Members = nodes.iter().map(|node| (*node, epoch)).collect();
@@ -143,8 +143,8 @@ impl Placement {
         }
     }
 
-    /// `node` has reported [`crate::Effect::Arrived`]. Once nobody is missing, all have copied the data, or the old set
-    /// is dropped. Late reports change nothing.
+    /// `node` has reported [`crate::Effect::Arrived`]. After the last report, either the copying is complete, or the
+    /// old set is dropped. Late reports change nothing.
     pub fn on_arrived(&mut self, node: NodeId, epoch: Epoch) {
         if epoch != self.replicas.epoch || !self.replicas.must_report(node) {
             return;

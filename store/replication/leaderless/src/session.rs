@@ -1,4 +1,4 @@
-//! What a client's session has seen, and whether a replica has it.
+//! Tracks the updates that a client's session has seen, and checks whether a replica has them.
 //!
 //! Problem: a client that changes replicas must not see less than before. Idea: it remembers the version that it was
 //! shown, and another replica serves it only after it has these updates. Updates that are on every replica's disk need
@@ -25,7 +25,7 @@ impl Leaderless {
         };
         let mut version: VersionVector =
             self.log.version().iter().filter(|entry| !is_everywhere(entry)).collect();
-        // Before the first change, nobody has left.
+        // Before the first change, no node has left.
         if self.replicas.epoch.0 > 0 {
             version.raise(EPOCH, self.replicas.epoch.0);
         }
@@ -47,8 +47,8 @@ impl Leaderless {
         seen.iter().all(covers)
     }
 
-    /// Whether nobody has updates of `replica` after this one, and nobody makes any. What a peer had before it knew
-    /// that the incarnation is over does not count: it could still receive more.
+    /// Whether no replica has or will make updates of `replica` after this one. A version that a peer announced before
+    /// it knew that the incarnation is over does not count: it could still receive more.
     fn is_gone(&self, replica: ReplicaId, sequence: u64) -> bool {
         let ReplicaId { node, incarnation } = replica;
         let has_left = self.replicas.since(node).is_none();

@@ -1,4 +1,4 @@
-//! The bytes of messages and of log records.
+//! The encoding of messages and log records.
 //!
 //! Each value starts with a byte that names its kind and, with it, its layout; a kind's layout never changes once it
 //! has shipped.

@@ -1,4 +1,4 @@
-//! What one replica does at its limits, without a world around it.
+//! Tests of a single replica at its limits, without a simulation.
 
 use quorate_leaderless::{
     Acknowledgment, Body, Config, Effect, Epoch, Fetch, Input, Leaderless, Message, NewUpdate, ReadId,
@@ -185,7 +185,7 @@ fn a_read_fails_if_nobody_responds() {
     let at_ms = u64::try_from(timeout.as_millis()).expect("timeouts are short");
     let failed = step(&mut core, at_ms, Input::Tick { unix_ms: 3000 });
     assert!(failed.contains(&Effect::ReadUnavailable { id }));
-    // From now on, this replica knows that it is cut off.
+    // From now on, this replica knows that it is partitioned.
     let id = ReadId(2);
     assert_eq!(step(&mut core, at_ms, Input::Read { id, copies: 2 }), [Effect::ReadUnavailable { id }]);
 }
@@ -205,7 +205,7 @@ fn one_query_serves_all_reads_that_came_before_it() {
         (effects.iter().filter_map(ready).collect::<Vec<_>>(), query(&effects))
     };
     let first =
-        query(&step(&mut core, 0, Input::Read { id: ReadId(1), copies: 2 })).expect("the others are asked");
+        query(&step(&mut core, 0, Input::Read { id: ReadId(1), copies: 2 })).expect("the others are queried");
     for id in 2..=LAST {
         assert_eq!(
             query(&step(&mut core, 0, Input::Read { id: ReadId(id), copies: 2 })),
@@ -216,12 +216,12 @@ fn one_query_serves_all_reads_that_came_before_it() {
     let (ready, second) = respond(&mut core, B, first);
     assert_eq!(ready, [1]);
     assert_eq!(respond(&mut core, C, first), (vec![], None), "the response is older than the other reads");
-    let (ready, third) = respond(&mut core, C, second.expect("the others are asked again"));
+    let (ready, third) = respond(&mut core, C, second.expect("the others are queried again"));
     assert_eq!((ready, third), ((2..=LAST).collect(), None));
 }
 
 #[test]
-fn a_request_is_repeated_before_another_replica_is_asked() {
+fn a_request_is_repeated_before_another_replica_is_tried() {
     let mut core = core(|_| ());
     let mut requests: Vec<(NodeId, Fetch)> = Vec::new();
     for at_ms in (0..8000).step_by(100) {
@@ -296,7 +296,7 @@ fn a_read_waits_for_as_many_replicas_as_it_demands() {
     assert!(respond(&mut core, C).contains(&Effect::ReadReady { id: ReadId(2) }));
 }
 
-/// Each report is an entry in the log that all members share, and there can be thousands of parts.
+/// Each report is an entry in the log that all members share, and there can be thousands of shards.
 #[test]
 fn an_arrival_is_reported_again_only_after_seconds() {
     let mut core = core(|_| ());

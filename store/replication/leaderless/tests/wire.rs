@@ -1,4 +1,4 @@
-//! The bytes of messages and log records: round trips, golden files of every kind, and noise.
+//! The encoding of messages and log records: round trips, golden files of every kind, and random input.
 //!
 //! The golden files in `fixtures/` pin the layout: every later version must read them. `UPDATE=1` writes missing ones
 //! and never changes one.
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn cut_and_lengthened_messages_are_refused(message in message(), cut: prop::sample::Index) {
+    fn truncated_and_extended_messages_are_refused(message in message(), cut: prop::sample::Index) {
         let bytes = Bytes::from(message.encoded());
         prop_assert!(decode(bytes.slice(..cut.index(bytes.len()))).is_err());
         let longer = Bytes::from([&bytes[..], &[0]].concat());

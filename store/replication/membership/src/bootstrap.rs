@@ -1,10 +1,10 @@
 //! Recording the initial members, and the first voters of new groups.
 //!
 //! The initial members of a cluster know each other from their start options, which are in no log. So the first leader
-//! of the default keyspace proposes the list. From then on the list counts, and the start options do not. The groups of
-//! other keyspaces have no voters until a leader of the default keyspace has recorded some, once for each group: nodes
-//! that were started at different times, with different options, could not agree otherwise. The same holds for the
-//! replicas of keyspaces without a leader.
+//! of the default keyspace proposes the member list. From then on, the list replaces the start options. The groups of
+//! other keyspaces have no voters until a leader of the default keyspace has recorded some, once for each group.
+//! Otherwise, nodes that were started at different times, with different options, could not agree. The same holds for
+//! the replicas of leaderless keyspaces.
 
 use crate::command::MemberCommand;
 use crate::list::Members;
@@ -15,16 +15,16 @@ use std::time::Duration;
 /// After this time without a result, a command is proposed again.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// See the module. By default there is nothing to record.
+/// Proposes the initial members, and the first voters and replicas of keyspaces. By default there is nothing to record.
 #[derive(Clone, Default)]
 pub struct Bootstrapper {
     me: NodeId,
     /// Empty once there is a list.
     members: Vec<Member>,
     bootstrap_id: u64,
-    /// Groups on this node whose first voters may not be recorded, each with its number of copies.
+    /// Groups on this node whose first voters may not be recorded, each with its number of replicas.
     groups: Vec<(GroupId, Option<u8>)>,
-    /// Keyspaces without a leader, or shards of them, whose first replicas may not be recorded, each with its number of
+    /// Leaderless keyspaces, or shards of them, whose first replicas may not be recorded, each with its number of
     /// replicas.
     replicas: Vec<(GroupId, Option<u8>)>,
     retry_at: Option<Time>,
@@ -32,8 +32,8 @@ pub struct Bootstrapper {
 
 impl Bootstrapper {
     /// Node `me` was started with `members`, none if it joined a running cluster. It proposes the list with
-    /// `bootstrap_id`, a random number, and the first voters of `groups`. Each group has its number of copies, or none
-    /// if all members keep it.
+    /// `bootstrap_id`, a random number, and the first voters of `groups`. Each group has its number of replicas, or
+    /// none if all members hold it.
     #[must_use]
     pub fn new(
         me: NodeId,
@@ -44,8 +44,8 @@ impl Bootstrapper {
         Bootstrapper { me, members, bootstrap_id, groups, ..Bootstrapper::default() }
     }
 
-    /// It also proposes the first replicas of these keyspaces without a leader or of shards of them, and their number.
-    /// Without a number, all members keep the data.
+    /// Also proposes the first replicas of these leaderless keyspaces or their shards, and their number. Without a
+    /// number, all members store the data.
     #[must_use]
     pub fn with_replicas(self, replicas: Vec<(GroupId, Option<u8>)>) -> Self {
         Bootstrapper { replicas, ..self }
@@ -91,8 +91,8 @@ impl Bootstrapper {
             return Some(MemberCommand::Bootstrap { members, bootstrap_id });
         }
         self.retry_at = None;
-        // Members without the declaration cannot keep a group. Until they have started with it, all members are voters.
-        // The first voters are recorded at once: later, new members could be among them.
+        // Members that do not declare a keyspace cannot hold its groups. Until they have started with the declaration,
+        // all members are voters. The first voters are recorded at once: later, new members could be among them.
         let can_place = |group: GroupId| list.voters().all(|id| !list.present[&id].lacks(group));
         let next = |(group, copies): &(GroupId, Option<u8>)| match list.groups.contains_key(group) {
             true if copies.is_some() && !can_place(*group) => None,
@@ -151,7 +151,7 @@ mod tests {
         assert!(step(Time(2) + RETRY, true, &mut list), "what is next need not wait");
         assert!(list.replicas[&GroupId(6)].replicas.current.contains_key(&NodeId(1)));
         assert!(!step(Time(3) + 5 * RETRY, true, &mut list), "a member does not declare the next group");
-        assert_eq!(list.groups[&GroupId(7)].placement, None, "all members keep it until then");
+        assert_eq!(list.groups[&GroupId(7)].placement, None, "all members hold it until then");
         let member = Member {
             groups: [5, 6, 7].map(GroupId).into_iter().collect(),
             ..list.present[&NodeId(1)].clone()

@@ -35,7 +35,7 @@ layout! {
 }
 
 impl MemberCommand {
-    /// The first bytes of encoded commands.
+    /// The range of the first byte of encoded commands.
     pub const KINDS: RangeInclusive<u8> = 61..=72;
 }
 

@@ -4,12 +4,12 @@ use crate::member::Member;
 use quorate_leaderless::Epoch;
 use quorate_types::{GroupId, NodeId};
 
-/// Learners that may wait for their promotion at a time, as in etcd. New voters do not count, although they receive the
-/// log without a vote at first.
+/// Maximum number of learners that wait for their promotion, as in etcd. New voters do not count, although they receive
+/// the log without a vote at first.
 pub const LEARNERS_MAX: usize = 1;
-/// Members of a cluster.
+/// Maximum number of members in a cluster.
 pub const MEMBERS_MAX: usize = 64;
-/// The length of a member's name and URLs together.
+/// Maximum length of a member's name and URLs together.
 pub const MEMBER_LEN_MAX_BYTES: usize = 16 << 10;
 
 /// A change of the list, as one log entry.
@@ -18,37 +18,37 @@ pub enum MemberCommand {
     /// Records the initial members. Does nothing if there is a list already.
     Bootstrap {
         members: Vec<Member>,
-        /// See [`crate::Members::bootstrap_id`].
+        /// The random number that identifies this cluster ([`crate::Members::bootstrap_id`]).
         bootstrap_id: u64,
     },
-    /// Records the first voters of new groups. If a group has some, only the number of its copies changes.
+    /// Records the first voters of new groups. If a group already has voters, only its number of replicas changes.
     StartGroups {
         groups: Vec<GroupId>,
-        /// Removed members are left out. If nobody remains, nothing is recorded.
+        /// Removed members are left out. If none remains, nothing is recorded.
         voters: Vec<NodeId>,
-        /// See [`crate::InitialVoters::first_candidate`].
+        /// The voter that campaigns at once ([`crate::InitialVoters::first_candidate`]).
         first_candidate: NodeId,
-        /// How many of them keep each group; all unless given.
+        /// The number of replicas of each group. `None`: all voters.
         copies: Option<u8>,
     },
-    /// Records the first replicas of keyspaces without a leader, or of shards of them. If there are some, only their
-    /// number changes.
+    /// Records the first replicas of leaderless keyspaces, or of their shards. If they already have replicas, only
+    /// their number changes.
     StartReplicas {
         groups: Vec<GroupId>,
         /// As `voters` in [`MemberCommand::StartGroups`].
         nodes: Vec<NodeId>,
-        /// How many of them keep the data; all unless given.
+        /// The number of replicas. `None`: all nodes.
         copies: Option<u8>,
     },
-    /// A member has all data of a keyspace without a leader: see [`quorate_leaderless::Effect::Arrived`]. A late report
+    /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
     /// changes nothing.
     Arrived { group: GroupId, id: NodeId, epoch: Epoch },
     /// Adds a member. Its name and client URLs are not known yet.
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
     Remove { id: NodeId },
-    /// Gives up the data of keyspaces without a leader, or of shards of them, that only this member has. They start
-    /// anew, empty, on other members. Then it can be removed.
+    /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has. They start again,
+    /// empty, on other members. Then the member can be removed.
     Abandon { id: NodeId },
     /// Changes where a member's peers reach it.
     Update { id: NodeId, peer_urls: Vec<String> },
@@ -79,15 +79,15 @@ pub enum MemberRefusal {
     NotALearner,
     /// The cluster would be left without a voter.
     LastVoter,
-    /// No other member has all data of a keyspace without a leader yet.
+    /// No other member has all data of a leaderless keyspace yet.
     LastReplica,
     /// Name and URLs are longer than [`MEMBER_LEN_MAX_BYTES`].
     TooLarge,
 }
 
 impl MemberCommand {
-    /// The next change that brings `listed`, an entry of the list, in line with what the member says of itself, if one
-    /// is needed. Fields that are empty in `own` stay as they are.
+    /// The next change that makes `listed`, an entry of the list, match the member's own settings, if one is needed.
+    /// Fields that are empty in `own` stay as they are.
     #[must_use]
     pub fn to_update(listed: &Member, own: &Member) -> Option<MemberCommand> {
         let or =

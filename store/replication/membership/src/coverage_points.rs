@@ -1,4 +1,4 @@
-//! The rare situations that a campaign of simulations must have met.
+//! Rare situations that a long simulation run must reach.
 
 quorate_types::coverage_points! {
     CONFIGURATION_CHANGED, "members: a leader changed the configuration of its group";

@@ -3,9 +3,9 @@
 //! **Problem:** the fullest member limits the cluster, but every move costs time and bandwidth. A hash ring gives some
 //! members almost twice the average.
 //!
-//! **Idea:** each shard keeps its members. Missing copies go to the emptiest members. Then single copies move from the
-//! fullest member to the emptiest one, as long as that makes them more even. A member of weight 2 counts as equally
-//! full with twice as many shards. Copies in different regions are more important than even members.
+//! **Idea:** each shard stays on its members. Missing replicas go to the emptiest members. Then single replicas move
+//! from the fullest member to the emptiest one, as long as that improves the balance. A member of weight 2 counts as
+//! equally full with twice as many shards. Replicas in different regions are more important than balance.
 //!
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
@@ -26,9 +26,9 @@ pub(crate) struct Candidate {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Shard {
     pub(crate) group: GroupId,
-    /// How many members should keep it.
+    /// The desired number of replicas.
     pub(crate) copies: usize,
-    /// The members that should keep it.
+    /// The members that should hold it.
     pub(crate) nodes: BTreeSet<NodeId>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn keyspace(group: GroupId) -> u32 {
     group.0 >> 8
 }
 
-/// A fraction that can be compared. Smaller: the member has more room.
+/// A fraction that can be compared. Smaller: the member has more free capacity.
 #[derive(Clone, Copy)]
 struct Fullness {
     shards: u64,
@@ -52,27 +52,27 @@ impl Fullness {
 
 struct Shares<'a, F> {
     places: BTreeMap<NodeId, &'a Candidate>,
-    /// The number of shards that each one keeps.
+    /// The number of shards that each member holds.
     loads: BTreeMap<NodeId, u64>,
-    can_keep: F,
-    /// Different for each keyspace, so that not always the same members keep one shard more.
+    can_hold: F,
+    /// Different for each keyspace, so that the extra shards do not always go to the same members.
     keyspace: u32,
 }
 
-/// Moves as few copies of `shards` as needed. `can_keep` says whether a member can keep a shard.
+/// Moves as few replicas of `shards` as needed. `can_hold` says whether a member can hold a shard.
 pub(crate) fn place_evenly(
     places: &[Candidate],
     shards: &mut [Shard],
-    can_keep: impl Fn(GroupId, NodeId) -> bool,
+    can_hold: impl Fn(GroupId, NodeId) -> bool,
 ) {
     let places: BTreeMap<NodeId, &Candidate> = places.iter().map(|place| (place.node, place)).collect();
     let loads = places.keys().map(|node| (*node, 0)).collect();
     let keyspace = shards.first().map_or(0, |shard| keyspace(shard.group));
-    let mut members = Shares { places, loads, can_keep, keyspace };
+    let mut members = Shares { places, loads, can_hold, keyspace };
     for shard in shards.iter_mut() {
         shard
             .nodes
-            .retain(|node| members.places.contains_key(node) && (members.can_keep)(shard.group, *node));
+            .retain(|node| members.places.contains_key(node) && (members.can_hold)(shard.group, *node));
         shard.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
     }
     shards.iter_mut().for_each(|shard| members.complete(shard));
@@ -87,7 +87,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         Fullness { shards, weight: self.places[&node].weight.max(1).into() }
     }
 
-    /// All members, the one with the most room for another shard first.
+    /// All members, the one with the most capacity for another shard first.
     fn emptiest_first(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.places.keys().copied().collect();
         nodes.sort_by(|a, b| {
@@ -116,15 +116,15 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         *self.loads.entry(node).or_default() -= 1;
     }
 
-    /// The member that should take the next copy of the shard: in a new region if possible.
+    /// The member that should take the next replica of the shard: in a new region if possible.
     fn next(&self, shard: &Shard) -> Option<NodeId> {
         let regions: BTreeSet<&str> = shard.nodes.iter().map(|node| self.region(*node)).collect();
-        let can_take = |node: &NodeId| !shard.nodes.contains(node) && (self.can_keep)(shard.group, *node);
+        let can_take = |node: &NodeId| !shard.nodes.contains(node) && (self.can_hold)(shard.group, *node);
         let nodes = self.emptiest_first().into_iter().filter(can_take);
         nodes.min_by_key(|node| regions.contains(self.region(*node)))
     }
 
-    /// The member that should give up its copy: the fullest one of those whose region has another copy.
+    /// The member that should give up its replica: the fullest one whose region has another replica.
     fn last(&self, shard: &Shard) -> Option<NodeId> {
         let is_alone = |node: &NodeId| {
             !shard.nodes.iter().any(|other| other != node && self.region(*other) == self.region(*node))
@@ -133,7 +133,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         nodes.min_by_key(is_alone)
     }
 
-    /// Gives the shard as many copies as it should have, in as many regions as possible.
+    /// Gives the shard as many replicas as it should have, in as many regions as possible.
     fn complete(&mut self, shard: &mut Shard) {
         while shard.nodes.len() < shard.copies
             && let Some(node) = self.next(shard)
@@ -157,7 +157,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         }
     }
 
-    /// Moves one copy from the fullest member to the emptiest one. Returns false if no move makes them more even.
+    /// Moves one replica from the fullest member to the emptiest one. Returns false if no move improves the balance.
     fn move_one(&mut self, shards: &mut [Shard]) -> bool {
         let nodes = self.emptiest_first();
         let mut pairs = Vec::new();
@@ -169,7 +169,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         for (from, to) in pairs {
             let can_move = |shard: &&mut Shard| {
                 let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
-                is_there && (self.can_keep)(shard.group, to) && {
+                is_there && (self.can_hold)(shard.group, to) && {
                     let mut moved = shard.nodes.clone();
                     moved.remove(&from);
                     moved.insert(to);
@@ -211,7 +211,7 @@ mod tests {
         places.iter().map(load).collect()
     }
 
-    /// Returns how many shards each member keeps.
+    /// Returns how many shards each member holds.
     fn place(weights: &[u16], copies: usize) -> Vec<usize> {
         let (places, mut shards) = (places(weights, 1), shards(32, copies));
         place_evenly(&places, &mut shards, |_, _| true);
@@ -223,22 +223,22 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_their_fair_share() {
+    fn members_hold_their_fair_share() {
         assert_eq!(place(&[1; 8], 3), [12; 8]);
         assert_eq!(place(&[1, 2, 1], 1), [8, 16, 8]);
         assert_eq!(
             place(&[1, 100, 1, 1], 2).into_iter().max(),
             Some(32),
-            "a member keeps one copy of a shard"
+            "a member holds one replica of a shard"
         );
-        assert_eq!(place(&[1; 2], 3), [32; 2], "fewer members than copies");
+        assert_eq!(place(&[1; 2], 3), [32; 2], "fewer members than replicas");
         let most_and_least = |loads: Vec<usize>| (loads.iter().max().copied(), loads.iter().min().copied());
         assert_eq!(most_and_least(place(&[1; 5], 3)), (Some(20), Some(19)));
         assert_eq!(place(&[], 3), [0; 0]);
     }
 
     #[test]
-    fn only_as_many_copies_move_as_must() {
+    fn only_as_many_replicas_move_as_must() {
         let mut shards = shards(128, 3);
         place_evenly(&places(&[1; 3], 1), &mut shards, |_, _| true);
         for count in 4..30 {
@@ -254,11 +254,11 @@ mod tests {
         place_evenly(remaining, &mut shards, |_, _| true);
         let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
         let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
-        assert_eq!(moved, lost, "only the copies of the removed member move");
+        assert_eq!(moved, lost, "only the replicas of the removed member move");
     }
 
     #[test]
-    fn each_region_has_a_copy_first() {
+    fn each_region_has_a_replica_first() {
         let mut shards = shards(32, 3);
         for (count, regions) in [(4, 2), (5, 3), (9, 3), (7, 5)] {
             let places = places(&vec![1; count], regions);
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_cannot_keep_a_shard_get_none() {
+    fn members_that_cannot_hold_a_shard_get_none() {
         let (places, mut shards) = (places(&[1; 4], 1), shards(32, 2));
         place_evenly(&places, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
         assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));

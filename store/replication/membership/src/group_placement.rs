@@ -1,4 +1,4 @@
-//! Groups that only a few members keep, so that a keyspace can have more data than one member.
+//! Groups that only a few members hold, so that a keyspace can have more data than one member.
 //!
 //! The groups of a keyspace are placed [evenly](crate::even_placement), and so are their leaders. Each group's Raft
 //! configuration follows its placement ([`crate::MembershipReconciler`]).
@@ -10,14 +10,14 @@ use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Members {
-    /// Where a group belongs; `None` if all members keep it.
+    /// Where a group belongs; `None` if all members hold it.
     #[must_use]
     pub fn placement(&self, group: GroupId) -> Option<&GroupPlacement> {
         self.groups.get(&group)?.placement.as_ref()
     }
 
-    /// Records the first voters of new groups: `copies` of the `voters` for each. If there are some, only the number of
-    /// copies changes. [`Members::place_groups`] does the rest.
+    /// Records the first voters of new groups: `copies` of the `voters` for each. If a group already has voters, only
+    /// its number of replicas changes. [`Members::place_groups`] does the rest.
     pub(crate) fn start_placed_groups(&mut self, groups: &[GroupId], voters: &[NodeId], copies: u8) {
         let places = voters.iter().map(|id| self.present[id].place()).collect::<Vec<_>>();
         let new = groups.iter().copied().filter(|group| !self.groups.contains_key(group));
@@ -30,7 +30,7 @@ impl Members {
         let voters: BTreeSet<NodeId> = self.voters().collect();
         for group in groups {
             let Some(initial) = self.groups.get_mut(group) else { continue };
-            // Until now, all members had a copy.
+            // Until now, all members held a replica.
             let (nodes, leader) = (voters.clone(), initial.first_candidate);
             initial.placement.get_or_insert(GroupPlacement { copies, nodes, leader }).copies = copies;
         }
@@ -53,8 +53,8 @@ impl Members {
         }
     }
 
-    /// The placement of each group, from the number of its copies and where they are now. Leaves out groups that nobody
-    /// can keep.
+    /// The placement of each group, from the number of its replicas and where they are now. Leaves out groups that no
+    /// member can hold.
     fn place_with_leaders(
         &self,
         places: &[Candidate],
@@ -109,7 +109,7 @@ mod tests {
         list.apply(&start).expect("allowed")
     }
 
-    /// How many groups each member should keep, and lead.
+    /// How many groups each member should hold, and lead.
     fn loads(list: &Members) -> Vec<(usize, usize)> {
         let placements = || (256..384).filter_map(|group| list.placement(GroupId(group)));
         let load = |id: &NodeId| {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_and_lead_their_share_of_the_groups() {
+    fn members_hold_and_lead_their_share_of_the_groups() {
         let mut list = started(5, 3);
         assert_even(&list, 3);
         let first = list.groups.clone();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_copies_can_change() {
+    fn the_number_of_replicas_can_change() {
         let list = started(5, 3);
         assert_even(&start(&list, 5, 5), 5);
         assert_even(&start(&list, 5, 1), 1);

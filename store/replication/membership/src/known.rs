@@ -8,8 +8,8 @@
 //! While a group here knows no leader, every node of the cluster is accepted: this node may have been away while
 //! members joined, and one of them may lead now.
 //!
-//! Two clusters can be started with the same names. Their bootstrap ids tell them apart. Before an initial member of a
-//! new cluster knows its own, it accepts nodes that are no initial members only as leaders.
+//! Two clusters can be started with the same names. Their bootstrap ids distinguish them. Until an initial member of a
+//! new cluster knows its own id, it accepts nodes other than the initial members only as leaders.
 
 use crate::list::Members;
 use crate::member::Member;
@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a node may say here.
+/// Which messages of a node are accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// Everything.
+    /// All messages.
     Full,
-    /// Only what a leader says. The node may belong to another cluster with the same names, and campaign there.
+    /// Only the messages of a leader. The node may belong to another cluster with the same names, and campaign there.
     AsLeader,
 }
 
@@ -39,7 +39,7 @@ pub enum AccessRefusal {
     Unknown,
 }
 
-/// What some groups of a node rely on.
+/// The members that some groups of a node rely on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupNeeds {
     /// The members whose votes they may need. `None`: it may be anyone, because a group knows no leader.
@@ -48,7 +48,7 @@ pub struct GroupNeeds {
     pub is_led: bool,
 }
 
-/// See the module.
+/// One node's view of the members. Decides which nodes it accepts messages from.
 pub struct KnownMembers {
     me: NodeId,
     list: Arc<Members>,
@@ -62,7 +62,7 @@ pub struct KnownMembers {
     is_notified: bool,
     /// Since when a group here knows no leader.
     leaderless_since: Option<Time>,
-    /// Whether that is so long ago that nobody may lead it who knows the present members.
+    /// Whether that is so long ago that the group may have no leader that knows the present members.
     is_abandoned: bool,
 }
 
@@ -94,7 +94,7 @@ impl KnownMembers {
         (self.list, self.is_logged) = (list, true);
     }
 
-    /// The groups of an executor rely on this. Returns whether it changes which nodes are accepted.
+    /// Sets the members that the groups of an executor rely on. Returns whether this changes which nodes are accepted.
     pub fn set_needs(&mut self, executor: usize, needs: GroupNeeds) -> bool {
         let members = needs.members.clone();
         self.needs.insert(executor, needs).is_none_or(|before| before.members != members)
@@ -114,7 +114,7 @@ impl KnownMembers {
         self.list.removed.keys().copied().filter(|id| *id != self.me && is_needed(id)).collect()
     }
 
-    /// What `from` may say here. `bootstrap_id` is that of its cluster, or 0 if it does not know it.
+    /// Which messages of `from` are accepted. `bootstrap_id` is that of its cluster, or 0 if it does not know it.
     ///
     /// # Errors
     /// [`AccessRefusal`].
@@ -125,7 +125,7 @@ impl KnownMembers {
         }
         let is_unproved = self.is_new && !self.is_logged;
         if is_unproved && self.list.present.len() == 1 {
-            // The only initial member has no peers yet. Others mean a former member with its name.
+            // The only initial member has no peers yet. Other nodes are addressing a former member with its name.
             return Err(AccessRefusal::Unknown);
         }
         if self.list.present.contains_key(&from) {
@@ -144,7 +144,7 @@ impl KnownMembers {
         self.is_notified = true;
     }
 
-    /// Whether this node was removed and stops now. To be asked about ten times a second.
+    /// Whether this node was removed and stops now. Call this about ten times a second.
     pub fn must_stop(&mut self, now: Time, election_max: Duration) -> bool {
         let is_leaderless = self.needs.values().any(|needs| needs.members.is_none());
         self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(now));

@@ -1,19 +1,19 @@
-//! Who belongs to the cluster.
+//! Cluster membership.
 //!
 //! **Problem:** members join and leave while the cluster works, and every node and every Raft group must come to agree
 //! on who they are. **Idea:** the log of the default keyspace contains one list that says which members there *should*
 //! be. All else follows from it.
 //!
-//! - [`Members`] is that list, and [`MemberCommand`] a change of it. The key-value store keeps its rows.
+//! - [`Members`] is that list, and [`MemberCommand`] a change of it. The key-value store holds its rows.
 //! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an upgrade.
 //! - [`Bootstrapper`] records the first list, and the first voters or replicas of each keyspace.
-//! - [`Members::replicas`] says which members keep the data of keyspaces without a leader.
-//! - [`Members::placement`] says which members keep a group, if not all do.
+//! - [`Members::replicas`] says which members store the data of leaderless keyspaces.
+//! - [`Members::placement`] says which members hold a group, if not all do.
 //! - [`MembershipReconciler`] changes the Raft configuration of a group until it matches the list.
 //! - [`PreferredLeader`] moves the leadership of a group to the member that should have it.
 //! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from, and whether it was
 //!   removed itself.
-//! - [`failure_detector`] finds out which members answer.
+//! - [`failure_detector`] finds out which members respond.
 
 #![forbid(unsafe_code)]
 

@@ -19,7 +19,7 @@ pub struct Members {
     pub bootstrap_id: u64,
     /// The first voters of each group other than the default keyspace's, and where it is placed.
     pub groups: BTreeMap<GroupId, InitialVoters>,
-    /// Which members keep each shard of the keyspaces without a leader.
+    /// Which members hold each shard of the leaderless keyspaces.
     pub replicas: BTreeMap<GroupId, Placement>,
     /// The version in force: all members support it.
     pub version: ClusterVersion,
@@ -30,16 +30,16 @@ pub struct Members {
 pub struct InitialVoters {
     /// It campaigns at once. The others wait for a leader as usual.
     pub first_candidate: NodeId,
-    /// All of them.
+    /// All initial voters.
     pub voters: Vec<NodeId>,
-    /// Where the data belongs now, if not all members keep it.
+    /// Where the data belongs now, if not all members hold it.
     pub placement: Option<GroupPlacement>,
 }
 
-/// The members that should keep a group.
+/// The members that should hold a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupPlacement {
-    /// The declared number of them. There are fewer if the cluster is smaller.
+    /// The declared number of replicas. There are fewer if the cluster is smaller.
     pub copies: u8,
     pub nodes: BTreeSet<NodeId>,
     /// The one that should lead, so that each member leads its share of the groups.
@@ -54,7 +54,7 @@ impl Members {
         Members { present, bootstrap_id, ..Members::default() }
     }
 
-    /// Whether no other member has all data of one of the keyspaces without a leader.
+    /// Whether no other member has all data of one of the leaderless keyspaces.
     #[must_use]
     pub fn is_last_replica(&self, id: NodeId) -> bool {
         let is_other = |node: &NodeId| *node != id && self.present.contains_key(node);
@@ -63,7 +63,7 @@ impl Members {
     }
 
     /// A member with a vote that does not declare one of the keyspaces that `id` has data of, and a group of that
-    /// keyspace. Without `id`, this keyspace would have fewer copies, although there seem to be enough members.
+    /// keyspace. Without `id`, this keyspace would have fewer replicas, although there seem to be enough members.
     #[must_use]
     pub fn lacking_replacement(&self, id: NodeId) -> Option<(&Member, GroupId)> {
         let leaving = self.present.get(&id).filter(|member| member.has_started())?;
@@ -88,7 +88,7 @@ impl Members {
         self.present.values().any(|member| !member.lacks(group))
     }
 
-    /// Records the first replicas of `groups`. If there are some, only their number changes.
+    /// Records the first replicas of `groups`. If they already have replicas, only their number changes.
     pub(crate) fn start_replicas(&mut self, groups: &[GroupId], nodes: &[NodeId], copies: Option<u8>) {
         let places: Vec<Candidate> =
             nodes.iter().filter_map(|id| self.present.get(id)).map(Member::place).collect();
@@ -105,7 +105,7 @@ impl Members {
         }
     }
 
-    /// Gives up all data that only `id` has. Returns false, and changes nothing, if nobody else can keep it.
+    /// Gives up all data that only `id` has. Returns false, and changes nothing, if no other member can store it.
     pub(crate) fn abandon(&mut self, id: NodeId) -> bool {
         let is_other = |node: &NodeId| *node != id && self.present.contains_key(node);
         let is_lost = |(group, placement): &(&GroupId, &Placement)| {
@@ -113,8 +113,8 @@ impl Members {
         };
         let lost = self.replicas.iter().filter(is_lost);
         let lost = lost.map(|(group, placement)| (*group, placement.copies, BTreeSet::new())).collect();
-        let can_keep = |group, node| node != id && !self.present[&node].lacks(group);
-        let placed = self.place(&self.places(), lost, can_keep);
+        let can_hold = |group, node| node != id && !self.present[&node].lacks(group);
+        let placed = self.place(&self.places(), lost, can_hold);
         if placed.iter().any(|(_, nodes)| nodes.is_empty()) {
             return false;
         }
@@ -124,34 +124,34 @@ impl Members {
         true
     }
 
-    /// The members that can keep data. Those that have never been started cannot.
+    /// The members that can store data. A member that has never been started cannot.
     fn places(&self) -> Vec<Candidate> {
         self.present.values().filter(|member| member.has_started()).map(Member::place).collect()
     }
 
-    /// Moves the data of keyspaces without a leader to the members that should keep it, unless it is there or on its
-    /// way. A member that does not declare the keyspace gets none.
+    /// Moves the data of leaderless keyspaces to the members that should store it, unless it is there or on its way. A
+    /// member that does not declare the keyspace gets none.
     pub(crate) fn place_replicas(&mut self) {
         let target = |placement: &Placement| (placement.copies, placement.target.clone());
         let all = self.replicas.iter().map(|(group, placement)| (*group, target(placement)));
         let all = all.map(|(group, (copies, nodes))| (group, copies, nodes)).collect();
-        let can_keep = |group: GroupId, node: NodeId| {
+        let can_hold = |group: GroupId, node: NodeId| {
             self.replicas[&group].replicas.current.contains_key(&node) || !self.present[&node].lacks(group)
         };
-        let placed = self.place(&self.places(), all, can_keep);
+        let placed = self.place(&self.places(), all, can_hold);
         for (group, nodes) in placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
             let placement = self.replicas.get_mut(&group).expect("it was there");
             placement.move_to(&nodes, |node| self.removed.contains_key(&node));
         }
     }
 
-    /// The members at `places` that should keep each group. `groups` contains the number of copies, and where they
-    /// should be now. Without a number, all members that `can_keep` a group keep it.
+    /// The members at `places` that should hold each group. `groups` contains the number of replicas, and where they
+    /// should be now. Without a number, a group goes to all members for which `can_hold` is true.
     pub(crate) fn place(
         &self,
         places: &[Candidate],
         groups: Vec<(GroupId, Option<u8>, BTreeSet<NodeId>)>,
-        can_keep: impl Fn(GroupId, NodeId) -> bool,
+        can_hold: impl Fn(GroupId, NodeId) -> bool,
     ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
         let shard = |(group, copies, nodes): (GroupId, Option<u8>, _)| Shard {
             group,
@@ -161,7 +161,7 @@ impl Members {
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
-            place_evenly(places, shards, &can_keep);
+            place_evenly(places, shards, &can_hold);
         }
         shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }

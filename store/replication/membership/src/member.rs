@@ -5,7 +5,7 @@ use crate::version::ClusterVersion;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeSet;
 
-/// See the module.
+/// An entry of the member list.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Member {
     /// Never reused after the member was removed.
@@ -20,7 +20,7 @@ pub struct Member {
     pub is_learner: bool,
     /// The newest version that it supports; 0 until it has published it.
     pub version: ClusterVersion,
-    /// Where it is. Copies are spread over the regions. Empty unless given.
+    /// Where it is. Replicas are spread over the regions. Empty unless given.
     pub region: String,
     /// Its share of the data, relative to other members; 0 counts as 1.
     pub weight: u16,
@@ -53,7 +53,7 @@ impl FromIterator<GroupId> for DeclaredGroups {
 }
 
 impl Member {
-    /// Takes what the member has published.
+    /// Copies the fields that the member has published.
     pub(crate) fn publish(&mut self, own: &Member) {
         let (id, peer_urls, is_learner) = (self.id, std::mem::take(&mut self.peer_urls), self.is_learner);
         *self = Member { id, peer_urls, is_learner, ..own.clone() };
@@ -70,7 +70,7 @@ impl Member {
         self.groups != DeclaredGroups::default() && !self.groups.contains(group)
     }
 
-    /// How shards of the data are placed on it.
+    /// This member as a candidate for the placement of shards.
     pub(crate) fn place(&self) -> Candidate {
         Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
     }

@@ -8,7 +8,7 @@ use crate::list::Members;
 use quorate_types::{GroupId, NodeId, Time};
 use std::time::Duration;
 
-/// How often a leader looks for a better place. A transfer stops writes for about a round trip.
+/// How often a leader checks for a preferred member. A transfer stops writes for about a round trip.
 const INTERVAL: Duration = Duration::from_secs(3);
 /// A new leader stays at least this long: the one before may be shutting down.
 const FIRST_STAY: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ pub struct PreferredLeader {
     shard: Option<usize>,
     /// The members with a vote that should lead. With `shard`, the first one is preferred.
     members: Vec<NodeId>,
-    look_at: Time,
+    check_at: Time,
     /// When this member was first seen to lead, if it does.
     leads_since: Option<Time>,
     /// When it last handed over, and how long it had to stay before.
@@ -39,7 +39,7 @@ impl PreferredLeader {
             region,
             shard,
             members: Vec::new(),
-            look_at: Time(0),
+            check_at: Time(0),
             leads_since: None,
             handed_over: None,
             stay: FIRST_STAY,
@@ -67,7 +67,7 @@ impl PreferredLeader {
     /// When [`PreferredLeader::step`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Time {
-        self.look_at
+        self.check_at
     }
 
     /// The member that should lead instead of this one. `can_lead`: it is known to have the log, and responds.
@@ -78,10 +78,10 @@ impl PreferredLeader {
         leads: bool,
         can_lead: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        if now < self.look_at {
+        if now < self.check_at {
             return None;
         }
-        self.look_at = now + INTERVAL;
+        self.check_at = now + INTERVAL;
         if !leads {
             self.leads_since = None;
             return None;
@@ -136,13 +136,13 @@ mod tests {
             assert_eq!(
                 preferred.step(now, NodeId(*me), *leads, |_| true),
                 None,
-                "it looks from time to time"
+                "it checks from time to time"
             );
         }
     }
 
     #[test]
-    fn who_gets_the_leadership_back_keeps_it_longer_each_time() {
+    fn a_member_that_gets_the_leadership_back_keeps_it_longer_each_time() {
         let mut preferred = PreferredLeader::new(None, Some(0));
         let list = Members::of([1, 2].map(|id| Member { id: NodeId(id), ..Member::default() }), 7);
         preferred.set_members(&list, GroupId(5));

@@ -1,7 +1,7 @@
 //! Changing the Raft configuration of a group until it matches the list.
 //!
-//! Each group's leader compares its configuration with the list and asks its Raft core for the next step, again and
-//! again, until both agree. Nobody has to remember how far a change has come: a new leader simply continues.
+//! Each group's leader compares its configuration with the list and requests the next step from its Raft core, until
+//! both agree. The progress of a change need not be stored: a new leader simply continues.
 //!
 //! A leader does this only once it has applied an entry of its own term. In the group of the list itself it has then
 //! seen every earlier change. In other groups, a leader whose copy of the list is old may take a step back. A newer
@@ -34,7 +34,7 @@ impl Members {
     }
 }
 
-/// See the module. By default it has no target.
+/// Moves the Raft configuration of one group towards the member list. By default it has no target.
 #[derive(Default)]
 pub struct MembershipReconciler {
     target: Option<Configuration>,
@@ -78,7 +78,7 @@ impl MembershipReconciler {
         self.compare_at
     }
 
-    /// The configuration to ask the core for now, if the group has another one. `leads`: this node leads and has
+    /// The configuration to request from the core now, if the group has another one. `leads`: this node leads and has
     /// applied an entry of its term.
     pub fn step(&mut self, now: Time, leads: bool, present: &Configuration) -> Option<Configuration> {
         if self.compare_at.is_none_or(|at| now < at) {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_asks_until_the_configuration_is_right() {
+    fn a_leader_retries_until_the_configuration_is_right() {
         let (target, mut reconciler, start) = (of(&[1, 2]), MembershipReconciler::default(), Time(100));
         assert_eq!(reconciler.step(start, true, &of(&[1])), None, "there is no target yet");
         reconciler.set_target(start, target.clone());

@@ -1,22 +1,22 @@
 //! When a removed member stops.
 //!
-//! **Problem:** a group's Raft configuration follows the list with a delay. While a node is being told that it was
-//! removed, a leader that does not know this yet may have given it a vote. If the node stopped at once, that vote could
-//! be missing for good. **Idea:** a removed member keeps running for a while after it first heard of its removal, and
-//! as long as a leader contacts it. So its groups can use its vote once more, and then let it go. It stops when another
-//! member tells it again, after that time, that it was removed: that member has a leader in each of its groups. If no
-//! other member answers any more, it stops after a much longer time, because its own copy of the list says that it was
+//! **Problem:** a group's Raft configuration follows the list with a delay. While a node is being notified of its
+//! removal, a leader that does not know of it yet may have given the node a vote. If the node stopped at once, that
+//! vote could be missing for good. **Idea:** a removed member keeps running for a while after it first heard of its
+//! removal, and as long as a leader contacts it. So its groups can use its vote once more, and then remove it. It stops
+//! when another member notifies it again after that time: that member has a leader in each of its groups. If no other
+//! member responds any more, it stops after a much longer time, because its own copy of the list says that it was
 //! removed.
 
 use quorate_types::Time;
 use std::time::Duration;
 
-/// In so many of the longest election timeouts, a group elects a leader and lets a member go.
+/// Time for a group to elect a leader and remove a member, as a multiple of the longest election timeout.
 pub(crate) const ELECTIONS: u32 = 10;
-/// The same if no other member answers: hours, in which members that may need the vote can come back.
+/// The wait if no other member responds: hours, in which members that may need the vote can come back.
 const ELECTIONS_ALONE: u32 = 40_000;
 
-/// What a node knows of its own removal.
+/// A node's evidence of its own removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RemovalEvidence {
     /// Another member has just said that this node was removed.
@@ -27,7 +27,7 @@ pub struct RemovalEvidence {
     pub is_led: bool,
 }
 
-/// See the module.
+/// Decides when a removed member stops.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RemovalTimer {
     since: Option<Time>,
@@ -40,7 +40,7 @@ impl RemovalTimer {
         self.since.is_some()
     }
 
-    /// Takes in what the node knows now. Returns whether it stops.
+    /// Processes the current evidence. Returns whether the node stops.
     pub fn step(&mut self, now: Time, evidence: RemovalEvidence, election_max: Duration) -> bool {
         let RemovalEvidence { is_notified, is_listed, is_led } = evidence;
         if is_led {
@@ -66,20 +66,20 @@ mod tests {
         let mut timer = RemovalTimer::default();
         let mut step = |now, evidence: &str| {
             let evidence = RemovalEvidence {
-                is_notified: evidence.contains("told"),
+                is_notified: evidence.contains("notified"),
                 is_listed: false,
                 is_led: evidence.contains("led"),
             };
             timer.step(Time(now), evidence, Duration::from_nanos(10))
         };
         assert!(!step(900, ""), "nobody has said anything");
-        assert!(!step(1000, "told"));
-        assert!(!step(1099, "told"));
-        assert!(!step(1150, ""), "it must be told again");
-        assert!(step(1160, "told"));
-        assert!(!step(1170, "told, and led"), "a leader relies on it");
-        assert!(!step(2000, "told"), "so the time starts again");
-        assert!(step(2100, "told"));
+        assert!(!step(1000, "notified"));
+        assert!(!step(1099, "notified"));
+        assert!(!step(1150, ""), "it must be notified again");
+        assert!(step(1160, "notified"));
+        assert!(!step(1170, "notified, and led"), "a leader relies on it");
+        assert!(!step(2000, "notified"), "so the time starts again");
+        assert!(step(2100, "notified"));
         let mut timer = RemovalTimer::default();
         let mut alone = |now| {
             let evidence = RemovalEvidence { is_notified: false, is_listed: true, is_led: false };

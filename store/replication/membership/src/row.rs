@@ -15,21 +15,21 @@ use quorate_types::layout::some;
 use quorate_types::{Bytes, GroupId, NodeId};
 use std::collections::BTreeMap;
 
-/// What the keys of all rows start with, and no other row's.
+/// The key prefix of all rows of the list. No other row has it.
 pub const ROW_PREFIX: &[u8] = b"member/";
 
-/// What distinguishes the rows of [`Members::replicas`].
+/// The tag of the rows of [`Members::replicas`].
 const REPLICAS: &[u8] = b"r";
 
-/// A row is none that [`Members::rows_unlike`] returns.
+/// A row that [`Members::rows_unlike`] cannot have written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedRow {
     pub key: Bytes,
 }
 
 impl Members {
-    /// The rows that differ from those of `other`. Those of an empty list are none. A change of the list replaces or
-    /// adds rows, and never deletes any.
+    /// The rows that differ from those of `other`. An empty list has no rows. A change of the list replaces or adds
+    /// rows, and never deletes any.
     #[must_use]
     pub fn rows_unlike(&self, other: &Members) -> BTreeMap<Bytes, Bytes> {
         let key = |suffix: &[u8]| Bytes::from([ROW_PREFIX, suffix].concat());

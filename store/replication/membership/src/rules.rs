@@ -1,9 +1,9 @@
-//! What each command does to the list.
+//! Applies commands to the list.
 //!
 //! **Invariant:** no two members share an id or a peer URL, a removed id never comes back, and there is always a voter.
 //!
-//! Only running nodes know which members are alive. So whoever proposes a change must refuse one that would cost the
-//! cluster its quorum.
+//! Only running nodes know which members are alive. So the proposer must refuse a change that would cost the cluster
+//! its quorum.
 
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
 use crate::coverage_points;
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_members_keep_a_shard_and_their_number_can_change() {
+    fn a_few_members_hold_a_shard_and_their_number_can_change() {
         let mut list = of_three();
         let groups: Vec<GroupId> = (1..=32).map(GroupId).collect();
         let start = |copies| MemberCommand::StartReplicas {
@@ -305,34 +305,34 @@ mod tests {
         assert_eq!(loads(&list), [12; 8]);
     }
 
-    fn keeping(list: &Members, group: u32) -> Vec<u64> {
+    fn holders(list: &Members, group: u32) -> Vec<u64> {
         list.replicas[&GroupId(group)].target.iter().map(|id| id.0).collect()
     }
 
     #[test]
-    fn only_members_that_can_keep_data_get_some() {
+    fn only_members_that_can_store_data_get_some() {
         let mut list = of_three();
         let nodes = [1, 2, 3].map(NodeId).to_vec();
         let start = MemberCommand::StartReplicas { groups: vec![GroupId(5)], nodes, copies: None };
         assert!(change(&mut list, &start).is_ok());
         assert!(add(&mut list, Member { name: String::new(), ..member(4) }).is_ok());
-        assert_eq!(keeping(&list, 5), [1, 2, 3], "4 has not started");
+        assert_eq!(holders(&list, 5), [1, 2, 3], "4 has not started");
         let publish = |list: &mut Members, groups: &[u32]| {
             let groups = groups.iter().copied().map(GroupId).collect();
             change(list, &MemberCommand::Publish { member: Member { groups, ..member(4) } })
         };
         assert!(publish(&mut list, &[1]).is_ok());
-        assert_eq!(keeping(&list, 5), [1, 2, 3], "4 does not declare the keyspace");
+        assert_eq!(holders(&list, 5), [1, 2, 3], "4 does not declare the keyspace");
         assert_eq!([4, 3].map(|id| list.lacking_groups(NodeId(id)).count()), [1, 0]);
         assert_eq!([1, 4].map(|id| list.lacking_replacement(NodeId(id)).is_some()), [true, false]);
         assert!(remove(&mut list.clone(), 4).is_ok(), "it replaces nobody");
         assert!(publish(&mut list, &[1, 5]).is_ok());
-        assert_eq!(keeping(&list, 5), [1, 2, 3, 4]);
+        assert_eq!(holders(&list, 5), [1, 2, 3, 4]);
         assert_eq!(remove(&mut list, 1), Ok(vec![2, 3, 4]));
     }
 
     #[test]
-    fn lost_data_starts_anew_once_it_is_given_up() {
+    fn lost_data_starts_again_once_it_is_given_up() {
         let mut list = of_three();
         assert!(add(&mut list, member(4)).is_ok() && add(&mut list, member(5)).is_ok());
         for (group, node) in [(5, 4), (6, 1)] {
@@ -351,7 +351,7 @@ mod tests {
         let (groups, nodes) = (vec![GroupId(5)], vec![NodeId(1)]);
         assert!(change(&mut alone, &MemberCommand::StartReplicas { groups, nodes, copies: None }).is_ok());
         let refused = change(&mut alone, &MemberCommand::Abandon { id: NodeId(1) });
-        assert_eq!(refused, Err(MemberRefusal::LastReplica), "nobody else can keep it");
+        assert_eq!(refused, Err(MemberRefusal::LastReplica), "no other member can hold it");
     }
 
     /// If each arrival placed all shards anew, this test would take minutes.

@@ -38,7 +38,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     libraries.run(&programs.join("client.py"), &programs.join("client.js"), &[port, echo])
 }
 
-/// Starts a server that sends back what it gets. Returns its address.
+/// Starts an echo server. Returns its address.
 fn echo() -> std::io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();

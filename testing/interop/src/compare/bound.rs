@@ -1,4 +1,5 @@
-//! The time that no replicated write can beat: a message to another node, one sync of its disk, and its response.
+//! The lower bound for the latency of a replicated write: a message to another node, one sync of its disk, and its
+//! response.
 //!
 //! A bare program measures it on the same machine: one thread for each node, and no protocol. Where all nodes share a
 //! disk, as in these comparisons, the leader and both followers sync it at the same time. So the program also measures
@@ -15,10 +16,10 @@ use std::{fmt, io, thread};
 const MESSAGE_LEN_BYTES: usize = 320;
 const RESPONSE_LEN_BYTES: usize = 40;
 const BLOCK_LEN_BYTES: usize = 4096;
-/// The file is written before, so that a sync does not have to make it longer.
+/// The file is written in advance, so that a sync does not have to extend it.
 const BLOCKS: u64 = 2048;
 const LONGEST: Duration = Duration::from_secs(2);
-/// Loopback loses no message, but nobody may wait forever.
+/// Loopback loses no message, but no thread may wait forever.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Medians in µs.

@@ -4,7 +4,7 @@ use super::bound::Bounds;
 use super::{Figures, Subject, median, readable_ratio};
 use std::fmt::Write as _;
 
-/// What is compared: a load, its shape, the figure, and the goal.
+/// The comparisons: a load, its shape, the figure, and the goal.
 const GOALS: [(&str, &str, &str, &str, &str); 5] = [
     ("put 16 × 16, throughput beside etcd", "put", "16 × 16", "per second", "2.2"),
     ("put 16 × 16, server CPU beside etcd", "put", "16 × 16", "server CPU µs", "0.35"),
@@ -15,7 +15,7 @@ const GOALS: [(&str, &str, &str, &str, &str); 5] = [
 
 const SHARED_DISK: &str = "the same, while all nodes sync one disk";
 
-/// The goals as Markdown, with those of an older version if it was measured, too.
+/// The goals as Markdown, with the results of an older version if it was measured, too.
 pub fn table(figures: &Figures, bounds: &[Bounds]) -> String {
     let of_rounds = |bound: fn(&Bounds) -> f64| median(&bounds.iter().map(bound).collect::<Vec<_>>());
     let bounds =

@@ -15,7 +15,7 @@ const PAGE_KEYS: &str = "100";
 const ETCD_QUOTA: [&str; 2] = ["--quota-backend-bytes", "68719476736"];
 const MIB: f64 = (1 << 20) as f64;
 
-/// The numbers.
+/// The sizes and rates of the measurements.
 pub struct Options {
     pub watchers: usize,
     /// Writes per second that all watchers receive.
@@ -72,9 +72,9 @@ pub fn keys(setup: &Setup<'_>, options: &super::Options, figures: &mut Figures) 
     let batch = PUTS_PER_TXN.to_string();
     let fill = ["--keys", &keys, "--batch", &batch, "--connections", CONNECTIONS, "--in-flight", "1"];
     let pids = servers.pids();
-    let patient = ["--timeout", "60s", "--server-pids", &pids];
+    let long_timeout = ["--timeout", "60s", "--server-pids", &pids];
     let report =
-        finish(bench(setup.generator, &servers.endpoints(), "fill", &[&fill[..], &patient].concat())?)?;
+        finish(bench(setup.generator, &servers.endpoints(), "fill", &[&fill[..], &long_timeout].concat())?)?;
     complain(setup, "fill", &report);
     add("load", "s", &report["elapsed_s"])?;
     let per_txn = report["server"]["cpu_us_per_op"].as_f64().ok_or("the report has no CPU time")?;
@@ -114,8 +114,8 @@ pub fn check_perf(setup: &Setup<'_>, options: &super::Options) -> Result<String,
 fn verdict(said: &str) -> String {
     let without_bar = |line: &str| {
         let line = line.rsplit('\r').next().unwrap_or_default();
-        let words = if line.contains('%') { line.find("PASS").or(line.find("FAIL"))? } else { 0 };
-        let line = line[words..].trim_end();
+        let start = if line.contains('%') { line.find("PASS").or(line.find("FAIL"))? } else { 0 };
+        let line = line[start..].trim_end();
         (!line.is_empty()).then(|| format!("{line}\n"))
     };
     said.lines().filter_map(without_bar).collect()

@@ -110,7 +110,7 @@ fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 /// The status, and one line for each field.
 fn written(response: &[u8]) -> String {
     let text = String::from_utf8_lossy(response);
-    let Some((head, body)) = text.split_once("\r\n\r\n") else { return "no answer in time\n".to_owned() };
+    let Some((head, body)) = text.split_once("\r\n\r\n") else { return "no response in time\n".to_owned() };
     let status = head.split(' ').nth(1).unwrap_or_default();
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
     let body = if is_chunked { unchunked(body) } else { body.to_owned() };
@@ -170,7 +170,7 @@ mod tests {
     use crate::etcd_diff::script::parse;
 
     #[test]
-    fn pages_are_told_from_other_calls() {
+    fn pages_are_distinguished_from_other_calls() {
         let check = |line: &str, expect: bool| assert_eq!(is_page(&parse(line)[0].call), expect, "{line}");
         check("POST /v3/kv/range {}", true);
         check("@TOKEN POST /v3/kv/range {}", true);

@@ -18,7 +18,7 @@ const BUNDLED: &str = "bundled";
 /// The path in packages of Linux distributions.
 const INSTALLED: &str = "/usr/bin/etcdctl";
 
-/// See [`USAGE`].
+/// The options that [`USAGE`] describes.
 #[derive(Default)]
 pub struct Options {
     etcdctl: Option<PathBuf>,
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_options_are_told() {
+    fn invalid_options_are_reported() {
         let check = |argument: &str| parse(&[argument, "x"]).is_ok();
         assert!(check("--etcdctl") && check("--binary") && check("--only") && !check("--fast"));
         assert!(parse(&["--only"]).is_err());

@@ -3,10 +3,10 @@
 use super::script::Step;
 use std::collections::BTreeMap;
 
-/// How a missing response looks: of a request, of `etcdctl`, and of a server that timed out itself.
-const LATE: [&str; 3] = ["no answer in time", "context deadline exceeded", "request timed out"];
+/// The texts that indicate a missing response: for a request, for `etcdctl`, and from a server that timed out itself.
+const LATE: [&str; 3] = ["no response in time", "context deadline exceeded", "request timed out"];
 /// The reason for a difference when etcd was late.
-const WAS_LATE: &str = "etcd did not answer in time on this machine";
+const WAS_LATE: &str = "etcd did not respond in time on this machine";
 
 /// Counts of all comparisons.
 #[derive(Default)]
@@ -92,8 +92,8 @@ mod tests {
         check(None, "OK\n", "Error\n", false);
         check(Some("slower"), "OK\n", "Error\n", true);
         check(Some("slower"), "OK\n", "OK\n", false);
-        check(None, "no answer in time\n", "OK\n", true);
-        check(None, "OK\n", "no answer in time\n", false);
+        check(None, "no response in time\n", "OK\n", true);
+        check(None, "OK\n", "no response in time\n", false);
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl Rpc {
         Ok(match timeout(CALL_TIMEOUT, response).await {
             Ok(Ok(response)) => written(response.get_ref()),
             Ok(Err(status)) => refusal(&status),
-            Err(_) => "no answer in time\n".to_owned(),
+            Err(_) => "no response in time\n".to_owned(),
         })
     }
 
@@ -257,7 +257,7 @@ mod tests {
     use crate::etcd_diff::script::parse;
 
     #[test]
-    fn calls_are_told_from_command_lines() {
+    fn calls_are_distinguished_from_command_lines() {
         let check = |line: &str, expect: bool| assert_eq!(is_direct(&parse(line)[0].call), expect, "{line}");
         check("KV.Range key: \"a\"", true);
         check("@TOKEN KV.Range key: \"a\"", true);

@@ -1,4 +1,4 @@
-//! CoreDNS answers names that are in the store.
+//! CoreDNS resolves names that are in the store.
 
 use super::stage::{Stage, check, write};
 use quorate_processes::free_address;
@@ -22,7 +22,7 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
     let _server = stage.start("coredns", Command::new(programs.join("coredns")).args(["-conf", &config]));
     for (name, ip) in [("first", [10, 0, 0, 7]), ("second", [10, 0, 0, 8])] {
         stage.put("/dns/example/db", &format!(r#"{{"host":"{}.{}.{}.{}"}}"#, ip[0], ip[1], ip[2], ip[3]))?;
-        check(&format!("the {name} address of a name is answered"), || query(&address, ip))?;
+        check(&format!("the {name} address of a name is resolved"), || query(&address, ip))?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::process::Command;
 
 const OBJECTS: &str = include_str!("objects.yaml");
 const OBJECTS_LEN: usize = 7;
-/// Those for Quorate itself.
+/// The manifests that deploy Quorate itself.
 const MANIFESTS: &str = concat!(
     include_str!("../../../../packaging/kubernetes/quorate.yaml"),
     "---\n",
@@ -26,14 +26,14 @@ const PAGE: usize = 50;
 /// How often an object changes while `kubectl` watches it, before and after each crash.
 const CHANGES: usize = 10;
 
-/// What `kubectl` needs.
+/// The configuration of `kubectl`.
 struct Client<'a> {
     programs: &'a Path,
     config: String,
 }
 
 impl Client<'_> {
-    /// Runs `kubectl` with the words of `line`.
+    /// Runs `kubectl` with the arguments in `line`.
     fn run(&self, line: &str) -> Result<String, String> {
         output(self.command().args(line.split(' ')))
     }
@@ -44,7 +44,7 @@ impl Client<'_> {
         command
     }
 
-    /// Fails unless this number of lines comes out.
+    /// Fails unless the output has this number of lines.
     fn count(&self, line: &str, expected: usize) -> Result<(), String> {
         let count = self.run(line)?.lines().count();
         if count == expected { Ok(()) } else { Err(format!("{count} lines instead of {expected}: {line}")) }

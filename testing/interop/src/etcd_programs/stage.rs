@@ -14,11 +14,11 @@ const NODES: usize = 3;
 /// How long a check may take. An API server needs half a minute on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
-/// What an error message shows of each log.
+/// The number of lines of each log that an error message shows.
 const LOG_LINES: usize = 4;
 const LINE_MAX_CHARS: usize = 500;
 
-/// What a program runs on.
+/// The cluster and the directory of one program.
 pub struct Stage<'a> {
     binaries: &'a Binaries,
     servers: Servers,
@@ -41,7 +41,7 @@ impl<'a> Stage<'a> {
         self.servers.endpoints().split(',').map(|address| format!("http://{address}")).collect()
     }
 
-    /// The addresses of the nodes, separated by commas.
+    /// The comma-separated addresses of the nodes.
     pub fn addresses(&self) -> String {
         self.servers.endpoints()
     }
@@ -58,7 +58,7 @@ impl<'a> Stage<'a> {
     /// Fails unless the program has compacted the first revisions.
     ///
     /// # Errors
-    /// What a read of the first write returns.
+    /// The result of reading the first write.
     pub fn is_compacted(&self) -> Result<(), String> {
         let mut get = Command::new(&self.binaries.quorate);
         match output(get.args(["kv", "get", "x", "--rev", "2", "--endpoints", &self.addresses()])) {
@@ -72,7 +72,7 @@ impl<'a> Stage<'a> {
         Process::start(command, &self.dir.join(format!("{name}.log")))
     }
 
-    /// Kills the node that leads.
+    /// Kills the leader.
     ///
     /// # Errors
     /// If there is none.
@@ -90,7 +90,7 @@ impl<'a> Stage<'a> {
         self.servers.restart(&self.binaries.quorate).map(drop)
     }
 
-    /// What the logs complain about.
+    /// The errors in the logs.
     pub fn complaints(&self) -> String {
         let mut text = format!("The logs are in {}.", self.dir.display());
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
@@ -119,7 +119,7 @@ fn complaints(log: &str) -> Vec<String> {
     lines.split_off(lines.len().saturating_sub(LOG_LINES))
 }
 
-/// Repeats `attempt` until it succeeds, then prints what this shows, and how long it took.
+/// Repeats `attempt` until it succeeds, then prints `shown` and how long it took.
 ///
 /// # Errors
 /// The last error when time is up.

@@ -67,7 +67,7 @@ pub(super) const CASES: [Case; 29] = [
 pub(super) fn table() -> String {
     let mut table = "| test | calls | |\n|---|---|---|\n".to_owned();
     for case in &CASES {
-        let how = case.scene.words();
+        let how = case.scene.description();
         writeln!(table, "| {} | {} | passes{how} |", case.name, case.needs)
             .expect("a String takes everything");
     }

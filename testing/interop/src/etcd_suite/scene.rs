@@ -42,7 +42,7 @@ impl Scene {
     pub(super) const ALL: [Scene; 3] = [Scene::Three, Scene::FirstLeads, Scene::FourthComes];
 
     /// The description in the table.
-    pub(super) fn words(self) -> &'static str {
+    pub(super) fn description(self) -> &'static str {
         match self {
             Scene::Three => "",
             Scene::FirstLeads => " (the tests connect to the leader)",

@@ -34,9 +34,9 @@ pub async fn get_client() -> Result<Client> {
 }
 
 #[allow(dead_code)]
-pub async fn get_auth_client(wished: Option<ConnectOptions>) -> Result<Client> {
-    let wished = options(wished.unwrap_or_default()).with_user("root", "rootpwd");
-    Client::connect([DEFAULT_TEST_ENDPOINT], Some(wished)).await
+pub async fn get_auth_client(requested: Option<ConnectOptions>) -> Result<Client> {
+    let requested = options(requested.unwrap_or_default()).with_user("root", "rootpwd");
+    Client::connect([DEFAULT_TEST_ENDPOINT], Some(requested)).await
 }
 "#;
 /// The test files that the package copies.

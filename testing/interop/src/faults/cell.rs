@@ -28,7 +28,7 @@ const RECOVERY_POLL: Duration = Duration::from_millis(100);
 /// After this, a workload hangs: each of its own timeouts is shorter.
 const END_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// About 20 MB: servers reserve less for their logs or tables, and the other disks have room for it.
+/// About 20 MB: servers reserve less for their logs or tables, and the other disks have enough space for it.
 const LARGE_COUNT: u64 = 80;
 const LARGE_LEN_BYTES: usize = 256 << 10;
 const LARGE_KEYS: u64 = 4;
@@ -49,7 +49,7 @@ pub struct Plan {
 #[derive(Clone, Debug)]
 pub struct Cell {
     pub plan: Plan,
-    /// Whether all promises were kept.
+    /// Whether all guarantees held.
     pub verdict: Verdict,
     /// Number of recorded requests.
     pub op_count: usize,
@@ -183,7 +183,7 @@ impl Plan {
         scene.begin();
         let recorded = scene.recorder().fault(self.fault.name(), leader as i64 + 1);
         let active = self.fault.begin(members, leader, run_name)?;
-        let filler = (self.fault == Fault::FullDisk).then(|| tokio::spawn(use_up_room(scene.client(0))));
+        let filler = (self.fault == Fault::FullDisk).then(|| tokio::spawn(use_up_space(scene.client(0))));
         sleep(Duration::from_secs(self.seconds).saturating_sub(BEFORE + AFTER)).await;
         if let Some(filler) = filler {
             filler.abort();
@@ -200,8 +200,8 @@ impl Plan {
     }
 }
 
-/// Writes large values to use up the room that a server has reserved, while its disk is full.
-async fn use_up_room(client: Client) {
+/// Writes large values to use up the space that a server has reserved, while its disk is full.
+async fn use_up_space(client: Client) {
     for turn in 0..LARGE_COUNT {
         // Whether these writes succeed does not matter.
         let _ = client.put(format!("large/{}", turn % LARGE_KEYS), vec![b'x'; LARGE_LEN_BYTES]).await;

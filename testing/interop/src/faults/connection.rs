@@ -28,7 +28,7 @@ impl Connection {
     /// Sends one command.
     ///
     /// # Errors
-    /// As [`Connection::pipeline`], or the reply is an error.
+    /// Like [`Connection::pipeline`], and also if the reply is an error.
     pub async fn send_request(&mut self, command: &str) -> Result<Reply, String> {
         match self.pipeline(command).await? {
             Reply::Error(text) => Err(String::from_utf8_lossy(&text).into_owned()),
@@ -51,7 +51,7 @@ impl Connection {
             }
             self.receive().await
         };
-        timeout(limit, response).await.map_err(|_| "no answer in time")?
+        timeout(limit, response).await.map_err(|_| "no response in time")?
     }
 
     async fn receive(&mut self) -> Result<Reply, String> {

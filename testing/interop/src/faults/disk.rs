@@ -10,7 +10,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Room for etcd's two preallocated log segments of 64 MB, and for what a cell writes to disks that are not full.
+/// Enough space for etcd's two preallocated log segments of 64 MB, and for what a cell writes to disks that are not
+/// full.
 const SMALL_DISK: &str = "size=384m";
 const BALLAST_CHUNK: usize = 1 << 20;
 const BALLAST: &str = "ballast";

@@ -32,7 +32,7 @@ quorate_types::named! {
         ClockJump = "clock-jump",
         /// The disk of the leader is limited to a few writes per second.
         SlowDisk = "slow-disk",
-        /// The disk of the leader is full; once there is room again, the leader is restarted.
+        /// The disk of the leader is full; once there is space again, the leader is restarted.
         FullDisk = "full-disk",
     }
 }
@@ -65,7 +65,7 @@ impl Fault {
         )
     }
 
-    /// How much earlier than promised a lease may expire.
+    /// How much earlier than its TTL a lease may expire.
     pub fn lease_slack(self) -> Duration {
         if self == Fault::ClockJump { SKIP * SKIP_COUNT } else { Duration::ZERO }
     }

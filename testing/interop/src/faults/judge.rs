@@ -17,9 +17,9 @@ const MEMORY: &str = "2G";
 /// The result of one cell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Every promise was kept.
+    /// All guarantees held.
     Holds,
-    /// A promise was broken.
+    /// A guarantee was violated.
     Violated(String),
     /// The checker did not decide within its limits.
     Undecided(String),

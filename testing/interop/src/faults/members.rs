@@ -159,19 +159,19 @@ impl Members {
         let begun = Instant::now();
         while begun.elapsed() < READY_TIMEOUT {
             let mut leader = None;
-            let mut answered = 0;
+            let mut responded = 0;
             for (at, endpoint) in self.endpoints().iter().enumerate() {
                 let mut config = Config::new([endpoint]);
                 (config.timeout, config.connect_timeout) = (STATUS_TIMEOUT, STATUS_TIMEOUT);
                 let client = Client::connect(config).map_err(|error| error.to_string())?;
                 let Ok(status) = client.status().await else { continue };
-                answered += 1;
+                responded += 1;
                 if status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader)
                 {
                     leader = Some(at);
                 }
             }
-            if let Some(leader) = leader.filter(|_| answered == self.count()) {
+            if let Some(leader) = leader.filter(|_| responded == self.count()) {
                 return Ok(leader);
             }
             sleep(READY_POLL).await;

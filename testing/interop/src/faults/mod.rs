@@ -1,4 +1,4 @@
-//! `cargo xtask faults`: injects faults into real clusters, and checks whether every promise is kept.
+//! `cargo xtask faults`: injects faults into real clusters, and checks whether all guarantees hold.
 //!
 //! **Problem.** The simulator tests the cores; but sockets, disks, processes and clocks only fail realistically in a
 //! real system. **Idea.** Each cell of the matrix fault × workload is a new cluster of processes in network namespaces,
@@ -50,8 +50,8 @@ const SMOKE: [(Fault, Workload); 5] = [
 /// Runs the matrix.
 ///
 /// # Errors
-/// If a promise was broken, or a cell could not be run. Exits with [`EXIT_SKIPPED`] if this machine does not support
-/// it.
+/// If a guarantee was violated, or a cell could not be run. Exits with [`EXIT_SKIPPED`] if this machine does not
+/// support it.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     if arguments.first().is_some_and(|first| first == INSIDE) {
         return inside(root, &options::parse(&arguments[1..])?);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_options_are_told() {
+    fn invalid_options_are_reported() {
         let check = |text: &str, expect: &str| {
             let error = options(text).expect_err("it is wrong");
             assert!(error.contains(expect), "{error}");

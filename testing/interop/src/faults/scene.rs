@@ -28,7 +28,7 @@ pub struct Scene {
     is_over: AtomicBool,
     healed: OnceLock<Instant>,
     findings: Mutex<Vec<String>>,
-    /// How much earlier than promised a lease may expire, because a clock was moved.
+    /// How much earlier than its TTL a lease may expire, because a clock was moved.
     pub lease_slack: Duration,
     /// Whether every member can continue alone, because only messages between members are lost.
     pub serves_everywhere: bool,
@@ -135,12 +135,12 @@ impl Scene {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    /// Records a broken promise that the checker does not know.
+    /// Records a violation that the checker cannot detect.
     pub fn find(&self, what: String) {
         self.findings.hold().push(what);
     }
 
-    /// The recorded broken promises.
+    /// The recorded violations.
     pub fn findings(&self) -> Vec<String> {
         self.findings.hold().clone()
     }

@@ -34,18 +34,18 @@ const CLIENTS: [(Job, u64); 8] = [
     (Job::Transfer, 200),
     (Job::Sum, 500),
 ];
-/// For each client. So the increments go to nearly all shards.
+/// The number of counters of each client, enough for the increments to reach nearly all shards.
 const COUNTERS: usize = 128;
 const ACCOUNTS: u64 = 12;
 /// The pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(40);
-/// After about so many requests, a client changes to the next node. It also does so after each failure.
+/// A client switches to the next node after about this many requests, and after each failure.
 const REQUESTS_PER_NODE: u64 = 20;
 /// Longer than the timeout of the nodes, so that clients see their errors.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a client repeats a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The errors that promise that nothing was done.
+/// The errors that guarantee that the request had no effect.
 const REFUSALS: [&str; 5] = ["CLUSTERDOWN", "LOADING", "TRYAGAIN", "MISCONF", "EXECABORT"];
 
 #[derive(Clone, Copy)]
@@ -70,7 +70,7 @@ struct Shared {
     tally: Mutex<Tally>,
 }
 
-/// What the clients have seen during a step.
+/// The results of the clients during a step.
 #[derive(Default)]
 struct Tally {
     /// These need one shard, and never wait for a lock.

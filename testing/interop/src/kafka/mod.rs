@@ -112,7 +112,7 @@ struct Pipeline {
     binary: PathBuf,
     /// Everything that is kept: the nodes' data, certificates and logs.
     data: PathBuf,
-    /// Its URL.
+    /// The URL of the database.
     database: String,
     brokers: Brokers,
     cluster: Cluster,
@@ -124,10 +124,10 @@ impl Pipeline {
     }
 
     /// Executes a Redis command on a node that is not killed last.
-    fn command(&self, words: &[&'static str]) -> Reply {
+    fn command(&self, args: &[&'static str]) -> Reply {
         let address = format!("127.0.0.1:{}", self.cluster.ports[1]).parse().expect("it is an address");
-        let words: Vec<Bytes> = words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect();
-        Connection::open(address, Protocol::Resp2).send_request(&words)
+        let args: Vec<Bytes> = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        Connection::open(address, Protocol::Resp2).send_request(&args)
     }
 
     fn start(&self, name: &str, arguments: &[&str]) -> Process {

@@ -32,7 +32,7 @@ const PYTHON: [&str; 15] = [
     "apscheduler==3.11.3",
     "django-redis==7.0.0",
 ];
-/// arq asks for redis-py 5, but works with the version above. pip would refuse to install both.
+/// arq requires redis-py 5, but works with the version above. pip would refuse to install both.
 const ARQ: [&str; 2] = ["--no-deps", "arq==0.28.0"];
 const JAVASCRIPT: [&str; 19] = [
     "ioredis@6.2.0",
@@ -59,7 +59,7 @@ const JAVASCRIPT: [&str; 19] = [
 const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
 /// All nodes share the cores of one machine, so they get fewer shards than by default.
 const FEW_SHARDS: &str = "shards = 32\n";
-/// What the cluster prints when it is ready.
+/// The text that the cluster prints when it is ready.
 const READY: &str = "redis-cli";
 
 const USAGE: &str = "options:
@@ -124,7 +124,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     run("packages", &options)
 }
 
-/// Nodes in processes of their own, so that one can be killed; they are stopped when this is dropped.
+/// Nodes in separate processes, so that one can be killed; they are stopped when this is dropped.
 pub struct Cluster {
     _process: Process,
     /// For Redis clients, one for each node.

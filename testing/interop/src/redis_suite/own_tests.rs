@@ -1,4 +1,4 @@
-//! `cargo xtask redis-suite --source DIR`: runs the tests that belong to Redis, unmodified.
+//! `cargo xtask redis-suite --source DIR`: runs Redis' own tests, unmodified.
 //!
 //! They control a server of their own, or test an external one with fewer tests. Each unit runs by itself, because one
 //! that ends early would end the others.
@@ -46,9 +46,9 @@ const UNITS: [&str; 33] = [
     "unit/slowlog",
     "unit/tracking",
 ];
-/// What an external server cannot do, and what takes minutes.
+/// Excludes the tests that an external server cannot run, and those that take minutes.
 const TAGS: &str = "-needs:debug -slow -cluster -needs:repl";
-/// A unit that takes longer is stopped. What passed until then counts.
+/// A unit that takes longer is stopped. The tests that passed until then count.
 const UNIT_TIMEOUT_S: &str = "120";
 
 /// Runs all units against both servers, and prints how many tests pass.
@@ -73,8 +73,8 @@ pub fn run(source: &Path, redis: SocketAddr, endpoint: SocketAddr) -> Result<(),
 
 fn passed(source: &Path, unit: &str, server: SocketAddr) -> Result<usize, String> {
     // A test that fails can leave this limit behind, and all later ones would fail.
-    let words = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
-    Connection::open(server, Protocol::Resp2).send_request(&words);
+    let args = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
+    Connection::open(server, Protocol::Resp2).send_request(&args);
     let (host, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("timeout");
     command.args([UNIT_TIMEOUT_S, "./runtest", "--host", &host, "--port", &port, "--single", unit]);

@@ -1,6 +1,6 @@
 """Runs the examples of a README whose text comes by standard input, against the port that the first argument names.
 
-Left out are those that need what only another server has; which, the other arguments say: an example with one of these words is passed over.
+Skips examples that need features of another server: those that contain one of the words in the other arguments.
 """
 
 import doctest

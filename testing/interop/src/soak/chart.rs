@@ -5,7 +5,7 @@ use super::sample::{DISK, METRICS, Sample};
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 52.0;
 const RIGHT: f64 = WIDTH - 20.0;
-/// Room for the legend and the labels of events.
+/// Space for the legend and the labels of events.
 const TOP: f64 = 50.0;
 const PANEL_HEIGHT: f64 = 138.0;
 const TITLE_HEIGHT: f64 = 30.0;

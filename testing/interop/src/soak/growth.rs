@@ -18,9 +18,9 @@ const STEP_SHARE: f64 = 1.0 / 6.0;
 /// How much a series may rise from the first window to the last.
 #[derive(Clone, Copy)]
 pub struct Tolerance {
-    /// A share of the first window's median,
+    /// The relative tolerance, as a share of the first window's median.
     pub share: f64,
-    /// plus this amount.
+    /// The absolute tolerance, which is added to the relative one.
     pub amount: f64,
 }
 

@@ -36,7 +36,7 @@ struct Run<'a> {
     report: RefCell<Report>,
     /// The process and the data directory of each running node, by its name.
     meters: RefCell<BTreeMap<String, (Meter, PathBuf)>>,
-    /// From when on the bound for the disk applies; `None` while a member is absent.
+    /// The time from which the bound for the disk applies; `None` while a member is absent.
     bound_from: Cell<Option<Instant>>,
 }
 

@@ -39,7 +39,7 @@ pub fn connect<'a>(endpoints: impl IntoIterator<Item = &'a String>) -> Client {
     Client::connect(config).expect("the endpoints are free addresses")
 }
 
-/// What all nodes of a cluster share.
+/// The configuration that all nodes of a cluster share.
 pub struct Setup {
     binary: PathBuf,
     /// Has the configuration and the logs, and `data/` with the data directories.
@@ -168,7 +168,7 @@ impl Node {
         if self.process.as_mut().is_some_and(Process::has_exited) { Err(self.exit_message()) } else { Ok(()) }
     }
 
-    /// Waits until the node answers a linearizable read. Then it has all earlier writes of the default keyspace.
+    /// Waits until the node serves a linearizable read. Then it has all earlier writes of the default keyspace.
     pub async fn caught_up(&self) -> Result<(), String> {
         let client = self.client();
         let caught_up = until(&format!("{} has caught up", self.name), async || client.get("-").await).await;

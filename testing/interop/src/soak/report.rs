@@ -1,4 +1,4 @@
-//! What a long run has measured, its verdict, and the files that show both.
+//! The measurements of a long run, its verdict, and the files that show both.
 
 use super::chart;
 use super::growth::{Trend, trend};

@@ -20,7 +20,7 @@ const DAY_S: f64 = 86_400.0;
 /// Leaves time for a renewal.
 const CERTIFICATE_DAYS_MIN: f64 = 30.0;
 
-/// What the nodes have said.
+/// What the nodes have reported.
 pub(super) struct Cluster {
     nodes: Vec<Node>,
     /// By the names of the nodes.
@@ -57,12 +57,12 @@ impl Cluster {
         Cluster { nodes, metrics }
     }
 
-    /// Whether a node has said how it is.
+    /// Whether any node has reported its status.
     pub(super) fn has_responded(&self) -> bool {
         self.statuses().next().is_some()
     }
 
-    /// The result if no node has.
+    /// The result if no node has responded.
     pub(super) fn silence(&self) -> Outcome {
         let errors =
             self.nodes.iter().filter_map(|(endpoint, status)| Some((endpoint, status.as_ref().err()?)));
@@ -289,7 +289,7 @@ impl Cluster {
             None => Outcome::Skipped("only programs on the same machine can reach the nodes".to_owned()),
             Some(url) if is_off => Outcome::Problems(vec![Problem {
                 problem: "access control is off".to_owned(),
-                why: format!("Whoever can connect to {url} can read and change all data."),
+                why: format!("Anyone who can connect to {url} can read and change all data."),
                 fix: "etcdctl user add \"${QUORATE_USER:-root}\" && etcdctl user grant-role root root && etcdctl auth enable"
                     .to_owned(),
             }]),

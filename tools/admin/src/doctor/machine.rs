@@ -130,7 +130,7 @@ fn secrets(files: &[PathBuf]) -> Outcome {
             Ok(true) => (format!("all users of this machine can read {shown}"), format!("chmod o= {shown}")),
             Err(error) => (format!("{shown}: {error}"), format!("ls -l {shown}")),
         };
-        Some(Problem { problem, why: "Whoever has this file can act as a node.".to_owned(), fix })
+        Some(Problem { problem, why: "Anyone who has this file can act as a node.".to_owned(), fix })
     };
     match files {
         [] => Outcome::Skipped("the configuration names none".to_owned()),

@@ -2,20 +2,20 @@
 //!
 //! **Problem.** Commands must take effect once and in order, although nodes fail. **Idea.** Several commands become one
 //! transaction, which also stores the offset behind them. If a response is lost, the stored offset shows whether the
-//! transaction was executed. **Invariant.** A transaction of the source is never divided, unless it uses several
+//! transaction was executed. **Invariant.** A transaction of the source is never split, unless it uses several
 //! databases.
 
 use bytes::Bytes;
 use quorate_resp::{RequestLimits, RequestParser};
 use std::collections::VecDeque;
 
-/// A batch is complete with so many commands,
+/// A batch is complete with this many commands.
 const COMMANDS_MAX: usize = 1_000;
-/// or so many bytes.
+/// A batch is complete with this many bytes.
 const LEN_MAX_BYTES: u64 = 1 << 20;
-/// A transaction of the source is kept in memory until it is complete. It can have so many commands,
+/// Maximum number of commands in a transaction of the source, which is kept in memory until it is complete.
 const TRANSACTION_COMMANDS_MAX: usize = 1_000_000;
-/// and so many bytes.
+/// Maximum size of a transaction of the source.
 const TRANSACTION_LEN_MAX_BYTES: u64 = 256 << 20;
 /// The databases of a server, unless it is configured otherwise.
 const DATABASES: u64 = 16;
@@ -29,7 +29,7 @@ pub(super) struct Batch {
     pub end: u64,
 }
 
-/// See the module.
+/// Parses the replication stream into batches.
 pub(super) struct Changes {
     parser: RequestParser,
     /// The offset behind everything that the parser got.
@@ -151,8 +151,8 @@ mod tests {
     }
 
     fn text(batch: &Batch) -> String {
-        let words = |words: &Vec<Bytes>| String::from_utf8(words.join(&b' ')).unwrap();
-        format!("{}: {}", batch.database, batch.commands.iter().map(words).collect::<Vec<_>>().join(", "))
+        let args = |args: &Vec<Bytes>| String::from_utf8(args.join(&b' ')).unwrap();
+        format!("{}: {}", batch.database, batch.commands.iter().map(args).collect::<Vec<_>>().join(", "))
     }
 
     fn all(changes: &mut Changes) -> Vec<String> {

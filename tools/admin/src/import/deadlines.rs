@@ -11,7 +11,7 @@ use std::io;
 
 /// Added to all deadlines, in milliseconds: a hundred years.
 pub(crate) const POSTPONED_MS: i64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// How many keys are looked at together.
+/// How many keys are scanned at a time.
 const KEYS: &[u8] = b"1000";
 
 /// Postpones the deadline in a command, if it has one.
@@ -25,7 +25,7 @@ pub(super) fn postpone(command: &mut [Bytes]) {
         b"set" | b"getex" => {
             let options = if name == b"set" { 3 } else { 2 };
             let is_time =
-                |word: &Bytes| matches!(&word.to_ascii_lowercase()[..], b"ex" | b"exat" | b"px" | b"pxat");
+                |arg: &Bytes| matches!(&arg.to_ascii_lowercase()[..], b"ex" | b"exat" | b"px" | b"pxat");
             let Some(found) = command.iter().skip(options).position(is_time) else { return };
             let option = options + found;
             (
@@ -35,10 +35,10 @@ pub(super) fn postpone(command: &mut [Bytes]) {
         }
         _ => return,
     };
-    let Some(word) = command.get_mut(at) else { return };
+    let Some(arg) = command.get_mut(at) else { return };
     // A deadline that is over deletes the key.
-    if let Some(time @ 1..) = str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok()) {
-        *word = (time + if is_in_s { POSTPONED_MS / 1_000 } else { POSTPONED_MS }).to_string().into();
+    if let Some(time @ 1..) = str::from_utf8(arg).ok().and_then(|text| text.parse::<i64>().ok()) {
+        *arg = (time + if is_in_s { POSTPONED_MS / 1_000 } else { POSTPONED_MS }).to_string().into();
     }
 }
 
@@ -81,10 +81,10 @@ mod tests {
     #[test]
     fn only_deadlines_are_postponed() {
         let check = |line: &str, expect: &str| {
-            let mut words: Vec<_> =
-                line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-            postpone(&mut words);
-            assert_eq!(String::from_utf8(words.join(&b' ')).unwrap(), expect);
+            let mut args: Vec<_> =
+                line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+            postpone(&mut args);
+            assert_eq!(String::from_utf8(args.join(&b' ')).unwrap(), expect);
         };
         check("PEXPIREAT k 5", "PEXPIREAT k 3153600000005");
         check("EXPIRE k 5", "EXPIRE k 3153600005");

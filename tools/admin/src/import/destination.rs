@@ -57,7 +57,7 @@ impl Destination {
         Destination { addresses, tls, user, history, current: 0, link, database, used }
     }
 
-    /// Tells which databases already have data of the source.
+    /// Records which databases already have data of the source.
     pub(super) fn use_databases(&mut self, databases: BTreeSet<u64>) {
         self.used.extend(databases);
     }
@@ -127,7 +127,7 @@ impl Destination {
         }
         link.put(&[b"MULTI"]);
         for command in &batch.commands {
-            link.put(&command.iter().map(|word| &word[..]).collect::<Vec<_>>());
+            link.put(&command.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
         }
         link.put(&[b"SET", OFFSET_KEY, offset.as_bytes()]);
         link.put(&[b"EXEC"]);
@@ -158,13 +158,13 @@ impl Destination {
     }
 
     fn rejected(&self, command: Option<&Vec<Bytes>>, reply: &Reply) -> Failure {
-        let words = command.map_or(&[][..], |words| &words[..words.len().min(2)]);
-        let words: Vec<String> =
-            words.iter().map(|word| text(&word[..word.len().min(100)]).into_owned()).collect();
+        let args = command.map_or(&[][..], |args| &args[..args.len().min(2)]);
+        let args: Vec<String> =
+            args.iter().map(|arg| text(&arg[..arg.len().min(100)]).into_owned()).collect();
         Failure::new(format!(
             "{} rejected a change of the source ({}): {}. Later changes are missing there. Fix the cause, delete its data, and run this command again",
             self.addresses[self.current],
-            words.join(" "),
+            args.join(" "),
             shown(reply)
         ))
     }

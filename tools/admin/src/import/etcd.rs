@@ -16,18 +16,18 @@ use tokio::time::Instant;
 
 /// Keys in one request to the source.
 const PAGE_KEYS: i64 = 500;
-/// Operations in a transaction; etcd's default limit is 128.
+/// Maximum number of operations in a transaction; etcd's default limit is 128.
 const TOGETHER_MAX: usize = 100;
-/// and bytes; the default limit for a request is 1.5 MiB.
+/// Maximum size of a transaction; the default limit for a request is 1.5 MiB.
 const TOGETHER_LEN_MAX_BYTES: usize = 512 << 10;
 /// How long the destination can be without a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often leases are checked, and how far the watch is.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A lease is renewed so often during its time to live.
+/// Number of renewals within a lease's time to live.
 const RENEWALS_PER_LIFETIME: u32 = 3;
 
-/// See the module.
+/// Copies the keys and leases of an etcd cluster, and optionally follows its changes.
 ///
 /// # Errors
 /// A [`Failure`] that says what the destination has.

@@ -20,13 +20,13 @@ use tokio::sync::{Notify, oneshot};
 
 /// The usual address for Redis clients.
 const USUAL_ADDRESS: &str = "127.0.0.1:6379";
-/// How often this replica sends the source a sign of life.
+/// How often this replica sends the source a heartbeat.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the source can be unreachable.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Copies the data of a Redis server, and optionally follows its changes.
 ///
 /// # Errors
 /// A [`Failure`] that says what the destination has.
@@ -123,9 +123,9 @@ impl Link<'_> {
     async fn offset(&self) -> Option<u64> {
         let mut link = RedisLink::open(self.address, self.tls.as_ref()).await.ok()?;
         if let Some(user) = &self.args.source.user {
-            let words = [&b"AUTH"[..], user.name.as_bytes(), user.password.as_bytes()];
-            let words = words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>();
-            link.send_request(&words).await.ok()?;
+            let auth = [&b"AUTH"[..], user.name.as_bytes(), user.password.as_bytes()];
+            let auth = auth.into_iter().filter(|arg| !arg.is_empty()).collect::<Vec<_>>();
+            link.send_request(&auth).await.ok()?;
         }
         let Reply::Bulk(text) = link.send_request(&[b"INFO", b"replication"]).await.ok()? else {
             return None;

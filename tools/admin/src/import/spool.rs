@@ -17,7 +17,7 @@ struct Inner {
     read: u64,
 }
 
-/// See the module.
+/// A queue of bytes in a temporary file.
 pub(super) struct Spool {
     inner: Mutex<Inner>,
     has_more: Notify,

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use quorate_redis_data::rdb::{Key, Kind, Part};
 
-/// Maximum number of words in a command,
-const WORDS_MAX: usize = 1024;
-/// and their size, except for a single longer one.
-const WORDS_LEN_BYTES: usize = 64 << 10;
-/// Strings are written in pieces of this size.
-const TEXT_LEN_MAX_BYTES: usize = 16 << 20;
+/// Maximum number of arguments in a command.
+const ARGS_MAX: usize = 1024;
+/// Maximum total size of the arguments, except for a single longer one.
+const ARGS_LEN_BYTES: usize = 64 << 10;
+/// Strings are written in chunks of this size.
+const CHUNK_LEN_MAX_BYTES: usize = 16 << 20;
 
 /// The elements of a key that are not in a command yet.
 #[derive(Default)]
 pub(super) struct Commands {
     key: Option<Key>,
-    words: Vec<Bytes>,
-    words_len_bytes: usize,
+    args: Vec<Bytes>,
+    args_len_bytes: usize,
 }
 
 impl Commands {
@@ -26,10 +26,10 @@ impl Commands {
 
     /// Adds a part of the key. `put` gets each complete command.
     pub(super) fn add(&mut self, part: Part, mut put: impl FnMut(&[&[u8]])) {
-        let words = match part {
-            Part::String(text) if text.len() > TEXT_LEN_MAX_BYTES => {
+        let args = match part {
+            Part::String(text) if text.len() > CHUNK_LEN_MAX_BYTES => {
                 let name = &self.key.as_ref().expect("a part follows its key").name;
-                for (number, chunk) in text.chunks(TEXT_LEN_MAX_BYTES).enumerate() {
+                for (number, chunk) in text.chunks(CHUNK_LEN_MAX_BYTES).enumerate() {
                     let command: &[u8] = if number == 0 { b"SET" } else { b"APPEND" };
                     put(&[command, name, chunk]);
                 }
@@ -39,27 +39,27 @@ impl Commands {
             Part::Field(field, value) => [Some(field), Some(value)],
             Part::Scored(member, score) => [Some(format!("{score:?}").into()), Some(member)],
         };
-        for word in words.into_iter().flatten() {
-            self.words_len_bytes += word.len();
-            self.words.push(word);
+        for arg in args.into_iter().flatten() {
+            self.args_len_bytes += arg.len();
+            self.args.push(arg);
         }
-        if self.words.len() >= WORDS_MAX || self.words_len_bytes >= WORDS_LEN_BYTES {
-            self.put_words(put);
+        if self.args.len() >= ARGS_MAX || self.args_len_bytes >= ARGS_LEN_BYTES {
+            self.put_args(put);
         }
     }
 
     /// Ends the key. It expires `postponed_ms` later than the file says.
     pub(super) fn end_key(&mut self, postponed_ms: i64, mut put: impl FnMut(&[&[u8]])) {
-        self.put_words(&mut put);
+        self.put_args(&mut put);
         if let Some(Key { name, expires_at_ms: Some(at_ms), .. }) = self.key.take() {
             let at_ms = at_ms.saturating_add(postponed_ms);
             put(&[b"PEXPIREAT", &name, at_ms.to_string().as_bytes()]);
         }
     }
 
-    fn put_words(&mut self, mut put: impl FnMut(&[&[u8]])) {
-        self.words_len_bytes = 0;
-        let Some(key) = self.key.as_ref().filter(|_| !self.words.is_empty()) else { return };
+    fn put_args(&mut self, mut put: impl FnMut(&[&[u8]])) {
+        self.args_len_bytes = 0;
+        let Some(key) = self.key.as_ref().filter(|_| !self.args.is_empty()) else { return };
         let command: &[u8] = match key.kind {
             Kind::String => b"SET",
             Kind::List => b"RPUSH",
@@ -69,8 +69,8 @@ impl Commands {
             Kind::Stream | Kind::Module => unreachable!("these have no parts"),
         };
         let request: Vec<&[u8]> =
-            [command, &key.name].into_iter().chain(self.words.iter().map(|word| &word[..])).collect();
+            [command, &key.name].into_iter().chain(self.args.iter().map(|arg| &arg[..])).collect();
         put(&request);
-        self.words.clear();
+        self.args.clear();
     }
 }

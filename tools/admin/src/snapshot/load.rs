@@ -65,13 +65,13 @@ impl Args {
     /// Returns the databases that have keys.
     pub(crate) fn run(&self) -> Result<BTreeSet<u64>, Failure> {
         // First read the whole file: nothing is written from a damaged file, or from one with unsupported data.
-        let (keys, databases) = self.look_through()?;
+        let (keys, databases) = self.scan_file()?;
         block_on(self.load(keys, &databases))?;
         Ok(databases)
     }
 
     /// Reads the whole file. Returns the number of keys, and the databases that have keys.
-    fn look_through(&self) -> Result<(u64, BTreeSet<u64>), Failure> {
+    fn scan_file(&self) -> Result<(u64, BTreeSet<u64>), Failure> {
         let (mut keys, mut databases, mut name) = (0, BTreeSet::new(), Bytes::new());
         let mut reader = redis_file::open(&self.file)?;
         while let Some(item) = reader.next().map_err(|error| unreadable(&self.file, &error))? {
@@ -85,7 +85,7 @@ impl Args {
                 }
                 Item::Part(Part::String(part) | Part::Element(part) | Part::Scored(part, _)) => part.len(),
                 Item::Part(Part::Field(field, value)) => field.len().max(value.len()),
-                Item::Command(words) => words.iter().map(Bytes::len).max().unwrap_or(0),
+                Item::Command(args) => args.iter().map(Bytes::len).max().unwrap_or(0),
             };
             if longest > VALUE_LEN_MAX_BYTES {
                 let key = text(&name[..name.len().min(100)]).into_owned();
@@ -134,8 +134,8 @@ impl Args {
                     loading.begin(key).await?;
                 }
                 Item::Part(part) => loading.add(part).await?,
-                Item::Command(words) => {
-                    loading.link.put(&words.iter().map(|word| &word[..]).collect::<Vec<_>>());
+                Item::Command(args) => {
+                    loading.link.put(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
                     loading.exchange_much().await?;
                 }
             }

@@ -43,25 +43,25 @@ pub(super) fn is_taken(kind: Kind) -> bool {
 /// Adds the content of a file to the data of a new keyspace.
 pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, Failure> {
     let (mut commands, mut census, mut database) = (Commands::default(), Census::default(), 0);
-    let mut put = |database: u64, words: &[&[u8]]| {
-        data.execute(database, words.iter().map(|word| Bytes::copy_from_slice(word)).collect());
+    let mut put = |database: u64, args: &[&[u8]]| {
+        data.execute(database, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
     };
     let mut reader = open(path)?;
     while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
         match item {
             Item::Key(key) => {
-                commands.end_key(0, |words| put(database, words));
+                commands.end_key(0, |args| put(database, args));
                 database = key.database;
                 if is_taken(key.kind) {
                     census.add(key.kind);
                     commands.begin(key);
                 }
             }
-            Item::Part(part) => commands.add(part, |words| put(database, words)),
-            Item::Command(words) => put(database, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()),
+            Item::Part(part) => commands.add(part, |args| put(database, args)),
+            Item::Command(args) => put(database, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()),
         }
     }
-    commands.end_key(0, |words| put(database, words));
+    commands.end_key(0, |args| put(database, args));
     Ok(census)
 }
 

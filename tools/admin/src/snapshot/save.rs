@@ -214,15 +214,15 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("backup.db");
         let mut parts = ["first", "second", "third"].map(|content| {
-            let part = begin(dir.path(), "backup.db".as_ref()).expect("room");
+            let part = begin(dir.path(), "backup.db".as_ref()).expect("free disk space");
             (part, content)
         });
         for (part, content) in &mut parts {
-            part.write_all(content.as_bytes()).expect("room");
+            part.write_all(content.as_bytes()).expect("free disk space");
         }
         let [first, second, failed] = parts;
         for (part, content) in [second, first] {
-            put_in_place(part, &file).expect("room");
+            put_in_place(part, &file).expect("free disk space");
             assert_eq!(fs::read_to_string(&file).expect("it is there"), content);
         }
         drop(failed);

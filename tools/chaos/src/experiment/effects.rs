@@ -1,7 +1,7 @@
 //! Finds out whether faults were injected at all.
 //!
 //! **Problem.** An experiment passes easily if its fault reaches nobody. **Idea.** An action that fails injects no
-//! fault. And `quorate chaos` counts what each toxic has done, so the experiment asks it about every toxic that its
+//! fault. And `quorate chaos` counts what each toxic has done, so the experiment queries it for every toxic that its
 //! method has created.
 
 use super::declaration::{Activity, HttpRequest, Provider};

@@ -27,9 +27,9 @@ pub struct Keep {
     /// represent all operations that use a value.
     dependents: Vec<Vec<u32>>,
     /// For each operation, the nodes that it depends on.
-    leans_on: Vec<Vec<u32>>,
+    depends_on: Vec<Vec<u32>>,
     /// For each node, the operations that it represents.
-    stands_for: Vec<Vec<u32>>,
+    members: Vec<Vec<u32>>,
 }
 
 /// The effect of an operation on its object.
@@ -127,9 +127,9 @@ impl Keep {
             if std::mem::replace(&mut is_in[op as usize], true) {
                 continue;
             }
-            for hub in &self.leans_on[op as usize] {
+            for hub in &self.depends_on[op as usize] {
                 if !std::mem::replace(&mut is_hub_in[*hub as usize], true) {
-                    next.extend(&self.stands_for[*hub as usize - self.op_count]);
+                    next.extend(&self.members[*hub as usize - self.op_count]);
                 }
             }
         }
@@ -138,23 +138,23 @@ impl Keep {
 
     fn of_size(op_count: usize) -> Keep {
         let empty = vec![Vec::new(); op_count];
-        Keep { op_count, dependents: empty.clone(), leans_on: empty, stands_for: Vec::new() }
+        Keep { op_count, dependents: empty.clone(), depends_on: empty, members: Vec::new() }
     }
 
     fn new_hub(&mut self) -> u32 {
         self.dependents.push(Vec::new());
-        self.stands_for.push(Vec::new());
+        self.members.push(Vec::new());
         self.dependents.len() as u32 - 1
     }
 
     fn stand_for(&mut self, hub: u32, op: u32) {
         self.dependents[op as usize].push(hub);
-        self.stands_for[hub as usize - self.op_count].push(op);
+        self.members[hub as usize - self.op_count].push(op);
     }
 
     fn lean(&mut self, op: u32, hub: u32) {
         self.dependents[hub as usize].push(op);
-        self.leans_on[op as usize].push(hub);
+        self.depends_on[op as usize].push(hub);
     }
 
     fn link(&mut self, one: &OpEffect, hubs: &mut FxHashMap<(u32, Hub), u32>) {
@@ -207,14 +207,14 @@ impl Keep {
     }
 }
 
-/// What operations on an object have in common.
+/// A node of the dependency graph that represents a group of operations on one object.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Hub {
-    /// They write, add or remove this value of this object.
+    /// The operations that write, add or remove this value of this object.
     Value(u32, u32),
-    /// They change the object.
+    /// The operations that change the object.
     Changed,
-    /// They may change the object in an unknown way.
+    /// The operations that may change the object in an unknown way.
     Opaque,
 }
 

@@ -8,19 +8,19 @@
 //! **Invariant:** this module makes no decisions. The explanation of a wrong result can be wrong; [`verify`] detects
 //! that.
 
+mod descriptions;
 mod html;
 mod keep;
 mod mops;
 mod shapes;
 mod shrink;
 pub mod verify;
-mod words;
 
 #[cfg(test)]
 mod tests;
 
+pub use descriptions::text;
 pub use html::{MAX_DRAWN, html};
 pub use keep::Keep;
 pub use shapes::operation;
 pub use shrink::{Shrunk, shrink};
-pub use words::text;

@@ -66,7 +66,7 @@ impl Search<'_, '_> {
         let core = self.keep.with_support(core);
         if core.is_empty() || !self.take(&core)? {
             let all = self.best.clone();
-            if !self.asks(&all)? {
+            if !self.violates(&all)? {
                 return Ok(false);
             }
             self.shortest_prefix()?;
@@ -106,7 +106,7 @@ impl Search<'_, '_> {
         self.halves(groups)
     }
 
-    /// Removes parts of a list of groups, in smaller and smaller pieces.
+    /// Removes parts of a list of groups, in smaller and smaller chunks.
     fn halves(&mut self, mut groups: Vec<Vec<OpId>>) -> Result<(), Exhausted> {
         let mut size = groups.len().div_ceil(2);
         while groups.len() > 1 {
@@ -150,14 +150,14 @@ impl Search<'_, '_> {
 
     /// Keeps `ops` if they are fewer and still show the violation.
     fn take(&mut self, ops: &[OpId]) -> Result<bool, Exhausted> {
-        let is_better = ops.len() < self.best.len() && !ops.is_empty() && self.asks(ops)?;
+        let is_better = ops.len() < self.best.len() && !ops.is_empty() && self.violates(ops)?;
         if is_better {
             self.best = ops.to_vec();
         }
         Ok(is_better)
     }
 
-    fn asks(&mut self, ops: &[OpId]) -> Result<bool, Exhausted> {
+    fn violates(&mut self, ops: &[OpId]) -> Result<bool, Exhausted> {
         self.budget.step(ops.len() as u64)?;
         self.budget.poll()?;
         self.tries += 1;

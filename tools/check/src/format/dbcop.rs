@@ -14,8 +14,8 @@
 
 use super::bad_input::{Reason, ScanError, excerpt};
 use super::json::Scanner;
+use super::keywords::Keywords;
 use super::transactions::{MicroOp, Transaction};
-use super::words::Words;
 use crate::history::{Outcome, Value};
 use std::sync::Arc;
 
@@ -106,8 +106,8 @@ pub fn bincode(bytes: &[u8]) -> Result<Vec<Transaction>, Reason> {
 ///
 /// # Errors
 /// With the index of the invalid byte.
-pub fn json(bytes: &[u8], words: &mut Words) -> Result<Vec<Transaction>, ScanError> {
-    let mut scanner = Scanner::new(bytes, true, words);
+pub fn json(bytes: &[u8], keywords: &mut Keywords) -> Result<Vec<Transaction>, ScanError> {
+    let mut scanner = Scanner::new(bytes, true, keywords);
     let mut transactions = Vec::new();
     scanner.skip_blank()?;
     if scanner.peek()? == b'{' {

@@ -2,11 +2,11 @@
 
 use super::Format;
 
-pub const LOOK_BYTES: usize = 1 << 16;
+pub const DETECT_BYTES: usize = 1 << 16;
 
 /// The format of a text that begins with these bytes, if it is known.
 pub fn detect(bytes: &[u8]) -> Option<Format> {
-    let bytes = &bytes[..bytes.len().min(LOOK_BYTES)];
+    let bytes = &bytes[..bytes.len().min(DETECT_BYTES)];
     if bytes.iter().take(64).any(|byte| *byte == 0) {
         return Some(Format::DbcopBincode);
     }

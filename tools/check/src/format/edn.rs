@@ -11,7 +11,7 @@
 
 use super::MAX_DEPTH;
 use super::bad_input::{Reason, ScanError};
-use super::words::Words;
+use super::keywords::Keywords;
 use crate::history::Value;
 
 /// A position in EDN text.
@@ -20,7 +20,7 @@ pub struct Scanner<'a, 'w> {
     at: usize,
     /// Whether the text ends where the bytes end.
     ended: bool,
-    words: &'w mut Words,
+    keywords: &'w mut Keywords,
     /// Values of the open lists.
     stack: Vec<Value>,
     depth: usize,
@@ -44,8 +44,8 @@ fn is_blank(byte: u8) -> bool {
 
 impl<'a, 'w> Scanner<'a, 'w> {
     /// Starts at the beginning of `bytes`. `ended` says whether the text ends there.
-    pub fn new(bytes: &'a [u8], ended: bool, words: &'w mut Words) -> Self {
-        Scanner { bytes, at: 0, ended, words, stack: Vec::new(), depth: 0 }
+    pub fn new(bytes: &'a [u8], ended: bool, keywords: &'w mut Keywords) -> Self {
+        Scanner { bytes, at: 0, ended, keywords, stack: Vec::new(), depth: 0 }
     }
 
     /// Index of the next byte.
@@ -149,10 +149,10 @@ impl<'a, 'w> Scanner<'a, 'w> {
             b'[' => Ok(Value::List(self.elements(b']')?.collect())),
             b'(' => Ok(Value::List(self.elements(b')')?.collect())),
             b'"' => {
-                let words = self.string()?;
-                Ok(match words {
-                    Text::Plain(text) => Value::Text(self.words.share(text)),
-                    Text::Unescaped(text) => Value::Text(self.words.share(&text)),
+                let content = self.string()?;
+                Ok(match content {
+                    Text::Plain(text) => Value::Text(self.keywords.share(text)),
+                    Text::Unescaped(text) => Value::Text(self.keywords.share(&text)),
                 })
             }
             b'{' => self.map(),
@@ -201,7 +201,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
         self.at += 1;
         match self.token()? {
             "" => Err(self.unexpected(start, "a keyword")),
-            word => Ok(Value::Keyword(self.words.share(word))),
+            word => Ok(Value::Keyword(self.keywords.share(word))),
         }
     }
 
@@ -215,7 +215,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
             word if word.bytes().any(|byte| byte.is_ascii_control()) => {
                 Err(self.unexpected(start, "a value"))
             }
-            word => Ok(Value::Keyword(self.words.share(word))),
+            word => Ok(Value::Keyword(self.keywords.share(word))),
         }
     }
 
@@ -250,7 +250,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
         self.peek()?;
         self.at = (start + 1 + length).min(self.bytes.len());
         self.token()?;
-        Ok(Value::Other(self.words.share(self.text(start, self.at)?)))
+        Ok(Value::Other(self.keywords.share(self.text(start, self.at)?)))
     }
 
     /// Reads a form that begins with `#`: a set, a regular expression, a symbolic or a tagged value.
@@ -264,16 +264,16 @@ impl<'a, 'w> Scanner<'a, 'w> {
             b'"' => {
                 self.at += 1;
                 self.string_end()?;
-                Ok(Value::Other(self.words.share(self.text(start, self.at)?)))
+                Ok(Value::Other(self.keywords.share(self.text(start, self.at)?)))
             }
             b'#' => {
                 let token = self.token()?;
-                Ok(Value::Other(self.words.share(token)))
+                Ok(Value::Other(self.keywords.share(token)))
             }
             _ => {
                 self.tag()?;
                 self.skip()?;
-                Ok(Value::Other(self.words.share(self.text(start, self.at)?)))
+                Ok(Value::Other(self.keywords.share(self.text(start, self.at)?)))
             }
         }
     }

@@ -6,7 +6,7 @@
 
 use super::bad_input::Reason;
 use super::event::{Event, EventKind, Whole};
-use super::words::Words;
+use super::keywords::Keywords;
 use crate::history::{Order, Outcome, Value};
 use std::sync::Arc;
 
@@ -117,20 +117,20 @@ impl Entry {
     ///
     /// # Errors
     /// If the fields do not describe an event.
-    pub fn event(&mut self, words: &mut Words, line: u32) -> Result<Event, Reason> {
-        let event = self.read(words, line);
+    pub fn event(&mut self, keywords: &mut Keywords, line: u32) -> Result<Event, Reason> {
+        let event = self.read(keywords, line);
         if self.present != 0 {
             self.clear();
         }
         event
     }
 
-    fn read(&mut self, words: &mut Words, line: u32) -> Result<Event, Reason> {
+    fn read(&mut self, keywords: &mut Keywords, line: u32) -> Result<Event, Reason> {
         if self.has(Field::Quorate) {
             let header = Event::new(EventKind::Header(self.order()?), line);
             return Ok(Event { value: self.take(Field::Initial), ..header });
         }
-        let (process, is_nemesis) = self.process(words)?;
+        let (process, is_nemesis) = self.process(keywords)?;
         let mut event = Event::new(EventKind::Invoke, line);
         event.what = match (is_nemesis, self.has(Field::Fault)) {
             (_, true) => self.fault()?,
@@ -142,15 +142,15 @@ impl Entry {
         if event.is_fault() {
             event.stamp = self.number(Field::Start)?;
         }
-        event.session = self.name(Field::Session, words)?;
-        event.node = self.name(Field::Node, words)?;
+        event.session = self.name(Field::Session, keywords)?;
+        event.node = self.name(Field::Node, keywords)?;
         event.process = process;
         let is_argument = matches!(event.what, EventKind::Invoke | EventKind::Whole(_));
         let specific = if is_argument { Field::Input } else { Field::Output };
         let general = self.take(Field::Value);
         event.value = if self.has(specific) { self.take(specific) } else { general };
         event.key = self.take(Field::Key);
-        event.f = self.function(&event, words)?;
+        event.f = self.function(&event, keywords)?;
         Ok(event)
     }
 
@@ -164,10 +164,10 @@ impl Entry {
     }
 
     /// The process name, and whether the process injects faults: its name is then a keyword or the text `nemesis`.
-    fn process(&mut self, words: &mut Words) -> Result<(Option<Arc<str>>, bool), Reason> {
+    fn process(&mut self, keywords: &mut Keywords) -> Result<(Option<Arc<str>>, bool), Reason> {
         match self.take(Field::Process) {
             Value::Nil => Ok((None, false)),
-            Value::Int(number) => Ok((Some(words.number(number)), false)),
+            Value::Int(number) => Ok((Some(keywords.number(number)), false)),
             Value::Keyword(name) => Ok((Some(name), true)),
             Value::Text(name) => {
                 let is_nemesis = &*name == "nemesis";
@@ -225,25 +225,25 @@ impl Entry {
         }
     }
 
-    fn name(&mut self, field: Field, words: &mut Words) -> Result<Option<Arc<str>>, Reason> {
+    fn name(&mut self, field: Field, keywords: &mut Keywords) -> Result<Option<Arc<str>>, Reason> {
         match self.take(field) {
             Value::Nil => Ok(None),
-            Value::Int(number) => Ok(Some(words.number(number))),
+            Value::Int(number) => Ok(Some(keywords.number(number))),
             Value::Keyword(name) | Value::Text(name) => Ok(Some(name)),
             other => Err(wrong_field(field.name(), &other, "a number or a name")),
         }
     }
 
-    fn function(&mut self, event: &Event, words: &mut Words) -> Result<Arc<str>, Reason> {
+    fn function(&mut self, event: &Event, keywords: &mut Keywords) -> Result<Arc<str>, Reason> {
         match self.take(Field::F) {
             Value::Keyword(f) => Ok(f),
             Value::Text(f) => Ok(match f.strip_prefix(':') {
-                Some(word) => words.share(word),
+                Some(word) => keywords.share(word),
                 None => f,
             }),
-            Value::Nil if looks_transactional(&event.value) => Ok(words.share("txn")),
+            Value::Nil if looks_transactional(&event.value) => Ok(keywords.share("txn")),
             Value::Nil if matches!(event.what, EventKind::Nemesis | EventKind::FaultEnd(_)) => {
-                Ok(words.share("fault"))
+                Ok(keywords.share("fault"))
             }
             Value::Nil => Err(Reason::Missing { field: "f", hint: "write what was called, such as read" }),
             other => Err(wrong_field("f", &other, "a word such as read")),

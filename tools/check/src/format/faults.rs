@@ -22,7 +22,7 @@ const PAIRS: [(&str, &[&str]); 10] = [
     ("strobe-clock", &["reset-clock"]),
     ("slow", &["fast"]),
 ];
-/// The same for prefixes: `stop-x` ends `start-x`.
+/// Prefixes that begin and end a fault: `stop-x` ends `start-x`.
 const PREFIXES: [(&str, &str); 3] = [("start-", "stop-"), ("begin-", "end-"), ("enable-", "disable-")];
 
 /// The open faults.
@@ -60,7 +60,7 @@ impl Faults {
 
     fn nemesis(&mut self, event: Event, at: Stamp, builder: &mut Builder) {
         let process = event.process.unwrap_or_default();
-        let done = self.doing.iter().position(|(who, f, _)| *who == process && *f == event.f);
+        let done = self.doing.iter().position(|(owner, f, _)| *owner == process && *f == event.f);
         if let Some(done) = done {
             let (.., ends) = self.doing.remove(done);
             ends.into_iter().for_each(|fault| builder.end_fault(fault, at, event.line));

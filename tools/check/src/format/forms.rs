@@ -6,8 +6,8 @@
 use super::bad_input::{BadInput, Reason, ScanError};
 use super::entry::{Entry, Field};
 use super::event::Event;
+use super::keywords::Keywords;
 use super::source::Source;
-use super::words::Words;
 use super::{edn, json, operations};
 use crate::history::Value;
 use std::io::BufRead;
@@ -30,7 +30,7 @@ pub struct Forms<R> {
     name: Arc<str>,
     syntax: Syntax,
     source: Source<R>,
-    words: Words,
+    keywords: Keywords,
     entry: Entry,
     operation: Value,
     list: List,
@@ -49,7 +49,7 @@ enum List {
     Closed,
 }
 
-/// What the window contains next, with its position.
+/// The next item in the window, with its position.
 enum Found {
     Map { start: usize, end: usize },
     End,
@@ -58,8 +58,8 @@ enum Found {
 impl<R: BufRead> Forms<R> {
     /// Reads from the beginning. `name` is the file name for error messages.
     pub fn new(name: &str, syntax: Syntax, source: Source<R>) -> Self {
-        let (words, entry, operation) = (Words::default(), Entry::default(), Value::Nil);
-        Forms { name: name.into(), syntax, source, words, entry, operation, list: List::Unknown }
+        let (keywords, entry, operation) = (Keywords::default(), Entry::default(), Value::Nil);
+        Forms { name: name.into(), syntax, source, keywords, entry, operation, list: List::Unknown }
     }
 
     /// The next event, or `None` at the end.
@@ -72,15 +72,15 @@ impl<R: BufRead> Forms<R> {
             let (window, ended) = (self.source.window(), self.source.ended());
             let found = match self.syntax {
                 Syntax::Edn => {
-                    let scanner = edn::Scanner::new(window, ended, &mut self.words);
+                    let scanner = edn::Scanner::new(window, ended, &mut self.keywords);
                     edn_map(scanner, &mut self.list, &mut self.entry)
                 }
                 Syntax::Json => {
-                    let scanner = json::Scanner::new(window, ended, &mut self.words);
+                    let scanner = json::Scanner::new(window, ended, &mut self.keywords);
                     json_map(scanner, &mut self.list, |scanner| json_fields(scanner, &mut self.entry))
                 }
                 Syntax::Operations => {
-                    let scanner = json::Scanner::new(window, ended, &mut self.words);
+                    let scanner = json::Scanner::new(window, ended, &mut self.keywords);
                     json_map(scanner, &mut self.list, |scanner| {
                         self.operation = scanner.value()?;
                         Ok(())
@@ -93,8 +93,8 @@ impl<R: BufRead> Forms<R> {
                     let line = self.source.line_at(start);
                     self.source.consume(end);
                     let event = match self.syntax {
-                        Syntax::Operations => operations::event(&self.operation, &mut self.words, line),
-                        Syntax::Edn | Syntax::Json => self.entry.event(&mut self.words, line),
+                        Syntax::Operations => operations::event(&self.operation, &mut self.keywords, line),
+                        Syntax::Edn | Syntax::Json => self.entry.event(&mut self.keywords, line),
                     };
                     return event.map(Some).map_err(|reason| self.bad(line, reason));
                 }

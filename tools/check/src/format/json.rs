@@ -13,7 +13,7 @@
 
 use super::MAX_DEPTH;
 use super::bad_input::{Reason, ScanError};
-use super::words::Words;
+use super::keywords::Keywords;
 use crate::history::Value;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -25,14 +25,14 @@ pub struct Scanner<'a, 'w> {
     at: usize,
     /// Whether the text ends where the bytes end.
     ended: bool,
-    words: &'w mut Words,
+    keywords: &'w mut Keywords,
     depth: usize,
 }
 
 impl<'a, 'w> Scanner<'a, 'w> {
     /// Starts at the beginning of `bytes`. `ended` says whether the text ends there.
-    pub fn new(bytes: &'a [u8], ended: bool, words: &'w mut Words) -> Self {
-        Scanner { bytes, at: 0, ended, words, depth: 0 }
+    pub fn new(bytes: &'a [u8], ended: bool, keywords: &'w mut Keywords) -> Self {
+        Scanner { bytes, at: 0, ended, keywords, depth: 0 }
     }
 
     /// Index of the next byte.
@@ -103,8 +103,8 @@ impl<'a, 'w> Scanner<'a, 'w> {
             b'"' => {
                 let text = self.string()?;
                 Ok(match text.strip_prefix(':') {
-                    Some(word) => Value::Keyword(self.words.share(word)),
-                    None => Value::Text(self.words.share(&text)),
+                    Some(word) => Value::Keyword(self.keywords.share(word)),
+                    None => Value::Text(self.keywords.share(&text)),
                 })
             }
             b'[' => {
@@ -169,7 +169,7 @@ impl<'a, 'w> Scanner<'a, 'w> {
         self.each(b'}', |scanner| {
             let key = scanner.key()?;
             let value = scanner.value()?;
-            pairs.push((Value::Text(scanner.words.share(&key)), value));
+            pairs.push((Value::Text(scanner.keywords.share(&key)), value));
             Ok(())
         })?;
         if let [(Value::Text(key), _)] = &pairs[..]

@@ -21,13 +21,13 @@ mod faults;
 mod forms;
 mod json;
 mod keys;
+mod keywords;
 mod operations;
 mod porcupine;
 mod read;
 mod source;
 mod text;
 mod transactions;
-mod words;
 mod write;
 
 pub use bad_input::{BadInput, Reason};
@@ -47,8 +47,8 @@ pub const MAX_DEPTH: usize = 64;
 
 /// Parses one EDN value.
 pub fn value(text: &str) -> Option<Value> {
-    let mut words = words::Words::default();
-    let mut scanner = edn::Scanner::new(text.as_bytes(), true, &mut words);
+    let mut keywords = keywords::Keywords::default();
+    let mut scanner = edn::Scanner::new(text.as_bytes(), true, &mut keywords);
     let value = scanner.value().ok()?;
     scanner.is_over().is_ok_and(|is_over| is_over).then_some(value)
 }

@@ -7,14 +7,14 @@
 
 use super::bad_input::Reason;
 use super::event::{Event, EventKind, Whole};
-use super::words::Words;
+use super::keywords::Keywords;
 use crate::history::{Outcome, Value};
 
 /// Reads one operation.
 ///
 /// # Errors
 /// If it has no timestamps or no operation name.
-pub fn event(operation: &Value, words: &mut Words, line: u32) -> Result<Event, Reason> {
+pub fn event(operation: &Value, keywords: &mut Keywords, line: u32) -> Result<Event, Reason> {
     let start = operation.get("Call").and_then(Value::as_int);
     let hint = "porcupine's operations have ClientId, Input, Call, Output and Return";
     let start = start.ok_or(Reason::Missing { field: "Call", hint })?;
@@ -35,11 +35,11 @@ pub fn event(operation: &Value, words: &mut Words, line: u32) -> Result<Event, R
         })),
         line,
     );
-    event.process = Some(words.number(client));
+    event.process = Some(keywords.number(client));
     let f = named(input, &["f", "op", "type", "operation", "kind"]).and_then(Value::as_word);
     let hint = "specify the operation in `op`, as a word";
     let f = f.ok_or(Reason::Missing { field: "Input.op", hint })?;
-    event.f = words.share(&f.trim_start_matches(':').to_ascii_lowercase());
+    event.f = keywords.share(&f.trim_start_matches(':').to_ascii_lowercase());
     event.key = named(input, &["key", "k"]).cloned().unwrap_or_default();
     event.value = argument(input);
     Ok(event)

@@ -11,7 +11,7 @@
 use super::bad_input::{Reason, ScanError, excerpt};
 use super::edn::Scanner;
 use super::event::{Event, EventKind};
-use super::words::Words;
+use super::keywords::Keywords;
 use crate::history::{Outcome, Value};
 
 /// The logger of the lines that contain operations.
@@ -21,7 +21,7 @@ pub const LOGGER: &str = "jepsen.util";
 ///
 /// # Errors
 /// If the operation is not in a known form.
-pub fn event(text: &str, words: &mut Words, line: u32) -> Result<Option<Event>, Reason> {
+pub fn event(text: &str, keywords: &mut Keywords, line: u32) -> Result<Option<Event>, Reason> {
     let Some((_, rest)) = text.split_once(LOGGER) else { return Ok(None) };
     let Some(rest) = rest.trim_start().strip_prefix('-') else { return Ok(None) };
     let (process, rest) = word(rest);
@@ -39,9 +39,9 @@ pub fn event(text: &str, words: &mut Words, line: u32) -> Result<Option<Event>, 
         wanted: "an operation such as :read",
     })?;
     let mut event = Event::new(EventKind::Invoke, line);
-    event.process = Some(words.share(process.trim_start_matches(':')));
-    event.f = words.share(f);
-    event.value = value(rest.trim(), words)?;
+    event.process = Some(keywords.share(process.trim_start_matches(':')));
+    event.f = keywords.share(f);
+    event.value = value(rest.trim(), keywords)?;
     if process.starts_with(':') {
         event.what = EventKind::Nemesis;
         return Ok(Some(event));
@@ -66,11 +66,11 @@ fn word(text: &str) -> (&str, &str) {
 }
 
 /// The first EDN value. A message may follow it.
-fn value(text: &str, words: &mut Words) -> Result<Value, Reason> {
+fn value(text: &str, keywords: &mut Keywords) -> Result<Value, Reason> {
     if text.is_empty() {
         return Ok(Value::Nil);
     }
-    match Scanner::new(text.as_bytes(), true, words).value() {
+    match Scanner::new(text.as_bytes(), true, keywords).value() {
         Ok(value) => Ok(value),
         Err(ScanError::Bad { reason, .. }) => Err(*reason),
         Err(ScanError::Incomplete) => Err(Reason::Unclosed { what: "a value" }),

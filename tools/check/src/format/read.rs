@@ -2,11 +2,11 @@
 
 use super::assembly::Assembly;
 use super::bad_input::{BadInput, Reason, ScanError};
-use super::detect::{LOOK_BYTES, detect};
+use super::detect::{DETECT_BYTES, detect};
 use super::event::Event;
 use super::forms::{Forms, Syntax};
+use super::keywords::Keywords;
 use super::source::Source;
-use super::words::Words;
 use super::{Format, dbcop, porcupine, text, transactions};
 use crate::history::History;
 use std::io::BufRead;
@@ -72,7 +72,7 @@ fn transactions(name: &str, bytes: &[u8], format: Format) -> Result<History, Bad
         Format::DbcopText => (by_lines(text::dbcop)?, false),
         Format::DbcopBincode => (dbcop::bincode(bytes).map_err(|reason| bad(name, 0, reason))?, true),
         _ => {
-            let read = dbcop::json(bytes, &mut Words::default());
+            let read = dbcop::json(bytes, &mut Keywords::default());
             (read.map_err(|error| placed(name, bytes, error))?, false)
         }
     };
@@ -123,7 +123,7 @@ pub fn events<R: BufRead>(name: &str, reader: R, format: Option<Format>) -> Resu
 
 fn open<R: BufRead>(name: &str, reader: R, format: Option<Format>) -> Result<(Source<R>, Format), BadInput> {
     let mut source = Source::new(reader);
-    while source.window().len() < LOOK_BYTES && !source.ended() {
+    while source.window().len() < DETECT_BYTES && !source.ended() {
         source.more().map_err(|error| bad(name, 0, Reason::Io(error)))?;
     }
     let is_empty = source.ended() && source.window().trim_ascii().is_empty();
@@ -157,7 +157,7 @@ fn bad(name: &str, line: u32, reason: Reason) -> BadInput {
     BadInput { file: name.into(), line, reason }
 }
 
-/// See [`events`]. Ends after an error.
+/// The iterator that [`events`] returns. It ends after an error.
 #[derive(Debug)]
 pub struct Events<R> {
     name: Arc<str>,
@@ -168,14 +168,14 @@ pub struct Events<R> {
 #[derive(Debug)]
 enum Reader<R> {
     Forms(Forms<R>),
-    Lines(Source<R>, Words),
+    Lines(Source<R>, Keywords),
 }
 
 impl<R: BufRead> Events<R> {
     fn new(name: &str, structure: Structure, source: Source<R>) -> Self {
         let reader = match structure {
             Structure::Forms(syntax) => Reader::Forms(Forms::new(name, syntax, source)),
-            Structure::Lines => Reader::Lines(source, Words::default()),
+            Structure::Lines => Reader::Lines(source, Keywords::default()),
         };
         Events { name: name.into(), reader, is_over: false }
     }
@@ -183,8 +183,8 @@ impl<R: BufRead> Events<R> {
     fn step(&mut self) -> Result<Option<Event>, BadInput> {
         match &mut self.reader {
             Reader::Forms(forms) => forms.next_event(),
-            Reader::Lines(source, words) => {
-                next_line_event(source, words).map_err(|(line, reason)| bad(&self.name, line, reason))
+            Reader::Lines(source, keywords) => {
+                next_line_event(source, keywords).map_err(|(line, reason)| bad(&self.name, line, reason))
             }
         }
     }
@@ -206,7 +206,7 @@ impl<R: BufRead> Iterator for Events<R> {
 /// The next event of a log. Skips lines without an event.
 fn next_line_event<R: BufRead>(
     source: &mut Source<R>,
-    words: &mut Words,
+    keywords: &mut Keywords,
 ) -> Result<Option<Event>, (u32, Reason)> {
     loop {
         let (window, line) = (source.window(), source.line());
@@ -222,7 +222,7 @@ fn next_line_event<R: BufRead>(
             return Ok(None);
         }
         let text = std::str::from_utf8(&window[..length]).map_err(|_| (line, Reason::NotUtf8))?;
-        let event = porcupine::event(text, words, line).map_err(|reason| (line, reason))?;
+        let event = porcupine::event(text, keywords, line).map_err(|reason| (line, reason))?;
         let taken = (length + 1).min(window.len());
         source.consume(taken);
         if event.is_some() {

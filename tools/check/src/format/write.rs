@@ -126,7 +126,7 @@ impl<'h, W: Write> Writer<'h, W> {
         match line {
             Line::Invoke(op) => {
                 self.word("type", "invoke")?;
-                self.who(op, doubts)?;
+                self.client_fields(op, doubts)?;
                 let request;
                 let input = match (&op.input, &op.output) {
                     (Value::Nil, output) if &*op.f == "txn" => {
@@ -139,7 +139,7 @@ impl<'h, W: Write> Writer<'h, W> {
             }
             Line::Return(op) => {
                 self.word("type", outcome(op))?;
-                self.who(op, doubts)?;
+                self.client_fields(op, doubts)?;
                 let value = match op.outcome {
                     Outcome::Ok => &op.output,
                     Outcome::Fail if !op.output.is_nil() => &op.output,
@@ -149,7 +149,7 @@ impl<'h, W: Write> Writer<'h, W> {
             }
             Line::Whole(op) => {
                 self.word("type", outcome(op))?;
-                self.who(op, doubts)?;
+                self.client_fields(op, doubts)?;
                 let time = op.time.map(|(call, _)| call);
                 let is_repeated = op.input == op.output || &*op.f == "txn" && op.input.is_nil();
                 match op.outcome {
@@ -175,14 +175,14 @@ impl<'h, W: Write> Writer<'h, W> {
         self.field("value", &fault.value)
     }
 
-    fn who(&mut self, op: &Op, doubts: u32) -> io::Result<()> {
+    fn client_fields(&mut self, op: &Op, doubts: u32) -> io::Result<()> {
         let process = &self.history.processes[op.process.0 as usize];
         self.name("process", process)?;
         // The builder adds this suffix to sessions after an operation with unknown outcome, and will add it again on
         // reading.
         let session = &self.history.sessions[op.session.0 as usize];
-        let mark = if doubts == 0 { String::new() } else { format!("~{doubts}") };
-        let session = session.strip_suffix(&mark).unwrap_or(session);
+        let suffix = if doubts == 0 { String::new() } else { format!("~{doubts}") };
+        let session = session.strip_suffix(&suffix).unwrap_or(session);
         if session != &**process {
             self.name("session", session)?;
         }

@@ -5,8 +5,8 @@ use crate::verdict::{Answer, Refutation, Verdict, Violation, Witness};
 
 /// The results for all levels, entered in any order. Each result is entered together with those that it implies.
 ///
-/// **Invariant:** if `a` implies `b`, the board never contains `a` as holding and `b` as violated.
-pub(super) struct Board {
+/// **Invariant:** if `a` implies `b`, the table never contains `a` as holding and `b` as violated.
+pub(super) struct VerdictTable {
     entries: Vec<Entry>,
 }
 
@@ -17,10 +17,10 @@ struct Entry {
     is_reduced: bool,
 }
 
-impl Board {
+impl VerdictTable {
     pub(super) fn new(levels: &[Level]) -> Self {
         let entry = |level: &Level| Entry { level: *level, verdict: None, is_reduced: false };
-        Board { entries: levels.iter().map(entry).collect() }
+        VerdictTable { entries: levels.iter().map(entry).collect() }
     }
 
     /// Whether the level has a result, even if it is unknown.
@@ -98,7 +98,7 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use super::Board;
+    use super::VerdictTable;
     use crate::level::{Level, OBJECT_LEVELS};
     use crate::limits::Exhausted;
     use crate::verdict::{Answer, Cause, Refutation, Unknown, Verdict, Violation, Witness};
@@ -119,11 +119,11 @@ mod tests {
     }
 
     fn check(entered: &[(Level, Verdict)], expect: &[(Level, Option<Answer>)]) {
-        let mut board = Board::new(&OBJECT_LEVELS);
+        let mut table = VerdictTable::new(&OBJECT_LEVELS);
         for (level, verdict) in entered {
-            board.enter(*level, verdict.clone());
+            table.enter(*level, verdict.clone());
         }
-        let verdicts = board.finish();
+        let verdicts = table.finish();
         for (level, answer) in expect {
             let found = verdicts.iter().find(|(at, _)| at == level).map(|(_, verdict)| verdict.answer());
             assert_eq!(found, *answer, "{level}");

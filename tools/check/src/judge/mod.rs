@@ -22,7 +22,7 @@ use crate::subject::Subject;
 use crate::txn::BadTxn;
 use crate::verdict::{Answer, Cause, Report, Unknown, Verdict, Violation};
 use crate::workload;
-use board::Board;
+use board::VerdictTable;
 pub use confirm::confirm;
 
 /// Provides budgets for decisions and receives progress.
@@ -30,14 +30,15 @@ pub trait Allowance {
     /// The budget for one phase. It ends when the next phase starts.
     fn budget(&self, phase: &str, share: Share) -> Budget<'_>;
 
-    /// The main question is answered. The remaining work may take about as long as that, but no longer.
+    /// Reports that the requested level is decided. The remaining work may take about as long as that decision, but no
+    /// longer.
     fn settle(&self) {}
 }
 
 /// How much of the remaining resources a phase can use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Share {
-    /// A part, because other phases follow.
+    /// Only a fraction, because other phases follow.
     Part,
     Rest,
 }
@@ -141,19 +142,19 @@ trait Decider {
 /// Decides the levels in `plan` that do not have a result yet. A violation of the demanded level is reduced before the
 /// weaker levels are decided.
 fn decide_all(
-    board: &mut Board,
+    table: &mut VerdictTable,
     plan: &[Level],
     demanded: Level,
     allowance: &dyn Allowance,
     decider: &dyn Decider,
 ) {
-    let reduce = |board: &mut Board| {
+    let reduce = |table: &mut VerdictTable| {
         let budget = allowance.budget("reducing the violations", Share::Part);
-        board.reduce(&mut |level, violation| decider.smallest(level, violation, &budget));
+        table.reduce(&mut |level, violation| decider.smallest(level, violation, &budget));
     };
     let mut is_settled = false;
     for (at, level) in plan.iter().copied().enumerate() {
-        if !board.knows(level) {
+        if !table.knows(level) {
             let is_last = at + 1 == plan.len() && !is_settled;
             let budget = allowance.budget(level.name(), if is_last { Share::Rest } else { Share::Part });
             let mut verdict = decider.decide(level, &budget);
@@ -163,15 +164,15 @@ fn decide_all(
             {
                 *unknown = Unknown { cause: Cause::NotPursued, progress: String::new() };
             }
-            board.enter(level, verdict);
+            table.enter(level, verdict);
         }
-        if !is_settled && board.answer(demanded) == Some(Answer::Violated) {
+        if !is_settled && table.answer(demanded) == Some(Answer::Violated) {
             is_settled = true;
             allowance.settle();
-            reduce(board);
+            reduce(table);
         }
     }
-    reduce(board);
+    reduce(table);
 }
 
 impl Report {

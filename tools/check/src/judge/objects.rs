@@ -1,6 +1,6 @@
 //! Checks operations on objects.
 
-use super::{BadHistory, Board, Decider, Settings, decide_all, demanded};
+use super::{BadHistory, Decider, Settings, VerdictTable, decide_all, demanded};
 use crate::explain::{self, Keep};
 use crate::history::{History, OpId, Order, Outcome, Point};
 use crate::level::{Level, OBJECT_LEVELS};
@@ -12,11 +12,11 @@ use crate::{linear, order};
 use rustc_hash::FxHashSet;
 
 pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Result<Report, BadHistory> {
-    let mut board = Board::new(&OBJECT_LEVELS);
+    let mut table = VerdictTable::new(&OBJECT_LEVELS);
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Objects(kind), history));
     let problem = Problem { calls: kind.parse(history)?, history, runner: settings.runner };
-    decide_all(&mut board, &plan(settings.level, demanded), demanded, settings.allowance, &problem);
-    Ok(Report { model: kind.name(), levels: board.finish(), findings: Vec::new(), facts: Vec::new() })
+    decide_all(&mut table, &plan(settings.level, demanded), demanded, settings.allowance, &problem);
+    Ok(Report { model: kind.name(), levels: table.finish(), findings: Vec::new(), facts: Vec::new() })
 }
 
 /// The order in which levels are decided. Linearizability comes first even if only a weaker level is requested: it is

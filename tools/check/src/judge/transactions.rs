@@ -1,7 +1,7 @@
 //! Checks transactions.
 
 use super::project::project;
-use super::{BadHistory, Board, Decider, Settings, Share, decide_all, demanded};
+use super::{BadHistory, Decider, Settings, Share, VerdictTable, decide_all, demanded};
 use crate::explain;
 use crate::history::{History, OpId, Order};
 use crate::level::{Level, TXN_LEVELS};
@@ -18,13 +18,13 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
         Ok(analysis) => analysis,
         Err(cause) => return Ok(undecided(kind, cause)),
     };
-    let mut board = Board::new(&TXN_LEVELS);
-    enter_findings(&mut board, &analysis);
+    let mut table = VerdictTable::new(&TXN_LEVELS);
+    enter_findings(&mut table, &analysis);
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Txns(kind), history));
     let others = TXN_LEVELS.into_iter().filter(|level| settings.level.is_none() && *level != demanded);
     let plan: Vec<Level> = [demanded].into_iter().chain(others).collect();
     let scope = Scope { history, kind, txns: &txns, analysis: &analysis };
-    decide_all(&mut board, &plan, demanded, settings.allowance, &scope);
+    decide_all(&mut table, &plan, demanded, settings.allowance, &scope);
     let budget = settings.allowance.budget("reducing the findings", Share::Part);
     let mut findings = analysis.findings.clone();
     for finding in &mut findings {
@@ -32,7 +32,7 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
             finding.violation = smaller;
         }
     }
-    let (levels, facts) = (board.finish(), analysis.facts);
+    let (levels, facts) = (table.finish(), analysis.facts);
     Ok(Report { model: name(kind), levels, findings, facts })
 }
 
@@ -104,11 +104,11 @@ fn find(
 }
 
 /// Starts with the weakest levels, so that each level gets its own anomaly instead of an implied one.
-fn enter_findings(board: &mut Board, analysis: &Analysis) {
+fn enter_findings(table: &mut VerdictTable, analysis: &Analysis) {
     for level in TXN_LEVELS.into_iter().rev() {
         let finding = analysis.findings.iter().find(|finding| finding.rules_out.contains(&level));
         if let Some(finding) = finding {
-            board.enter(level, Verdict::Violated(Box::new(finding.violation.clone())));
+            table.enter(level, Verdict::Violated(Box::new(finding.violation.clone())));
         }
     }
 }

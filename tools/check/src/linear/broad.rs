@@ -6,7 +6,7 @@
 //! search would remember more and more failures. But at a busy moment there can be too many configurations. Then this
 //! search gives up.
 //!
-//! **Invariant:** `crowd` covers every configuration that an order can have at the current return.
+//! **Invariant:** `current` covers every configuration that an order can have at the current return.
 //!
 //! Source: Lowe, *Testing for linearizability*, 2017 §3 (just-in-time linearization). Deviations: the rules of
 //! [`Moves`]; of configurations that differ only in their spent operations, only the smallest remain.
@@ -18,7 +18,7 @@ use super::moves::{Moves, Space};
 use super::order::{HIDDEN, straighten};
 use super::spent::NOTHING;
 use super::timeline::Kind;
-use super::trail::{ROOT, Trail};
+use super::trail::{PrefixTree, ROOT};
 use super::window::{Window, place};
 use crate::limits::{Budget, Exhausted, Held};
 use crate::sort::sort_by_key;
@@ -30,7 +30,7 @@ struct Head {
     spent: u32,
     /// Overwrites before this operation are free.
     freed: u32,
-    /// The position in the trail.
+    /// The last link of its order in the prefix tree.
     link: u32,
     /// Number of placed operations.
     placed: u32,
@@ -39,7 +39,7 @@ struct Head {
 /// The configurations at a return.
 struct Configurations<'a> {
     heads: Vec<Head>,
-    /// The words of all configurations, one after another.
+    /// The bit sets of all configurations, one after another.
     done: Vec<u64>,
     words: usize,
     paid: usize,
@@ -85,13 +85,13 @@ impl<'a> Configurations<'a> {
 pub struct Broad<'a> {
     window: Window<'a>,
     /// The configurations at the current return, and those that they lead to.
-    crowd: Configurations<'a>,
+    current: Configurations<'a>,
     /// The configurations after the current return.
     next: Configurations<'a>,
-    /// The configurations in `crowd` after their reads were placed.
+    /// The configurations in `current` after their reads were placed.
     visited: Configs<'a>,
     arrived: Configs<'a>,
-    trail: Trail<'a>,
+    tree: PrefixTree<'a>,
     moves: Moves,
     /// A buffer for the slots of free overwrites.
     free: Vec<u64>,
@@ -102,18 +102,18 @@ impl<'a> Broad<'a> {
     /// A search at the first return.
     pub fn new(space: &Space<'a>) -> Result<Self, Exhausted> {
         let (words, budget) = (space.timeline.words, space.budget);
-        let mut crowd = Configurations::new(words, budget)?;
-        crowd.push(
+        let mut current = Configurations::new(words, budget)?;
+        current.push(
             Head { state: INITIAL, spent: NOTHING, freed: 0, link: ROOT, placed: 0 },
             &vec![0; words],
         )?;
         Ok(Broad {
             window: Window::new(space.timeline),
-            crowd,
+            current,
             next: Configurations::new(words, budget)?,
             visited: Configs::new(words, budget)?,
             arrived: Configs::new(words, budget)?,
-            trail: Trail::new(budget)?,
+            tree: PrefixTree::new(budget)?,
             moves: Moves::default(),
             free: vec![0; words],
             placed: 0,
@@ -132,23 +132,23 @@ impl<'a> Broad<'a> {
                 return Ok(None);
             }
             if self.next.heads.is_empty() {
-                let farthest = self.crowd.heads.iter().rev().max_by_key(|head| head.placed);
-                let order = farthest.map_or_else(Vec::new, |head| self.trail.order(head.link));
+                let farthest = self.current.heads.iter().rev().max_by_key(|head| head.placed);
+                let order = farthest.map_or_else(Vec::new, |head| self.tree.order(head.link));
                 let order = straighten(space.timeline, &order);
                 return Ok(Some(End::NoOrder(NoOrder { order, front: self.window.front() })));
             }
             self.window.advance();
-            std::mem::swap(&mut self.crowd, &mut self.next);
+            std::mem::swap(&mut self.current, &mut self.next);
             self.sort_by_spent(space)?;
-            if self.trail.is_crowded() {
-                self.trail.collect(self.crowd.heads.iter_mut().map(|head| &mut head.link));
+            if self.tree.needs_collection() {
+                self.tree.collect(self.current.heads.iter_mut().map(|head| &mut head.link));
             }
         }
-        let link = self.crowd.heads.first().map_or(ROOT, |head| head.link);
-        Ok(Some(End::Order(straighten(space.timeline, &self.trail.order(link)))))
+        let link = self.current.heads.first().map_or(ROOT, |head| head.link);
+        Ok(Some(End::Order(straighten(space.timeline, &self.tree.order(link)))))
     }
 
-    /// Fills `next` from `crowd`. Returns false if there are too many configurations.
+    /// Fills `next` from `current`. Returns false if there are too many configurations.
     fn pass_front(&mut self, space: &mut Space<'a>, most: usize) -> Result<bool, Exhausted> {
         self.next.clear();
         self.visited.clear();
@@ -157,18 +157,18 @@ impl<'a> Broad<'a> {
         let (word, bit) = place(self.window.front_slot());
         let mut done = vec![0; space.timeline.words];
         let is_overwrite = space.timeline.kind(front) == Kind::Overwrite;
-        let came = self.crowd.heads.len();
+        let came = self.current.heads.len();
         let mut at = 0;
-        while at < self.crowd.heads.len() {
+        while at < self.current.heads.len() {
             space.budget.step(1)?;
             if at > most {
-                self.crowd.truncate(came);
+                self.current.truncate(came);
                 return Ok(false);
             }
-            done.copy_from_slice(self.crowd.done(at));
-            let mut head = self.crowd.heads[at];
+            done.copy_from_slice(self.current.done(at));
+            let mut head = self.current.heads[at];
             self.place_reads(space, &mut head, &mut done)?;
-            self.crowd.replace(at, head, &done);
+            self.current.replace(at, head, &done);
             self.placed = self.placed.max(head.placed as usize);
             at += 1;
             if done[word] & bit != 0 {
@@ -181,15 +181,15 @@ impl<'a> Broad<'a> {
             // The configurations that a move leads to need not pass the return as well: passing first and moving later
             // gives the same result.
             if is_overwrite && front < head.freed && at <= came {
-                let link = self.trail.push(head.link, front | HIDDEN)?;
+                let link = self.tree.push(head.link, front | HIDDEN)?;
                 done[word] |= bit;
                 self.arrive(space, Head { link, placed: head.placed + 1, ..head }, &mut done)?;
             }
             let after = space.machine.step(head.state, front)?;
             self.moves.find(space, &self.window, (head.state, head.spent, &done), after.is_some())?;
-            self.spread(space, head, &mut done)?;
+            self.expand(space, head, &mut done)?;
             if let Some(state) = after {
-                let link = self.trail.push(head.link, front)?;
+                let link = self.tree.push(head.link, front)?;
                 done[word] |= bit;
                 let freed = if is_overwrite { self.called(space) } else { head.freed };
                 let head = Head { state, freed, link, placed: head.placed + 1, ..head };
@@ -211,8 +211,8 @@ impl<'a> Broad<'a> {
                 let bit = rest.trailing_zeros();
                 rest &= rest - 1;
                 let op = self.window.op_at(word, bit);
-                if space.machine.look(head.state, op)?.is_legal {
-                    head.link = self.trail.push(head.link, op)?;
+                if space.machine.peek(head.state, op)?.is_legal {
+                    head.link = self.tree.push(head.link, op)?;
                     head.placed += 1;
                     *done |= 1 << bit;
                 }
@@ -221,23 +221,23 @@ impl<'a> Broad<'a> {
         Ok(())
     }
 
-    /// Adds the configurations that the moves lead to to `crowd`.
-    fn spread(&mut self, space: &mut Space<'a>, head: Head, done: &mut [u64]) -> Result<(), Exhausted> {
+    /// Extends `current` with the configurations that the moves lead to.
+    fn expand(&mut self, space: &mut Space<'a>, head: Head, done: &mut [u64]) -> Result<(), Exhausted> {
         for op in self.moves.ops() {
             let state = space.machine.step(head.state, op)?.expect("only legal moves are found");
             let slot = space.timeline.slot[op as usize];
-            let link = self.trail.push(head.link, op)?;
+            let link = self.tree.push(head.link, op)?;
             let is_overwrite = space.timeline.kind(op) == Kind::Overwrite;
             let freed = if is_overwrite { self.called(space) } else { head.freed };
             let head = Head { state, freed, link, placed: head.placed + 1, ..head };
             if space.timeline.is_certain(op) {
                 let (word, bit) = place(slot);
                 done[word] |= bit;
-                self.crowd.push(head, done)?;
+                self.current.push(head, done)?;
                 done[word] &= !bit;
             } else {
                 let spent = space.spent.with(head.spent, slot)?;
-                self.crowd.push(Head { spent, ..head }, done)?;
+                self.current.push(Head { spent, ..head }, done)?;
             }
         }
         Ok(())
@@ -258,16 +258,16 @@ impl<'a> Broad<'a> {
 
     /// Sorts configurations with fewer spent operations first, because they cover others.
     fn sort_by_spent(&mut self, space: &Space<'a>) -> Result<(), Exhausted> {
-        if self.crowd.heads.iter().all(|head| head.spent == NOTHING) {
+        if self.current.heads.iter().all(|head| head.spent == NOTHING) {
             return Ok(());
         }
-        let mut order: Vec<u32> = (0..self.crowd.heads.len() as u32).collect();
-        sort_by_key(&mut order, &|at| space.spent.len(self.crowd.heads[at as usize].spent).into());
+        let mut order: Vec<u32> = (0..self.current.heads.len() as u32).collect();
+        sort_by_key(&mut order, &|at| space.spent.len(self.current.heads[at as usize].spent).into());
         self.next.clear();
         for at in order {
-            self.next.push(self.crowd.heads[at as usize], self.crowd.done(at as usize))?;
+            self.next.push(self.current.heads[at as usize], self.current.done(at as usize))?;
         }
-        std::mem::swap(&mut self.crowd, &mut self.next);
+        std::mem::swap(&mut self.current, &mut self.next);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ pub struct Configs<'a> {
     /// For each configuration: front and state, the words of `done`, and those of `free`.
     keys: Vec<u64>,
     spent: Vec<SpentId>,
-    /// Number of words per key.
+    /// Number of 64-bit words per key.
     stride: usize,
     index: Index<'a>,
     held: Held<'a, 'a>,
@@ -44,7 +44,7 @@ pub struct Configs<'a> {
 }
 
 impl<'a> Configs<'a> {
-    /// An empty set for configurations with this number of words.
+    /// An empty set for configurations whose bit sets have this number of 64-bit words.
     pub fn new(words: usize, budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
         let (index, held) = (Index::new(budget)?, budget.hold(0)?);
         Ok(Configs { keys: Vec::new(), spent: Vec::new(), stride: 2 * words + 1, index, held, paid: 0 })

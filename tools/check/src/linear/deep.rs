@@ -1,4 +1,4 @@
-//! Depth-first search: builds one order, and goes back when it is stuck.
+//! Depth-first search: builds one order, and backtracks when it is stuck.
 //!
 //! **Idea.** Place operations one after another: first the one that must return next, if possible; otherwise one that
 //! makes it legal; otherwise any. A configuration from which everything failed is remembered, so that it fails
@@ -40,7 +40,7 @@ const FORCED: u32 = u32::MAX;
 /// Number of returns that the heuristic looks at.
 const FORESIGHT: usize = 64;
 /// The memo of failures is cleared at this size when the search gets farther than ever before, because it will probably
-/// not go back.
+/// not backtrack.
 const FAILED_MAX: usize = 1 << 16;
 
 pub struct Deep<'a> {
@@ -90,9 +90,9 @@ impl<'a> Deep<'a> {
         self.best.order.len().max(self.frames.len())
     }
 
-    /// Continues the search until it ends, or until `timeout` configurations in a row have failed without getting
+    /// Continues the search until it ends, or until `max_stalled` configurations in a row have failed without getting
     /// farther than before.
-    pub fn run(&mut self, space: &mut Space<'a>, timeout: usize) -> Result<Option<End>, Exhausted> {
+    pub fn run(&mut self, space: &mut Space<'a>, max_stalled: usize) -> Result<Option<End>, Exhausted> {
         let mut stalled = 0;
         loop {
             space.budget.step(1)?;
@@ -124,7 +124,7 @@ impl<'a> Deep<'a> {
                 let order = straighten(self.timeline, &std::mem::take(&mut self.best.order));
                 return Ok(Some(End::NoOrder(NoOrder { order, front })));
             }
-            if stalled > timeout {
+            if stalled > max_stalled {
                 return Ok(None);
             }
         }
@@ -178,8 +178,8 @@ impl<'a> Deep<'a> {
             if *op < called && self.done[word] & bit != 0 {
                 continue;
             }
-            let better = space.machine.look(state, *op)?.is_legal;
-            if better != space.machine.look(over, *op)?.is_legal {
+            let better = space.machine.peek(state, *op)?.is_legal;
+            if better != space.machine.peek(over, *op)?.is_legal {
                 return Ok(better);
             }
         }
@@ -219,7 +219,7 @@ impl<'a> Deep<'a> {
                 while rest != 0 {
                     let op = self.window.op_at(word, rest.trailing_zeros());
                     rest &= rest - 1;
-                    if space.machine.look(self.state, op)?.is_legal {
+                    if space.machine.peek(self.state, op)?.is_legal {
                         space.budget.step(1)?;
                         is_front_placed |= op == self.window.front_op();
                         self.place(space, op, self.state, FORCED)?;

@@ -63,20 +63,20 @@ impl<'a> Machine<'a> {
     }
 
     /// The effect of an operation on a state.
-    pub fn look(&mut self, state: u32, op: u32) -> Result<CallEffect, Exhausted> {
+    pub fn peek(&mut self, state: u32, op: u32) -> Result<CallEffect, Exhausted> {
         if self.entry(state, op).is_some() {
             let next = self.step(state, op)?;
             return Ok(CallEffect { is_legal: next.is_some(), stays: next == Some(state) });
         }
         let (call, seen) = self.call(op);
-        Ok(self.states.look(state, call, seen))
+        Ok(self.states.peek(state, call, seen))
     }
 
     /// Whether `then` is legal immediately after `first`.
     pub fn opens(&mut self, state: u32, first: u32, then: u32) -> Result<bool, Exhausted> {
         if self.entry(state, first).is_some() {
             let Some(next) = self.step(state, first)? else { return Ok(false) };
-            return Ok(self.look(next, then)?.is_legal);
+            return Ok(self.peek(next, then)?.is_legal);
         }
         Ok(self.states.allows(state, self.call(first), self.call(then)))
     }
@@ -96,7 +96,7 @@ impl<'a> Machine<'a> {
         (self.row > 0 && at < self.table.len()).then_some(at)
     }
 
-    /// Adds a row for a new state, if the table has room.
+    /// Adds a row for a new state, unless the table is full.
     fn add_row(&mut self) -> Result<(), Exhausted> {
         self.state_count += 1;
         if self.table.len() + self.row <= TABLE_MAX {

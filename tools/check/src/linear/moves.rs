@@ -90,7 +90,7 @@ impl Moves {
             let (rank, op) = self.open[at];
             let seen = &mut self.seen[timeline.class(op) as usize];
             let is_later_twin = std::mem::replace(seen, self.round) == self.round;
-            if is_later_twin || op == front || !machine.look(state, op)?.is_legal {
+            if is_later_twin || op == front || !machine.peek(state, op)?.is_legal {
                 continue;
             }
             if !is_legal && machine.opens(state, op, front)? {
@@ -101,7 +101,7 @@ impl Moves {
         }
         for at in 0..self.doubtful.len() {
             let (group, op) = self.doubtful[at];
-            if machine.look(state, op)?.stays {
+            if machine.peek(state, op)?.stays {
                 continue;
             }
             if !is_legal && machine.opens(state, op, front)? {
@@ -152,12 +152,12 @@ impl Moves {
         }
         let after = machine.step(state, op)?.expect("an overwrite is legal in every state");
         for (_, other) in &self.open {
-            if timeline.kind(*other) != Kind::Overwrite && machine.look(after, *other)?.is_legal {
+            if timeline.kind(*other) != Kind::Overwrite && machine.peek(after, *other)?.is_legal {
                 return Ok(false);
             }
         }
         for (_, other) in &self.doubtful {
-            if timeline.kind(*other) != Kind::Overwrite && !machine.look(after, *other)?.stays {
+            if timeline.kind(*other) != Kind::Overwrite && !machine.peek(after, *other)?.stays {
                 return Ok(false);
             }
         }

@@ -1,4 +1,4 @@
-//! Sets of placed operations of unknown outcome.
+//! Sets of *spent* operations: operations of unknown outcome that a search has placed in its order.
 //!
 //! **Idea.** Such operations stay open forever, so there would not be enough slots for them. But among operations that
 //! behave the same, only the number of placed ones matters, because the earliest can replace any other. So a set

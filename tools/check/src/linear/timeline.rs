@@ -41,7 +41,7 @@ pub struct Timeline<'a> {
     pub class: Vec<u32>,
     /// How the calls of each class affect states.
     pub kinds: Vec<Kind>,
-    /// Number of words with 64 slots each; at least one.
+    /// Number of 64-bit words in a bit set of slots; at least one.
     pub words: usize,
     _held: Held<'a, 'a>,
 }

@@ -1,4 +1,4 @@
-//! Many orders with shared prefixes.
+//! A prefix tree that stores many orders of operations.
 //!
 //! **Idea.** Each order is a chain of links back to the root. Abandoned orders leave unreachable links. When most links
 //! may be unreachable, the others are compacted. Long-running orders have a common past, like the survivor paths of the
@@ -9,7 +9,7 @@ use crate::limits::{Budget, Exhausted, Held};
 /// The start of every order.
 pub const ROOT: u32 = u32::MAX;
 
-pub struct Trail<'a> {
+pub struct PrefixTree<'a> {
     /// The previous link, or [`ROOT`], and the operation. The previous link has a smaller number.
     links: Vec<(u32, u32)>,
     /// The number of links at which to collect garbage.
@@ -20,9 +20,9 @@ pub struct Trail<'a> {
 const LIMIT_MIN: usize = 1 << 12;
 const LINK_BYTES: u64 = std::mem::size_of::<(u32, u32)>() as u64;
 
-impl<'a> Trail<'a> {
+impl<'a> PrefixTree<'a> {
     pub fn new(budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
-        Ok(Trail { links: Vec::new(), limit: LIMIT_MIN, held: budget.hold(0)? })
+        Ok(PrefixTree { links: Vec::new(), limit: LIMIT_MIN, held: budget.hold(0)? })
     }
 
     /// An order with one more operation.
@@ -50,7 +50,7 @@ impl<'a> Trail<'a> {
     }
 
     /// Whether it is time to collect garbage.
-    pub fn is_crowded(&self) -> bool {
+    pub fn needs_collection(&self) -> bool {
         self.links.len() >= self.limit
     }
 
@@ -87,23 +87,23 @@ impl<'a> Trail<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ROOT, Trail};
+    use super::{PrefixTree, ROOT};
     use crate::limits::Budget;
 
     #[test]
     fn reachable_links_stay() {
         let budget = Budget::unlimited();
-        let mut trail = Trail::new(&budget).unwrap();
+        let mut tree = PrefixTree::new(&budget).unwrap();
         let mut trunk = ROOT;
         let mut twigs = Vec::new();
         for op in 0..10 {
-            twigs.push(trail.push(trunk, 100 + op).unwrap());
-            trunk = trail.push(trunk, op).unwrap();
+            twigs.push(tree.push(trunk, 100 + op).unwrap());
+            trunk = tree.push(trunk, op).unwrap();
         }
         let mut ends = [trunk, twigs[5], ROOT];
-        let before = ends.map(|end| trail.order(end));
-        trail.collect(ends.iter_mut());
-        assert_eq!(ends.map(|end| trail.order(end)), before);
-        assert_eq!(trail.links.len(), 11);
+        let before = ends.map(|end| tree.order(end));
+        tree.collect(ends.iter_mut());
+        assert_eq!(ends.map(|end| tree.order(end)), before);
+        assert_eq!(tree.links.len(), 11);
     }
 }

@@ -96,7 +96,7 @@ pub trait States {
     /// If the state is new and the budget is exhausted.
     fn step(&mut self, state: u32, call: u32, seen: bool) -> Result<Option<u32>, Exhausted>;
     /// The effect of a call, without adding the state after it.
-    fn look(&self, state: u32, call: u32, seen: bool) -> CallEffect;
+    fn peek(&self, state: u32, call: u32, seen: bool) -> CallEffect;
     /// Whether `then` is legal after `first`. The flag of each call says whether its result is known.
     fn allows(&self, state: u32, first: (u32, bool), then: (u32, bool)) -> bool;
     /// [`Model::show_state`].
@@ -208,7 +208,7 @@ impl<M: Model> States for Table<'_, M> {
         next.map(|next| self.number(next)).transpose()
     }
 
-    fn look(&self, state: u32, call: u32, seen: bool) -> CallEffect {
+    fn peek(&self, state: u32, call: u32, seen: bool) -> CallEffect {
         let before = &self.states[state as usize];
         let after = self.parsed.step(before, call, seen);
         CallEffect { is_legal: after.is_some(), stays: after.as_ref() == Some(before) }

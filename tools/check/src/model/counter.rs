@@ -28,7 +28,7 @@ pub struct CounterCall {
     result: Option<Returned>,
 }
 
-/// What the result says about the counter.
+/// The counter value that a result reveals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Returned {
     Before(i64),

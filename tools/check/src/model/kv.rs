@@ -34,33 +34,33 @@ pub struct KvCall {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Function {
-    Get(Option<Piece>),
-    Put(Option<Piece>),
-    Append(Option<Piece>),
-    Cas { old: Option<Piece>, new: Option<Piece>, done: bool },
+    Get(Option<Chunk>),
+    Put(Option<Chunk>),
+    Append(Option<Chunk>),
+    Cas { old: Option<Chunk>, new: Option<Chunk>, done: bool },
 }
 
 /// A text that is not empty.
 #[derive(Clone, Debug)]
-struct Piece {
+struct Chunk {
     /// The position in [`Kv::texts`].
     id: u32,
     text: Arc<str>,
     hash: u64,
 }
 
-impl PartialEq for Piece {
-    fn eq(&self, other: &Piece) -> bool {
+impl PartialEq for Chunk {
+    fn eq(&self, other: &Chunk) -> bool {
         self.id == other.id
     }
 }
 
-impl Eq for Piece {}
+impl Eq for Chunk {}
 
-/// A text as a sequence of appended pieces. Equal texts are equal, whatever their pieces.
+/// A text as a sequence of appended chunks. Equality does not depend on where the chunks end.
 #[derive(Clone, Debug, Default)]
 pub struct Text {
-    pieces: Chain<Piece>,
+    chunks: Chain<Chunk>,
     len_bytes: usize,
 }
 
@@ -70,24 +70,24 @@ fn hash_of(text: &str) -> u64 {
 }
 
 impl Text {
-    fn of(piece: Option<&Piece>) -> Text {
-        piece.map_or_else(Text::default, |piece| Text::default().with(piece))
+    fn of(chunk: Option<&Chunk>) -> Text {
+        chunk.map_or_else(Text::default, |chunk| Text::default().with(chunk))
     }
 
-    fn with(&self, piece: &Piece) -> Text {
-        let len = piece.text.len();
+    fn with(&self, chunk: &Chunk) -> Text {
+        let len = chunk.text.len();
         let shift = BASE.wrapping_pow(len as u32);
-        let hash = self.pieces.hash().wrapping_mul(shift).wrapping_add(piece.hash);
-        Text { pieces: self.pieces.push(piece.clone(), hash), len_bytes: self.len_bytes + len }
+        let hash = self.chunks.hash().wrapping_mul(shift).wrapping_add(chunk.hash);
+        Text { chunks: self.chunks.push(chunk.clone(), hash), len_bytes: self.len_bytes + len }
     }
 
-    fn is(&self, piece: Option<&Piece>) -> bool {
-        let Some(piece) = piece else { return self.len_bytes == 0 };
-        if self.len_bytes != piece.text.len() || self.pieces.hash() != piece.hash {
+    fn is(&self, chunk: Option<&Chunk>) -> bool {
+        let Some(chunk) = chunk else { return self.len_bytes == 0 };
+        if self.len_bytes != chunk.text.len() || self.chunks.hash() != chunk.hash {
             return false;
         }
-        let mut rest = &*piece.text;
-        for last in self.pieces.iter() {
+        let mut rest = &*chunk.text;
+        for last in self.chunks.iter() {
             match rest.strip_suffix(&*last.text) {
                 Some(before) => rest = before,
                 None => return false,
@@ -97,15 +97,15 @@ impl Text {
     }
 
     fn backwards(&self) -> impl Iterator<Item = u8> {
-        self.pieces.iter().flat_map(|piece| piece.text.bytes().rev())
+        self.chunks.iter().flat_map(|chunk| chunk.text.bytes().rev())
     }
 }
 
 impl PartialEq for Text {
     fn eq(&self, other: &Text) -> bool {
         self.len_bytes == other.len_bytes
-            && self.pieces.hash() == other.pieces.hash()
-            && (self.pieces == other.pieces || self.backwards().eq(other.backwards()))
+            && self.chunks.hash() == other.chunks.hash()
+            && (self.chunks == other.chunks || self.backwards().eq(other.backwards()))
     }
 }
 
@@ -113,7 +113,7 @@ impl Eq for Text {}
 
 impl Hash for Text {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.pieces.hash());
+        state.write_u64(self.chunks.hash());
     }
 }
 
@@ -139,7 +139,7 @@ fn keyed(op: &Op, has_argument: bool) -> (&Value, &[Value]) {
 }
 
 impl Kv {
-    fn piece(&mut self, op: &Op, value: &Value) -> Result<Option<Piece>, Misfit> {
+    fn chunk(&mut self, op: &Op, value: &Value) -> Result<Option<Chunk>, Misfit> {
         let text: Arc<str> = match value {
             Value::Nil => return Ok(None),
             Value::Text(text) | Value::Keyword(text) | Value::Other(text) => Arc::clone(text),
@@ -152,12 +152,12 @@ impl Kv {
             return Ok(None);
         }
         let id = self.texts.id(&Value::Text(Arc::clone(&text)));
-        Ok(Some(Piece { id, hash: hash_of(&text), text }))
+        Ok(Some(Chunk { id, hash: hash_of(&text), text }))
     }
 
-    fn argument(&mut self, op: &Op, arguments: &[Value]) -> Result<Option<Piece>, Misfit> {
+    fn argument(&mut self, op: &Op, arguments: &[Value]) -> Result<Option<Chunk>, Misfit> {
         match arguments {
-            [value] => self.piece(op, value),
+            [value] => self.chunk(op, value),
             _ => Err(Misfit::value::<Self>(op, "one value", &op.input)),
         }
     }
@@ -169,7 +169,7 @@ impl Kv {
             _ => return Err(Misfit::value::<Self>(op, "[old new]", &op.input)),
         };
         let done = op.output != Value::Bool(false);
-        Ok(Function::Cas { old: self.piece(op, old)?, new: self.piece(op, new)?, done })
+        Ok(Function::Cas { old: self.chunk(op, old)?, new: self.chunk(op, new)?, done })
     }
 }
 
@@ -187,8 +187,8 @@ impl Model for Kv {
         let what = match f {
             // Without a separate key, the result can repeat the key.
             "get" | "read" | "r" => match (&op.key, op.output.as_pair()) {
-                (Value::Nil, Some((again, value))) if again == key => Function::Get(self.piece(op, value)?),
-                _ => Function::Get(self.piece(op, &op.output)?),
+                (Value::Nil, Some((again, value))) if again == key => Function::Get(self.chunk(op, value)?),
+                _ => Function::Get(self.chunk(op, &op.output)?),
             },
             "put" | "write" | "w" | "set" => Function::Put(self.argument(op, arguments)?),
             "append" => Function::Append(self.argument(op, arguments)?),
@@ -214,8 +214,8 @@ impl Model for Kv {
     fn step(&self, state: &Text, call: &KvCall, seen: bool) -> Option<Text> {
         match &call.what {
             Function::Get(returned) => (!seen || state.is(returned.as_ref())).then(|| state.clone()),
-            Function::Put(piece) => Some(Text::of(piece.as_ref())),
-            Function::Append(Some(piece)) => Some(state.with(piece)),
+            Function::Put(chunk) => Some(Text::of(chunk.as_ref())),
+            Function::Append(Some(chunk)) => Some(state.with(chunk)),
             Function::Append(None) => Some(state.clone()),
             Function::Cas { old, new, done } => {
                 let fits = state.is(old.as_ref());
@@ -238,14 +238,14 @@ impl Model for Kv {
     }
 
     fn show_state(&self, state: &Text) -> String {
-        let mut pieces: Vec<&str> = state.pieces.iter().map(|piece| &*piece.text).collect();
-        pieces.reverse();
-        format!("{:?}", pieces.concat())
+        let mut chunks: Vec<&str> = state.chunks.iter().map(|chunk| &*chunk.text).collect();
+        chunks.reverse();
+        format!("{:?}", chunks.concat())
     }
 
     fn accesses(&self, call: &KvCall, seen: bool, out: &mut Vec<Access>) -> bool {
         let object = call.object;
-        let id = |piece: &Option<Piece>| piece.as_ref().map(|piece| piece.id);
+        let id = |chunk: &Option<Chunk>| chunk.as_ref().map(|chunk| chunk.id);
         match &call.what {
             Function::Get(returned) => {
                 if seen {
@@ -254,8 +254,8 @@ impl Model for Kv {
                 true
             }
             Function::Append(None) => true,
-            Function::Put(Some(piece)) => {
-                out.push(Access::Write { object, value: piece.id });
+            Function::Put(Some(chunk)) => {
+                out.push(Access::Write { object, value: chunk.id });
                 true
             }
             Function::Cas { old, new: Some(new), done: true } if seen => {

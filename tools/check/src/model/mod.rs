@@ -112,8 +112,8 @@ pub trait Model: Clone + Send + Sync + 'static {
         Discipline::Other
     }
 
-    /// What the call says about values in any state; see [`Access`]. If its result is not `seen`, only its changes.
-    /// Returns false if the accesses do not describe the call completely. Then only a search can decide.
+    /// Describes the call as [`Access`]es, which hold in any state. If its result is not `seen`, only its changes are
+    /// included. Returns false if the accesses do not describe the call completely. Then only a search can decide.
     fn accesses(&self, call: &Self::Call, seen: bool, out: &mut Vec<Access>) -> bool {
         let _ = (call, seen, out);
         false
@@ -138,7 +138,7 @@ pub enum Discipline {
     Other,
 }
 
-/// What a call writes or reads. Values are numbers of the model's interner, which all objects share.
+/// A write or read by a call. Values are numbers of the model's interner, which all objects share.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access {
     /// Replaces the whole state of an object with `value`.

@@ -20,8 +20,8 @@ use crate::history::{Op, Outcome, Value};
 ///   `limit`.
 /// - `fixed-window`: windows start at multiples of `window`. The total cost admitted in the current window, including
 ///   this request, is at most `limit`.
-/// - `token-bucket`: the bucket has room for `limit` tokens and is initially full. It gains `limit` tokens per
-///   `window`, evenly distributed. The request removes as many tokens as its cost, if there are enough.
+/// - `token-bucket`: the bucket holds up to `limit` tokens and is initially full. It gains `limit` tokens per `window`,
+///   evenly distributed. The request removes as many tokens as its cost, if there are enough.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimiter {
     objects: Interner,

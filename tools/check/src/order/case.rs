@@ -53,7 +53,7 @@ impl<'a> Case<'a> {
     }
 
     /// Describes an operation for messages.
-    pub fn words(&self, op: u32) -> String {
+    pub fn describe(&self, op: u32) -> String {
         self.history.describe(self.id(op))
     }
 

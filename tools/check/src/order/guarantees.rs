@@ -154,7 +154,7 @@ impl Conditions<'_> {
         let visible = self.visible(op)?;
         for (object, write, shown) in visible {
             let read =
-                reads.iter().find(|read| read.object == object).expect("only what is read was asked for");
+                reads.iter().find(|read| read.object == object).expect("the operation reads this object");
             if read.source == write {
                 continue;
             }

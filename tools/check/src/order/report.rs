@@ -42,7 +42,7 @@ pub(super) fn unwritten(case: &Case<'_>, op: u32) -> Verdict {
     let violation = Violation {
         anomaly: "read of a value that was never written",
         ops: vec![case.id(op)],
-        reason: format!("{} saw a value that no operation wrote", case.words(op)),
+        reason: format!("{} saw a value that no operation wrote", case.describe(op)),
         refutation: Refutation::Fact,
     };
     Verdict::Violated(Box::new(violation))
@@ -76,25 +76,25 @@ fn edges(case: &Case<'_>, graph: &Graph, cycle: &[u32]) -> Vec<verdict::Edge> {
 }
 
 fn shown(case: &Case<'_>, edge: Edge) -> verdict::Edge {
-    let [from, to] = [edge.from, edge.to].map(|op| case.words(op));
+    let [from, to] = [edge.from, edge.to].map(|op| case.describe(op));
     let (relation, why) = match edge.why {
         Why::Session => (Relation::Session, format!("its session did [{from}] before [{to}]")),
         Why::Read => (Relation::WriteRead, format!("[{to}] read what [{from}] wrote")),
         Why::Before { reader, .. } => {
-            let reader = case.words(reader);
+            let reader = case.describe(reader);
             let why = format!(
                 "[{reader}] happened after [{from}] and yet read what [{to}] wrote, so [{from}] came before [{to}]"
             );
             (Relation::WriteWrite, why)
         }
         Why::After { writer } => {
-            let writer = case.words(writer);
+            let writer = case.describe(writer);
             let why = format!("[{from}] read what [{writer}] wrote before [{to}], so it came before [{to}]");
             (Relation::ReadWrite, why)
         }
         Why::Initial => (Relation::ReadWrite, format!("[{from}] read the value before the write of [{to}]")),
         Why::Visible(Visibility::By(via)) if via != edge.to && via != edge.from => {
-            (Relation::Derived, format!("[{to}] sees [{from}], as [{}] shows", case.words(via)))
+            (Relation::Derived, format!("[{to}] sees [{from}], as [{}] shows", case.describe(via)))
         }
         Why::Visible(_) => (Relation::Derived, format!("[{to}] sees [{from}]")),
     };

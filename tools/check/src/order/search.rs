@@ -242,7 +242,7 @@ impl<'a> Search<'a> {
     }
 
     fn is_legal(&self, op: u32) -> bool {
-        self.table.look(self.state(op), self.case.items[op as usize].call, self.seen(op)).is_legal
+        self.table.peek(self.state(op), self.case.items[op as usize].call, self.seen(op)).is_legal
     }
 
     /// The state of the operation's object.

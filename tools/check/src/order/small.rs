@@ -114,7 +114,7 @@ impl<'a> Small<'a> {
 
     fn is_legal(&self, world: &World, op: u32) -> bool {
         let item = &self.case.items[op as usize];
-        self.states.look(world[self.slots[op as usize]], item.call, item.certain).is_legal
+        self.states.peek(world[self.slots[op as usize]], item.call, item.certain).is_legal
     }
 
     /// Tries to place one more operation and then all others.

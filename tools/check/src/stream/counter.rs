@@ -52,7 +52,7 @@ impl Range {
     }
 }
 
-/// Checks one counter, see the module.
+/// Checks one counter against the bounds of its possible values.
 pub struct CounterCheck<'b, 'a> {
     /// The sum of acknowledged additions.
     sum: i128,

@@ -33,7 +33,7 @@ pub const STATE_BYTES: u64 = 80;
 const DONE_BYTES: u64 = 4;
 pub const KEY_BYTES: u64 = 320;
 
-/// Checks all keys, see the module.
+/// Checks that the register of each key is linearizable.
 pub struct RegisterCheck<'b, 'a> {
     budget: &'b Budget<'a>,
     held: Held<'b, 'a>,
@@ -111,7 +111,7 @@ impl Action {
     }
 
     /// Whether the operation never changes the value.
-    fn only_looks(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         matches!(self, Action::Read(_) | Action::Cas { done: Some(false), .. })
     }
 
@@ -139,7 +139,7 @@ impl Candidate {
 
     /// Applies all operations that are possible now and never change the value.
     fn settle(&mut self, active: &[Active]) {
-        for op in active.iter().filter(|op| op.certain && op.what.only_looks()) {
+        for op in active.iter().filter(|op| op.certain && op.what.is_read_only()) {
             if let Err(at) = self.certain.binary_search(&op.id)
                 && op.what.step(&self.value).is_some()
             {
@@ -150,7 +150,7 @@ impl Candidate {
 
     /// The state after an active operation that may change the value, if it can take effect now.
     fn after(&self, op: &Active) -> Option<Candidate> {
-        let value = op.what.step(&self.value).filter(|_| !op.what.only_looks())?;
+        let value = op.what.step(&self.value).filter(|_| !op.what.is_read_only())?;
         if !op.certain && *value == self.value {
             // An operation that may not have happened is irrelevant if it changes nothing.
             return None;

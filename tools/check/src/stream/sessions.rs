@@ -37,10 +37,10 @@ pub const RECENT: usize = 4;
 pub const SEEN_BYTES: u64 = 320;
 pub const KEY_BYTES: u64 = 320;
 
-/// What the caller knows about the order of versions.
+/// The caller's knowledge about the order of versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Versions {
-    /// Nothing.
+    /// The order is unknown.
     Unordered,
     /// The versions of a key grow with their numbers, for example because the system assigned the numbers.
     Growing,
@@ -49,7 +49,7 @@ pub enum Versions {
 const LEVELS: [Level; 4] =
     [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
 
-/// Checks the four guarantees, see the module.
+/// Checks the four session guarantees.
 pub struct Sessions<'b, 'a> {
     versions: Versions,
     budget: &'b Budget<'a>,
@@ -305,7 +305,7 @@ impl<'b, 'a> Sessions<'b, 'a> {
     }
 
     /// Finds values that were read but never written.
-    fn look_for_garbage(&mut self) {
+    fn find_unwritten_reads(&mut self) {
         let unwritten = self.keys.iter().flat_map(|(name, key)| {
             let early = key.early.iter().filter(|(value, _)| !key.written.contains(value));
             early.map(move |(value, (id, line))| (name, value, *id, *line))
@@ -335,7 +335,7 @@ impl Check for Sessions<'_, '_> {
 
     fn finish(mut self, stopped: Option<&Stop>) -> Report {
         if stopped.is_none() {
-            self.look_for_garbage();
+            self.find_unwritten_reads();
         }
         let mut findings = Vec::new();
         let levels = LEVELS.into_iter().zip(self.guarantees).map(|(level, guarantee)| {

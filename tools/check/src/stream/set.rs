@@ -24,7 +24,7 @@ const KNOWN: &str = "add and read";
 /// Maximum number of missing or unexpected elements in a message.
 const NAMED: usize = 10;
 
-/// Checks one set, see the module.
+/// Checks one set for lost and unexpected elements, and for stale reads.
 pub struct SetCheck<'b, 'a> {
     acknowledged: Elements<'b, 'a>,
     /// Elements whose add has an unknown outcome.
@@ -150,7 +150,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
             elements.sort_unstable();
             self.read_count += 1;
             self.explain(called, &elements);
-            self.look_for_lost(called, before, &elements);
+            self.find_lost(called, before, &elements);
         }
         let needed = self.reads.iter().next().map_or(u64::MAX, |(_, before)| *before);
         while self.recent.front().is_some_and(|(number, _)| *number <= needed) {
@@ -183,7 +183,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
     }
 
     /// Checks that all elements acknowledged before the call are present.
-    fn look_for_lost(&mut self, called: &Called, before: u64, elements: &[&Value]) {
+    fn find_lost(&mut self, called: &Called, before: u64, elements: &[&Value]) {
         let during = self.recent.iter().filter(|(number, _)| *number > before).map(|(_, element)| element);
         let mut excused: Vec<&Value> = elements.to_vec();
         excused.extend(during);
@@ -208,9 +208,9 @@ impl<'b, 'a> SetCheck<'b, 'a> {
 }
 
 fn named(values: &[&Value]) -> String {
-    let words: Vec<String> = values.iter().take(NAMED).map(ToString::to_string).collect();
+    let shown: Vec<String> = values.iter().take(NAMED).map(ToString::to_string).collect();
     let more = if values.len() >= NAMED { " …" } else { "" };
-    format!("{}{more}", words.join(", "))
+    format!("{}{more}", shown.join(", "))
 }
 
 impl Check for SetCheck<'_, '_> {

@@ -9,10 +9,10 @@
 //! Source: Adya 1999; Elle (VLDB 2020).
 
 use super::assume::{Assumptions, find_cycle};
+use super::descriptions::Describer;
 use super::graph::Graph;
 use super::infer::{Inference, infer};
 use super::tally::{MAX_FINDINGS_PER_NAME, Tally};
-use super::words::Words;
 use super::{Kind, Txns, Versions, cyclic, direct};
 use crate::history::{History, Order, Outcome};
 use crate::level::Level;
@@ -28,7 +28,7 @@ pub struct Analysis {
     pub versions: Vec<Versions>,
     /// Set if values do not identify their writers. A level without a violation is then unknown.
     pub ambiguous: Option<String>,
-    /// Figures by name.
+    /// Statistics by name.
     pub facts: Vec<(String, String)>,
 }
 
@@ -64,11 +64,11 @@ pub fn analyse_with(
         let assumptions = Assumptions { linearizable_keys, ..assumptions };
         order_versions(assumptions, txns, history, &mut inference, &mut tally, budget)?;
     }
-    let words = Words { txns, inference: &inference, history };
-    direct::find(&words, &mut tally, budget)?;
+    let describer = Describer { txns, inference: &inference, history };
+    direct::find(&describer, &mut tally, budget)?;
     let graph = Graph::new(txns, &inference, history, &mut held, budget)?;
-    let summary = cyclic::find(&graph, &words, &mut tally, budget)?;
-    let ambiguous = ambiguous(&words);
+    let summary = cyclic::find(&graph, &describer, &mut tally, budget)?;
+    let ambiguous = ambiguous(&describer);
     let (findings, counts) = tally.finish();
     let mut facts = figures(txns, &inference);
     let mut fact = |name: &str, value: String| facts.push((name.to_owned(), value));
@@ -117,14 +117,14 @@ fn order_versions(
         if let Some(cycle) = cycle
             && tally.count("cyclic versions")
         {
-            let words = Words { txns, inference, history };
-            let names: Vec<String> = cycle.iter().map(|txn| words.name(txn.0)).collect();
+            let describer = Describer { txns, inference, history };
+            let names: Vec<String> = cycle.iter().map(|txn| describer.name(txn.0)).collect();
             let reason = format!(
                 "the writes to {} follow each other in a cycle: {}",
-                words.key(key),
+                describer.key(key),
                 names.join(", ")
             );
-            let ops = cycle.iter().map(|txn| words.op(txn.0)).collect();
+            let ops = cycle.iter().map(|txn| describer.op(txn.0)).collect();
             tally.fact("cyclic versions", level, ops, reason);
         }
     }
@@ -158,11 +158,11 @@ fn unread(inference: &Inference, versions: &Versions, key: u32) -> usize {
     versions.loose.iter().filter(|writer| read.binary_search(&writer.0).is_err()).count()
 }
 
-fn ambiguous(words: &Words<'_>) -> Option<String> {
-    let by_key = words.inference.orders.iter().zip(0..);
+fn ambiguous(describer: &Describer<'_>) -> Option<String> {
+    let by_key = describer.inference.orders.iter().zip(0..);
     let mut all = by_key.flat_map(|(order, key)| order.ambiguous.iter().map(move |value| (key, *value)));
     let (key, value) = all.next()?;
-    let writes = words.inference.by_key.writes_of(key, value);
+    let writes = describer.inference.by_key.writes_of(key, value);
     let mut writers: Vec<u32> = writes.iter().map(|write| write.txn).collect();
     writers.dedup();
     let more = match all.count() {
@@ -171,9 +171,9 @@ fn ambiguous(words: &Words<'_>) -> Option<String> {
     };
     Some(format!(
         "{} of {} was written by {} and by {}, so its readers may have read from either{more}",
-        words.value(value),
-        words.key(key),
-        words.name(writers[0]),
-        words.name(writers[1]),
+        describer.value(value),
+        describer.key(key),
+        describer.name(writers[0]),
+        describer.name(writers[1]),
     ))
 }

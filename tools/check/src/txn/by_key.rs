@@ -50,7 +50,7 @@ pub struct ByKey {
     write_starts: Vec<u32>,
     reads: Vec<Read>,
     read_starts: Vec<u32>,
-    marks: Vec<u8>,
+    flags: Vec<u8>,
 }
 
 /// The transaction's last write of the key.
@@ -96,7 +96,7 @@ impl ByKey {
             writes[range(&write_starts, key as u32)].sort_unstable();
         }
         budget.poll()?;
-        Ok(ByKey { writes, write_starts, reads, read_starts, marks: marks(txns) })
+        Ok(ByKey { writes, write_starts, reads, read_starts, flags: flags(txns) })
     }
 
     /// The writes of a key, sorted by value.
@@ -134,12 +134,12 @@ impl ByKey {
 
     /// Whether a write is its transaction's last one to its key.
     pub fn is_last_write(&self, mop: u32) -> bool {
-        self.marks[mop as usize] & LAST_WRITE != 0
+        self.flags[mop as usize] & LAST_WRITE != 0
     }
 
     /// Whether a read precedes all writes of its transaction to the same key.
     pub fn is_external(&self, mop: u32) -> bool {
-        self.marks[mop as usize] & EXTERNAL != 0
+        self.flags[mop as usize] & EXTERNAL != 0
     }
 }
 
@@ -150,14 +150,14 @@ fn accesses(txns: &Txns) -> impl Iterator<Item = (u32, u32, &Mop)> {
     })
 }
 
-fn marks(txns: &Txns) -> Vec<u8> {
+fn flags(txns: &Txns) -> Vec<u8> {
     const NOT_YET: u32 = u32::MAX;
-    let mut marks = vec![0; txns.mops.len()];
+    let mut flags = vec![0; txns.mops.len()];
     let mut written_by = vec![NOT_YET; txns.keys.len()];
     for (txn, mop, access) in accesses(txns) {
         match access {
             Mop::Write { key, .. } => written_by[*key as usize] = txn,
-            Mop::Read { key, .. } if written_by[*key as usize] != txn => marks[mop as usize] |= EXTERNAL,
+            Mop::Read { key, .. } if written_by[*key as usize] != txn => flags[mop as usize] |= EXTERNAL,
             Mop::Read { .. } => {}
         }
     }
@@ -168,11 +168,11 @@ fn marks(txns: &Txns) -> Vec<u8> {
                 && written_by[key as usize] != txn as u32
             {
                 written_by[key as usize] = txn as u32;
-                marks[mop as usize] |= LAST_WRITE;
+                flags[mop as usize] |= LAST_WRITE;
             }
         }
     }
-    marks
+    flags
 }
 
 fn add_up(counts: &mut [u32]) {

@@ -11,10 +11,10 @@
 
 use super::components::{Components, NONE};
 use super::cycles::{Found, Policy, Query, Searcher, Step};
+use super::descriptions::Describer;
 use super::graph::{Graph, Label};
 use super::names::{self, Variant};
 use super::tally::Tally;
-use super::words::Words;
 use crate::level::Level;
 use crate::limits::{Budget, Exhausted};
 use crate::verdict::Refutation;
@@ -24,7 +24,7 @@ const WW: u8 = Label::Ww as u8;
 const DEPENDENCIES: u8 = 1 << WW | 1 << Label::Wr as u8;
 const PLAIN: u8 = DEPENDENCIES | 1 << Label::Rw as u8;
 
-/// Figures of the search for cycles.
+/// Statistics of the search for cycles.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     /// Number of components with all edges.
@@ -39,7 +39,7 @@ pub struct Summary {
 /// If the budget is exhausted.
 pub fn find(
     graph: &Graph,
-    words: &Words<'_>,
+    describer: &Describer<'_>,
     tally: &mut Tally,
     budget: &Budget<'_>,
 ) -> Result<Summary, Exhausted> {
@@ -53,7 +53,7 @@ pub fn find(
     let _held = budget.hold(Searcher::bytes(graph) + 25 * node_bytes)?;
     let mut search = Cyclic {
         graph,
-        words,
+        describer,
         tally,
         budget,
         searcher: Searcher::new(graph),
@@ -74,7 +74,7 @@ pub fn find(
 
 struct Cyclic<'a, 'g, 'b> {
     graph: &'g Graph,
-    words: &'a Words<'a>,
+    describer: &'a Describer<'a>,
     tally: &'a mut Tally,
     budget: &'a Budget<'b>,
     searcher: Searcher<'g>,
@@ -151,11 +151,11 @@ impl Cyclic<'_, '_, '_> {
 
     /// Whether `first` precedes `second` in session order or in real time, depending on `variant`.
     fn order(&self, first: u32, second: u32, variant: Variant) -> Option<Label> {
-        let [first, second] = [first, second].map(|txn| &self.words.txns.txns[txn as usize]);
+        let [first, second] = [first, second].map(|txn| &self.describer.txns.txns[txn as usize]);
         let (precedes, is_session) = (first.until < second.from, first.session == second.session);
         match variant {
             Variant::Process if precedes && is_session => Some(Label::So),
-            Variant::RealTime if precedes && !is_session && self.words.has_real_time() => Some(Label::Rt),
+            Variant::RealTime if precedes && !is_session && self.describer.has_real_time() => Some(Label::Rt),
             _ => None,
         }
     }
@@ -173,8 +173,8 @@ impl Cyclic<'_, '_, '_> {
         if is_lost_update || !self.tally.count(name) {
             return;
         }
-        let ops = cycle.iter().map(|step| self.words.op(step.from)).collect();
-        let edges: Vec<_> = cycle.iter().map(|step| self.words.edge(step)).collect();
+        let ops = cycle.iter().map(|step| self.describer.op(step.from)).collect();
+        let edges: Vec<_> = cycle.iter().map(|step| self.describer.edge(step)).collect();
         let whys: Vec<&str> = edges.iter().map(|edge| edge.why.as_str()).collect();
         let reason = format!("each must come before the next, in a cycle: {}", whys.join("; "));
         self.tally.report(name, level, ops, reason, Refutation::Cycle(edges));

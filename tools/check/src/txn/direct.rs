@@ -10,20 +10,20 @@
 //! Source: Adya 1999 for G1a and G1b; Elle (VLDB 2020) §6.1 for the others.
 
 use super::by_key::{Read, Source};
+use super::descriptions::Describer;
 use super::infer::{Inference, list_range};
 use super::tally::Tally;
-use super::words::Words;
 use super::{Kind, Mop, Seen, TxnId, Txns};
 use crate::history::Outcome;
 use crate::level::Level;
 use crate::limits::{Budget, Exhausted};
 
-/// Finds all of them.
+/// Finds all anomalies that need no cycle.
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub fn find(words: &Words<'_>, tally: &mut Tally, budget: &Budget<'_>) -> Result<(), Exhausted> {
-    let mut direct = Direct { words, txns: words.txns, inference: words.inference, tally };
+pub fn find(describer: &Describer<'_>, tally: &mut Tally, budget: &Budget<'_>) -> Result<(), Exhausted> {
+    let mut direct = Direct { describer, txns: describer.txns, inference: describer.inference, tally };
     for txn in 0..direct.txns.txns.len() as u32 {
         // Each read is compared with all operations of its transaction. This is quadratic, but transactions are usually
         // short.
@@ -39,13 +39,13 @@ pub fn find(words: &Words<'_>, tally: &mut Tally, budget: &Budget<'_>) -> Result
 }
 
 struct Direct<'a> {
-    words: &'a Words<'a>,
+    describer: &'a Describer<'a>,
     txns: &'a Txns,
     inference: &'a Inference,
     tally: &'a mut Tally,
 }
 
-/// What a transaction must read from a key, according to its earlier operations.
+/// The value that a transaction must read from a key, according to its earlier operations.
 struct Expected {
     key: u32,
     /// The last version that it read, without its own elements at the end.
@@ -132,11 +132,12 @@ impl Direct<'_> {
         if !self.tally.count("internal") {
             return;
         }
-        let (name, key, seen) = (self.words.name(txn), self.words.key(expected.key), self.words.seen(mop));
+        let (name, key, seen) =
+            (self.describer.name(txn), self.describer.key(expected.key), self.describer.seen(mop));
         let level = if *mismatch == Mismatch::Other { Level::ReadAtomic } else { Level::ReadCommitted };
         let reason = match (mismatch, expected.written.last()) {
             (Mismatch::Write, Some(value)) => {
-                let value = self.words.value(*value);
+                let value = self.describer.value(*value);
                 format!("{name} read {key}={seen} although it had written {value} there itself")
             }
             _ => {
@@ -145,7 +146,7 @@ impl Direct<'_> {
                 )
             }
         };
-        self.tally.fact("internal", level, vec![self.words.op(txn)], reason);
+        self.tally.fact("internal", level, vec![self.describer.op(txn)], reason);
     }
 
     /// Whether a read returned a value that its transaction wrote later.
@@ -161,10 +162,11 @@ impl Direct<'_> {
             return false;
         }
         if self.tally.count("future read") {
-            let (name, key, seen) = (self.words.name(txn), self.words.key(key), self.words.seen(mop));
+            let (name, key, seen) =
+                (self.describer.name(txn), self.describer.key(key), self.describer.seen(mop));
             let reason =
-                format!("{name} read {key}={seen} before it wrote {} itself", self.words.value(value));
-            self.tally.fact("future read", Level::ReadCommitted, vec![self.words.op(txn)], reason);
+                format!("{name} read {key}={seen} before it wrote {} itself", self.describer.value(value));
+            self.tally.fact("future read", Level::ReadCommitted, vec![self.describer.op(txn)], reason);
         }
         true
     }
@@ -276,15 +278,16 @@ impl Direct<'_> {
             return;
         }
         let read = read();
-        let (name, key, seen) = (self.words.name(read.txn), self.words.key(key), self.words.seen(read.mop));
-        let value = self.words.value(value);
-        let mut ops = vec![self.words.op(read.txn)];
+        let (name, key, seen) =
+            (self.describer.name(read.txn), self.describer.key(key), self.describer.seen(read.mop));
+        let value = self.describer.value(value);
+        let mut ops = vec![self.describer.op(read.txn)];
         let reason = match writer {
             Some(txn) => {
-                ops.push(self.words.op(txn));
+                ops.push(self.describer.op(txn));
                 format!(
                     "{name} read {key}={seen}, but {}, which wrote {value}, aborted",
-                    self.words.name(txn)
+                    self.describer.name(txn)
                 )
             }
             None => format!("{name} read {key}={seen}, but {value} was never written"),
@@ -296,12 +299,12 @@ impl Direct<'_> {
         if self.tally.count("dirty update") {
             let reason = format!(
                 "{} updated {}={}, which {} wrote before it aborted",
-                self.words.name(writer),
-                self.words.key(key),
-                self.words.value(value),
-                self.words.name(aborted)
+                self.describer.name(writer),
+                self.describer.key(key),
+                self.describer.value(value),
+                self.describer.name(aborted)
             );
-            let ops = vec![self.words.op(aborted), self.words.op(writer)];
+            let ops = vec![self.describer.op(aborted), self.describer.op(writer)];
             // The operation that proves the order of the list is evidence too.
             let ops = match self.txns.kind {
                 Kind::ListAppend => self.with_longest_reader(key, ops),
@@ -315,7 +318,7 @@ impl Direct<'_> {
         let len = self.inference.orders[key as usize].writers.len();
         let mut reads = self.inference.by_key.reads(key).iter();
         let longest = reads.find(|read| list_range(self.txns, read.mop).len() == len);
-        ops.extend(longest.map(|read| self.words.op(read.txn)));
+        ops.extend(longest.map(|read| self.describer.op(read.txn)));
         ops
     }
 
@@ -338,13 +341,13 @@ impl Direct<'_> {
         if self.tally.count("G1b") {
             let reason = format!(
                 "{} read {}={}, but {} wrote again after {}",
-                self.words.name(read.txn),
-                self.words.key(key),
-                self.words.seen(read.mop),
-                self.words.name(writer),
-                self.words.value(value)
+                self.describer.name(read.txn),
+                self.describer.key(key),
+                self.describer.seen(read.mop),
+                self.describer.name(writer),
+                self.describer.value(value)
             );
-            let ops = vec![self.words.op(read.txn), self.words.op(writer)];
+            let ops = vec![self.describer.op(read.txn), self.describer.op(writer)];
             self.tally.fact("G1b", Level::ReadCommitted, ops, reason);
         }
     }
@@ -360,15 +363,15 @@ impl Direct<'_> {
             }
             let reason = format!(
                 "{} read {}={} with {} {} times, but it was appended {} times",
-                self.words.name(read.txn),
-                self.words.key(key),
-                self.words.seen(read.mop),
-                self.words.value(same[0]),
+                self.describer.name(read.txn),
+                self.describer.key(key),
+                self.describer.seen(read.mop),
+                self.describer.value(same[0]),
                 same.len(),
                 writes.len()
             );
-            let mut ops: Vec<_> = writes.iter().map(|write| self.words.op(write.txn)).collect();
-            ops.push(self.words.op(read.txn));
+            let mut ops: Vec<_> = writes.iter().map(|write| self.describer.op(write.txn)).collect();
+            ops.push(self.describer.op(read.txn));
             self.tally.fact("duplicate elements", Level::ReadCommitted, ops, reason);
         }
     }
@@ -393,14 +396,14 @@ impl Direct<'_> {
         }
         let reason = format!(
             "{} read {}={}, but {} had appended {} before {}",
-            self.words.name(read.txn),
-            self.words.key(key),
-            self.words.seen(read.mop),
-            self.words.name(writer),
-            self.words.value(before),
-            self.words.value(list[at]),
+            self.describer.name(read.txn),
+            self.describer.key(key),
+            self.describer.seen(read.mop),
+            self.describer.name(writer),
+            self.describer.value(before),
+            self.describer.value(list[at]),
         );
-        let ops = vec![self.words.op(writer), self.words.op(read.txn)];
+        let ops = vec![self.describer.op(writer), self.describer.op(read.txn)];
         self.tally.fact("incompatible order", Level::ReadCommitted, ops, reason);
     }
 
@@ -410,13 +413,13 @@ impl Direct<'_> {
         }
         let reason = format!(
             "{} read {key}={}, and {} read {key}={}: neither list starts with the other",
-            self.words.name(stray.txn),
-            self.words.seen(stray.mop),
-            self.words.name(longest.txn),
-            self.words.seen(longest.mop),
-            key = self.words.key(key),
+            self.describer.name(stray.txn),
+            self.describer.seen(stray.mop),
+            self.describer.name(longest.txn),
+            self.describer.seen(longest.mop),
+            key = self.describer.key(key),
         );
-        let ops = vec![self.words.op(stray.txn), self.words.op(longest.txn)];
+        let ops = vec![self.describer.op(stray.txn), self.describer.op(longest.txn)];
         self.tally.fact("incompatible order", Level::ReadCommitted, ops, reason);
     }
 
@@ -436,20 +439,20 @@ impl Direct<'_> {
             }
             let [first, second] = [same[0].1.0, same[1].1.0];
             let reason = self.lost_reason(key, first, second, same[0].0, same.len() - 2);
-            let mut ops = vec![self.words.op(first), self.words.op(second)];
-            ops.extend(same[0].0.map(|writer| self.words.op(writer.0)));
+            let mut ops = vec![self.describer.op(first), self.describer.op(second)];
+            ops.extend(same[0].0.map(|writer| self.describer.op(writer.0)));
             self.tally.fact("lost update", Level::SnapshotIsolation, ops, reason);
         }
     }
 
     fn lost_reason(&self, key: u32, first: u32, second: u32, version: Option<TxnId>, more: usize) -> String {
         let more = if more == 0 { String::new() } else { format!(" (and {more} more did)") };
-        let [one, other] = [first, second].map(|txn| self.words.name(txn));
-        let name = self.words.key(key);
+        let [one, other] = [first, second].map(|txn| self.describer.name(txn));
+        let name = self.describer.key(key);
         if self.txns.kind == Kind::ListAppend {
             let seen = |txn: u32| {
                 let read = self.inference.by_key.reads(key).iter().find(|read| read.txn == txn);
-                read.map_or_else(String::new, |read| self.words.seen(read.mop))
+                read.map_or_else(String::new, |read| self.describer.seen(read.mop))
             };
             return format!(
                 "{one} read {name}={} and {other} read {name}={}, and both then appended to it{more} without what the \
@@ -459,7 +462,7 @@ impl Direct<'_> {
             );
         }
         let version = match version {
-            Some(writer) => format!("what {} wrote", self.words.name(writer.0)),
+            Some(writer) => format!("what {} wrote", self.describer.name(writer.0)),
             None => "the initial version".to_owned(),
         };
         format!("{one} and {other} both read {version} at {name} and then wrote it{more}: one update is lost")

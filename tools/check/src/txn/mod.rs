@@ -12,6 +12,7 @@ mod by_key;
 mod components;
 mod cycles;
 mod cyclic;
+mod descriptions;
 mod direct;
 mod graph;
 mod infer;
@@ -19,7 +20,6 @@ pub mod isolation;
 mod names;
 mod parse;
 mod tally;
-mod words;
 
 #[cfg(test)]
 mod tests;

@@ -103,31 +103,31 @@ impl Bank {
         counts: &mut Counts,
         findings: &mut Findings,
     ) {
-        let words = || history.describe(read.id);
+        let describe = || history.describe(read.id);
         let find = |is_wrong: &dyn Fn(&Value, &Value) -> bool| {
             read.balances.iter().find(|(account, balance)| is_wrong(account, balance))
         };
         let is_known = |account: &Value| self.accounts.as_ref().is_none_or(|known| known.contains(account));
         if let Some((account, _)) = find(&|account, _| !is_known(account)) {
             counts.unexpected += 1;
-            let reason = || format!("there is no account {account}: {}", words());
+            let reason = || format!("there is no account {account}: {}", describe());
             findings.violation("unexpected account", &[read.id], reason);
         } else if let Some((account, _)) = find(&|_, balance| balance.is_nil()) {
             counts.nil += 1;
-            let reason = || format!("account {account} has no balance: {}", words());
+            let reason = || format!("account {account} has no balance: {}", describe());
             findings.violation("nil balance", &[read.id], reason);
         } else if read.total != expected.total {
             counts.wrong += 1;
             let evidence: Vec<OpId> = expected.by.into_iter().chain([read.id]).collect();
             let other = expected.by.map_or(String::new(), |by| format!("; but {}", history.describe(by)));
             let (total, right) = (read.total, expected.total);
-            let reason = || format!("the total is {total}, not {right}: {}{other}", words());
+            let reason = || format!("the total is {total}, not {right}: {}{other}", describe());
             findings.violation("wrong total", &evidence, reason);
         } else if let Some((account, balance)) =
             find(&|_, balance| !self.negative_balances && balance.as_int() < Some(0))
         {
             counts.negative += 1;
-            let reason = || format!("account {account} has the balance {balance}: {}", words());
+            let reason = || format!("account {account} has the balance {balance}: {}", describe());
             findings.violation("negative balance", &[read.id], reason);
         }
     }

@@ -1,4 +1,4 @@
-//! Collects the violations and figures of a workload check.
+//! Collects the violations and statistics of a workload check.
 
 use super::{Stop, Workload};
 use crate::history::{Op, OpId, Value};
@@ -8,7 +8,7 @@ use crate::model::{BadOperation, Misfit};
 use crate::verdict::{Cause, Finding, Refutation, Report, Unknown, Verdict, Violation, Witness};
 use std::fmt;
 
-/// Maximum number of reported violations. The figures count all of them.
+/// Maximum number of reported violations. The statistics count all of them.
 const MAX_FINDINGS: usize = 20;
 
 pub(super) struct Findings {

@@ -106,7 +106,7 @@ impl SetFull {
         let (mut stable, mut lost, mut stale, mut never) = (0u64, 0u64, 0u64, 0u64);
         let (mut stable_after, mut lost_after) = (Vec::new(), Vec::new());
         for (at, element) in added() {
-            let words = |id| history.describe(id);
+            let describe = |id| history.describe(id);
             let value = parsed.names.value(at as u32);
             let latency = |until: Option<(Point, OpId)>| latency(history, element, until);
             match (element.is_lost(), element.is_stable(), element.known, element.last_missing) {
@@ -116,7 +116,11 @@ impl SetFull {
                     let mut ops = vec![known, missing];
                     ops.extend(element.added);
                     findings.violation("lost element", &ops, || {
-                        format!("{value} was there ({}) and is missing: {}", words(known), words(missing))
+                        format!(
+                            "{value} was there ({}) and is missing: {}",
+                            describe(known),
+                            describe(missing)
+                        )
                     });
                 }
                 (_, true, Some((_, known)), missing) => {
@@ -128,8 +132,8 @@ impl SetFull {
                         findings.violation("stale read", &ops, || {
                             format!(
                                 "{value} was there ({}) and was not seen: {}",
-                                words(known),
-                                words(missing)
+                                describe(known),
+                                describe(missing)
                             )
                         });
                     }

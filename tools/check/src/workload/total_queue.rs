@@ -126,23 +126,23 @@ fn report_unexpected(history: &History, value: &Traced<'_>, findings: &mut Findi
         Some(failed) => format!("its enqueue had failed: {}", history.describe(failed)),
         None => "it was never enqueued".to_owned(),
     };
-    let words = value.value.map_or(String::new(), Value::to_string);
+    let shown = value.value.map_or(String::new(), Value::to_string);
     findings.violation("unexpected value", &ops, || {
-        format!("{words} was dequeued, but {why}; {}", history.describe(*first))
+        format!("{shown} was dequeued, but {why}; {}", history.describe(*first))
     });
 }
 
 fn report_lost(history: &History, lost: &[OpId], empty: OpId, in_doubt: u64, findings: &mut Findings) {
     let ops: Vec<OpId> = lost.iter().copied().chain([empty]).collect();
     findings.violation("lost value", &ops, || {
-        let words: Vec<String> = lost.iter().map(|id| history.describe(*id)).collect();
+        let shown: Vec<String> = lost.iter().map(|id| history.describe(*id)).collect();
         let doubt = if in_doubt == 0 {
             String::new()
         } else {
             format!(" (dequeues with an unknown outcome may have taken {in_doubt})")
         };
-        let (words, empty) = (words.join("; "), history.describe(empty));
-        format!("was enqueued more often than dequeued: {words}{doubt}; later the queue was empty: {empty}")
+        let (shown, empty) = (shown.join("; "), history.describe(empty));
+        format!("was enqueued more often than dequeued: {shown}{doubt}; later the queue was empty: {empty}")
     });
 }
 

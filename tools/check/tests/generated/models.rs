@@ -115,7 +115,7 @@ fn calls_with_unknown_outcome_are_legal_in_every_state() {
             let mut state = 0;
             for call in &calls {
                 assert!(
-                    calls.iter().all(|other| states.look(state, *other, false).is_legal),
+                    calls.iter().all(|other| states.peek(state, *other, false).is_legal),
                     "{kind} {seed}"
                 );
                 state = states.step(state, *call, false).unwrap().unwrap();

@@ -39,11 +39,12 @@ fn history(ops: &[Operation<'_>]) -> History {
 /// Consecutive operations, each by another client.
 fn in_turn(ops: &[(&str, Value, Value, Outcome)]) -> History {
     let processes: Vec<String> = (0..ops.len()).map(|at| at.to_string()).collect();
-    let told = ops.iter().zip(&processes).enumerate().map(|(at, ((f, input, output, outcome), process))| {
-        let at = at as i64 * 10;
-        Operation(process, f, input.clone(), output.clone(), *outcome, at, at + 5)
-    });
-    history(&told.collect::<Vec<_>>())
+    let operations =
+        ops.iter().zip(&processes).enumerate().map(|(at, ((f, input, output, outcome), process))| {
+            let at = at as i64 * 10;
+            Operation(process, f, input.clone(), output.clone(), *outcome, at, at + 5)
+        });
+    history(&operations.collect::<Vec<_>>())
 }
 
 fn judge(kind: Workload, history: &History) -> Report {
@@ -181,12 +182,12 @@ fn an_element_that_was_added_stays() {
     let strict = SetFull { linearizable: true }.check(&stale, &Budget::unlimited()).expect("adds and reads");
     assert_eq!(anomalies(&strict), ["stale read"]);
     // Either of two concurrent reads may have been first.
-    let told = [
+    let operations = [
         Operation("0", "add", int(1), NIL, Done, 0, 1),
         Operation("1", "read", NIL, ints(&[1]), Done, 10, 20),
         Operation("2", "read", NIL, ints(&[]), Done, 12, 14),
     ];
-    assert_eq!(answer(&judge(Workload::SetFull, &history(&told))), Answer::Holds);
+    assert_eq!(answer(&judge(Workload::SetFull, &history(&operations))), Answer::Holds);
 }
 
 fn write(key: i64) -> (&'static str, Value, Value, Outcome) {
@@ -195,9 +196,9 @@ fn write(key: i64) -> (&'static str, Value, Value, Outcome) {
 }
 
 fn read(seen: &[(i64, Value)]) -> (&'static str, Value, Value, Outcome) {
-    let mops = |told: bool| {
+    let mops = |is_seen: bool| {
         Value::list(seen.iter().map(|(key, value)| {
-            Value::list([Value::Keyword("r".into()), int(*key), if told { value.clone() } else { NIL }])
+            Value::list([Value::Keyword("r".into()), int(*key), if is_seen { value.clone() } else { NIL }])
         }))
     };
     ("read", mops(false), mops(true), Done)
@@ -228,7 +229,7 @@ fn long_forks_are_found() {
 fn random(rng: &mut Rng, ops: usize, draw: impl Fn(&mut Rng) -> (&'static str, Value, Value)) -> History {
     let mut ends = [0i64; 4];
     let names = ["a", "b", "c", "d"];
-    let told = (0..ops).map(|_| {
+    let operations = (0..ops).map(|_| {
         let client = rng.index(4);
         let from = ends[client] + 1 + rng.below(6) as i64;
         ends[client] = from + rng.below(12) as i64;
@@ -236,7 +237,7 @@ fn random(rng: &mut Rng, ops: usize, draw: impl Fn(&mut Rng) -> (&'static str, V
         let outcome = [Done, Done, Done, Done, Info, Fail][rng.index(6)];
         Operation(names[client], f, input, output, outcome, from, ends[client])
     });
-    history(&told.collect::<Vec<_>>())
+    history(&operations.collect::<Vec<_>>())
 }
 
 #[test]

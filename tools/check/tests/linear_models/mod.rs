@@ -6,7 +6,7 @@ use quorate_types::Rng;
 use std::collections::VecDeque;
 
 /// A model that can generate calls.
-pub trait Play: Model {
+pub trait Generate: Model {
     /// Generates a call on object `key` that is legal in its state.
     fn sample(&mut self, rng: &mut Rng, key: u32, state: &Self::State) -> Self::Call;
     /// Generates a call with an arbitrary result.
@@ -34,7 +34,7 @@ struct Running<M: Model> {
 
 /// Generates a history in which each operation takes effect at a point between its call and its return, except for
 /// operations with arbitrary results.
-pub fn random_run<M: Play>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<Item<M::Call>> {
+pub fn random_run<M: Generate>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<Item<M::Call>> {
     let mut states: Vec<M::State> = (0..plan.keys).map(|_| model.initial()).collect();
     let mut open: Vec<Option<Running<M>>> = (0..plan.processes).map(|_| None).collect();
     let mut sessions: Vec<u32> = (0..plan.processes as u32).collect();
@@ -90,7 +90,7 @@ pub fn random_run<M: Play>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<Item
 
 /// Generates a history of one object with limited numbers of operations and processes. Half of the histories contain
 /// arbitrary results.
-pub fn random_items<M: Play>(
+pub fn random_items<M: Generate>(
     rng: &mut Rng,
     mut model: M,
     (most_ops, most_processes): (u64, u64),
@@ -162,7 +162,7 @@ impl Few {
     }
 }
 
-impl Play for Few {
+impl Generate for Few {
     fn sample(&mut self, rng: &mut Rng, key: u32, state: &Option<u32>) -> Self::Call {
         let [old, new] = [self.value(rng), self.value(rng)];
         match rng.below(10) {
@@ -271,7 +271,7 @@ impl Model for Queue {
     }
 }
 
-impl Play for Queue {
+impl Generate for Queue {
     fn sample(&mut self, rng: &mut Rng, _: u32, state: &VecDeque<u8>) -> QueueCall {
         match rng.below(2) {
             0 => QueueCall::Push(rng.below(3) as u8),
@@ -322,7 +322,7 @@ impl Model for Counter {
     }
 }
 
-impl Play for Counter {
+impl Generate for Counter {
     fn sample(&mut self, rng: &mut Rng, _: u32, state: &i64) -> CounterCall {
         let more = rng.below(4) as i64 - 1;
         match rng.below(3) {
@@ -376,7 +376,7 @@ impl Model for Switches {
     }
 }
 
-impl Play for Switches {
+impl Generate for Switches {
     fn sample(&mut self, rng: &mut Rng, _: u32, state: &u8) -> SwitchCall {
         let (at, on) = (rng.below(3) as u8, rng.chance(1, 2));
         match rng.below(4) {

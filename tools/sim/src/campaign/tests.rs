@@ -8,20 +8,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 fn outcome(seed: u64) -> Outcome {
     let mut trace = Trace::new(false);
-    trace.push(Event { at: Time(seed), actor: Actor::World, what: EventKind::Note { words: String::new() } });
+    trace.push(Event {
+        at: Time(seed),
+        actor: Actor::World,
+        what: EventKind::Note { description: String::new() },
+    });
     Outcome {
         violation: None,
         inconclusive: None,
         counts: Counts { steps: seed, faults: BTreeMap::from([("crash", 1)]), ..Counts::default() },
-        marks: BTreeMap::from([(if seed == 7 { "rare" } else { "common" }, 1)]),
+        coverage: BTreeMap::from([(if seed == 7 { "rare" } else { "common" }, 1)]),
         trace,
         histories: Vec::new(),
     }
 }
 
 fn broken(seed: u64) -> Outcome {
-    let words = format!("by {seed}");
-    let violation = Violation { invariant: Invariant::Durability, words, at: Time(1) };
+    let description = format!("by {seed}");
+    let violation = Violation { invariant: Invariant::Durability, description, at: Time(1) };
     Outcome { violation: Some(violation), ..outcome(seed) }
 }
 
@@ -88,11 +92,11 @@ fn a_panic_fails_only_its_seed() {
     };
     let summary = run(&plan(6, 2, 9), &job, &|| false, &|_: &_| {});
     assert_eq!((summary.seeds_run, seeds(&summary)), (5, vec![3]));
-    assert_eq!(summary.failures[0].how, How::Panicked { words: "seed 3 is bad".to_owned() });
+    assert_eq!(summary.failures[0].how, How::Panicked { description: "seed 3 is bad".to_owned() });
 }
 
 #[test]
-fn marks_that_no_seed_reached_are_listed() {
+fn coverage_points_that_no_seed_reached_are_listed() {
     let summary = run(&plan(5, 1, 1), &outcome, &|| false, &|_: &_| {});
     let never = summary
         .never_reached(&[&[CoveragePoint("common"), CoveragePoint("rare")], &[CoveragePoint("unheard")]]);

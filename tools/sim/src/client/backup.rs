@@ -1,4 +1,4 @@
-//! Reads keys from a backup of all shards. So the checks of histories prove that a backup shows one moment.
+//! Reads keys from a backup of all shards, so that the history checks prove that a backup is a consistent snapshot.
 
 use super::course::{End, Knowledge, Next, Request, Why};
 use quorate_node::ShardMap;
@@ -10,10 +10,10 @@ use quorate_types::LogIndex;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// 1 of this many calls that could use a backup does.
+/// One in this many eligible calls reads from a backup.
 const BACKUP_ONE_OF: u64 = 3;
 /// Each shard gets these steps, one shard after the other.
-const CUT: usize = 0;
+const BEGIN: usize = 0;
 const RESUME: usize = 1;
 const READ: usize = 2;
 const END: usize = 3;
@@ -54,7 +54,7 @@ impl Backup {
         seen: LogIndex,
     ) -> ControlFlow<Vec<Reply>, Next> {
         match (self.step(), response) {
-            ((CUT, _), _) => self.barriers.push(seen),
+            ((BEGIN, _), _) => self.barriers.push(seen),
             ((RESUME, shard), Response::Replies(replies)) if let [Reply::Integer(barrier)] = replies[..] => {
                 self.barriers[shard] = LogIndex(barrier.cast_unsigned());
             }
@@ -63,7 +63,7 @@ impl Backup {
             ((READ, _), Response::Rows { rows, is_last: true }) => {
                 let mut tables = SnapshotWriter::new(Box::new(MemoryTables::new()));
                 tables.store(&rows).expect("the rows are intact");
-                let tables = tables.finish().expect("it was the last piece");
+                let tables = tables.finish().expect("it was the last chunk");
                 self.shards.push(Dataset::load(&*tables, SELECT_END).expect("the rows are valid"));
             }
             ((END, _), _) => {}
@@ -72,7 +72,7 @@ impl Backup {
         self.responses += 1;
         let (step, shard) = self.step();
         let request = match step {
-            CUT => BarrierRequest::Begin { backup: self.backup },
+            BEGIN => BarrierRequest::Begin { backup: self.backup },
             RESUME => BarrierRequest::Resume { upto: self.barriers[shard] },
             READ => BarrierRequest::Read { barrier: self.barriers[shard], reader: 1, chunk: 0 },
             END => BarrierRequest::End { backup: self.backup },

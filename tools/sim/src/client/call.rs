@@ -94,7 +94,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     };
     match command {
         Ok(command) => (Step::Write, Next::Send(Request::Write(command.into()))),
-        Err(words) => (Step::Write, Next::End(End::failed(Why::Said(words)))),
+        Err(description) => (Step::Write, Next::End(End::failed(Why::Said(description)))),
     }
 }
 
@@ -102,7 +102,7 @@ impl Step {
     /// Handles the response to a request of `call`.
     pub(super) fn on_response(&mut self, call: &ApiCall, response: Response, knows: &mut Knowledge) -> Next {
         match response {
-            Response::Answered(reply) => {
+            Response::Written(reply) => {
                 knows.learn(reply.revision);
                 match reply.outcome {
                     Ok(outcome) => self.on_done(call, &outcome, reply.revision, knows),
@@ -114,16 +114,17 @@ impl Step {
                 let failed = |_: Unreadable| Next::End(End::failed(Why::Said("the view cannot be read")));
                 self.on_view(call, &view).unwrap_or_else(failed)
             }
-            Response::Redis(answered) => {
+            Response::Redis(response) => {
                 let Step::Redis(step) = self else { unreachable!("only Redis requests have this response") };
-                step.on_answered(call, answered, knows)
+                step.on_response(call, response, knows)
             }
             Response::Failed(failure) => {
                 Next::End(self.on_not_done(call, failure.may_be_done(), Why::Failed(failure), knows))
             }
             Response::Gone { sent } => {
-                let words = if sent { "the node stopped during the request" } else { "the node is down" };
-                Next::End(self.on_not_done(call, sent, Why::Said(words), knows))
+                let description =
+                    if sent { "the node stopped during the request" } else { "the node is down" };
+                Next::End(self.on_not_done(call, sent, Why::Said(description), knows))
             }
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// What a client remembers between calls.
+/// The state that a client keeps between calls.
 #[derive(Default, Debug)]
 pub(super) struct Knowledge {
     /// The newest known revision.
@@ -24,7 +24,7 @@ pub(super) struct Knowledge {
     pub(super) keyspace: Keyspace,
     /// Whether keys can be evicted at any time.
     pub(super) is_cache: bool,
-    /// The number of Raft groups, if the keyspace is divided into several.
+    /// The number of shards, if the keyspace is sharded.
     pub(super) shards: Option<usize>,
 }
 
@@ -80,7 +80,7 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Why::Done => f.write_str("done"),
-            Why::Said(words) => f.write_str(words),
+            Why::Said(description) => f.write_str(description),
             Why::Refused(refusal) => write!(f, "refused: {refusal:?}"),
             Why::Failed(failure) => write!(f, "no response: {failure:?}"),
         }
@@ -99,8 +99,8 @@ impl End {
     }
 
     /// The response was a different value than expected.
-    pub(super) fn other_value(words: &'static str) -> End {
-        End { recorded: (Recorded::Ok, Value::Bool(false)), ..End::failed(Why::Said(words)) }
+    pub(super) fn other_value(description: &'static str) -> End {
+        End { recorded: (Recorded::Ok, Value::Bool(false)), ..End::failed(Why::Said(description)) }
     }
 
     pub(super) fn unknown(why: Why) -> End {

@@ -11,6 +11,7 @@ mod call;
 mod command;
 mod course;
 mod coverage_points;
+mod descriptions;
 mod expiries;
 mod lagging;
 mod merged;
@@ -21,17 +22,16 @@ mod redis;
 mod replies;
 mod request;
 mod watching;
-mod words;
 
 pub(crate) use command::member;
 pub(crate) use replies::delivered;
 
 pub use coverage_points::COVERAGE_POINTS;
 
+pub(crate) use descriptions::describe_call;
 pub use process::Tally;
 pub use recording::{Guarantee, Histories};
 pub use request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
-pub(crate) use words::words as call_words;
 
 use crate::scenario::{Keyspace, Operation, Scenario};
 use crate::trace::Trace;

@@ -104,7 +104,7 @@ impl Attempted {
     }
 
     fn on_opened(&mut self, response: &Response, numbers: &mut Numbers) -> Then {
-        if let Response::Answered(reply) = response
+        if let Response::Written(reply) = response
             && let Ok(Outcome::SessionOpened { id }) = reply.outcome
         {
             *numbers = Numbers { session: Some(id), ..Numbers::default() };
@@ -120,7 +120,7 @@ impl Attempted {
 
     fn on_sent(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> Then {
         let why = match &response {
-            Response::Answered(reply) => match reply.outcome {
+            Response::Written(reply) => match reply.outcome {
                 Ok(Outcome::DoneBefore) => {
                     return Then::InDoubt(Why::Said("the response is no longer stored"));
                 }
@@ -185,7 +185,7 @@ mod tests {
     use quorate_types::{LogIndex, RequestFailure, Revision, SessionId, Term};
 
     fn response(outcome: Result<Outcome, Refusal>) -> Response {
-        Response::Answered(WriteResult { outcome, revision: Revision(1), term: Term(1), index: LogIndex(1) })
+        Response::Written(WriteResult { outcome, revision: Revision(1), term: Term(1), index: LogIndex(1) })
     }
 
     fn opened(id: u64) -> Response {
@@ -251,7 +251,7 @@ mod tests {
         );
         assert_eq!(numbers_of(&write.again(&mut numbers)), [9, 1, 0]);
         let reply = response(Ok(Outcome::Done));
-        assert!(matches!(write.on_response(reply, true, &mut numbers), Then::Ended(Response::Answered(_))));
+        assert!(matches!(write.on_response(reply, true, &mut numbers), Then::Ended(Response::Written(_))));
     }
 
     #[test]

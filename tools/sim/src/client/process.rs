@@ -2,11 +2,11 @@
 
 use super::call::{self, Step};
 use super::course::{End, Knowledge, Next, Request, Why};
+use super::descriptions::describe_call;
 use super::numbered::{self, Attempted, Numbers, Then};
 use super::recording::Recorder;
 use super::request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
 use super::watching::{News, Watching};
-use super::words::words;
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};
 use quorate_check::history::Value;
@@ -39,7 +39,7 @@ const ABANDON_AFTER_MAX_MS: u64 = 120;
 const FEW_SESSIONS: u64 = 10;
 const IMPATIENT_OF_FEW_ONE_OF: u64 = 30;
 
-/// How many calls have ended, by result.
+/// The number of finished calls, by result.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Tally {
     pub done: u64,
@@ -128,9 +128,9 @@ impl Running {
 
 #[derive(Debug)]
 enum Waits {
-    /// For the response to the last request.
+    /// Waits for the response to the last request.
     Response(Step),
-    /// For a message on the client's stream, until this time.
+    /// Waits for a message on the client's stream, until this time.
     Stream(Time),
 }
 
@@ -215,12 +215,12 @@ impl Process {
             && watching.reopen_at.is_some_and(|at| at <= turn.now)
         {
             watching.reopen(turn.nodes, turn.out);
-            let words = if turn.trace.keeps() {
+            let description = if turn.trace.keeps() {
                 format!("watches again at node {} from revision {}", watching.node, watching.next)
             } else {
                 String::new()
             };
-            turn.note(self.client, EventKind::Note { words });
+            turn.note(self.client, EventKind::Note { description });
         }
         while self.running.is_none()
             && let Some(next) = self.queue.front().copied()
@@ -233,8 +233,9 @@ impl Process {
 
     fn begin(&mut self, operation: usize, turn: &mut Turn<'_>) {
         let Operation { node, call, .. } = &turn.operations[operation];
-        let words = if turn.trace.keeps() { format!("node {node}: {}", words(call)) } else { String::new() };
-        turn.note(self.client, EventKind::Invoked { operation, words });
+        let description =
+            if turn.trace.keeps() { format!("node {node}: {}", describe_call(call)) } else { String::new() };
+        turn.note(self.client, EventKind::Invoked { operation, description });
         let now = turn.now;
         turn.recorder(self.knows.keyspace).invoke(now, self.knows.position, self.client, *node, call);
         if matches!(call, ApiCall::Watch { .. } | ApiCall::WatchProgress) {
@@ -336,9 +337,9 @@ impl Process {
             running.node = running.node % turn.nodes.max(1) + 1;
         }
         let (node, envelope) = (running.node, attempted.again(numbers));
-        let words =
+        let description =
             if turn.trace.keeps() { format!("repeats the write, at node {node}") } else { String::new() };
-        turn.note(self.client, EventKind::Note { words });
+        turn.note(self.client, EventKind::Note { description });
         self.send(Request::Write(envelope), turn);
     }
 
@@ -365,12 +366,12 @@ impl Process {
             CallOutcome::Failed => turn.tally.failed += 1,
             CallOutcome::Unknown => turn.tally.unknown += 1,
         }
-        let words = match &end.recorded.1 {
+        let description = match &end.recorded.1 {
             _ if !turn.trace.keeps() => String::new(),
             output if end.why == Why::Done && *output != Value::Nil => output.to_string(),
             _ => end.why.to_string(),
         };
-        turn.note(self.client, EventKind::Returned { operation, outcome: end.outcome, words });
+        turn.note(self.client, EventKind::Returned { operation, outcome: end.outcome, description });
     }
 
     pub(super) fn on_response(&mut self, request: RequestId, response: Response, turn: &mut Turn<'_>) {

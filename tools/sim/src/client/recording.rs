@@ -131,7 +131,7 @@ pub(super) struct Recorder {
     /// that reappears is detected.
     is_cache: bool,
     expiries: Expiries,
-    looks: Vec<LocalRead>,
+    local_reads: Vec<LocalRead>,
     holds: Vec<LockHold>,
     /// The lock that each client is acquiring, and the event number of the call.
     waiting: BTreeMap<u64, (u64, i64)>,
@@ -167,7 +167,7 @@ impl Recorder {
             rankings: Objects::new(reads_may_lag),
             is_cache: redis.is_some_and(|redis| redis.maxmemory.is_some()),
             expiries: Expiries::new(scenario),
-            looks: Vec::new(),
+            local_reads: Vec::new(),
             holds: Vec::new(),
             waiting: BTreeMap::new(),
             next: 0,
@@ -287,7 +287,7 @@ impl Recorder {
         if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) = (call, outcome) {
             // Redis data has no revisions. The oracle checks these reads.
             if self.keyspace == Keyspace::Default {
-                self.looks.push(LocalRead { revision: end.seen_at.0, key: *key, value: output });
+                self.local_reads.push(LocalRead { revision: end.seen_at.0, key: *key, value: output });
             }
             return;
         }
@@ -365,17 +365,17 @@ impl Recorder {
             recorded(builder.call(Invoke { key, input, ..called(process, f, Stamp::Next) }));
             recorded(builder.ret(process, Return { outcome, output, at: Stamp::Next, line: 0, time: None }));
         };
-        self.looks.sort_by_key(|look| look.revision);
-        let looks = self.looks.iter().filter(|look| !deleted.contains(&number(look.key)));
-        let shown: BTreeSet<Value> = looks.clone().map(|look| number(look.key)).collect();
+        self.local_reads.sort_by_key(|read| read.revision);
+        let local_reads = self.local_reads.iter().filter(|read| !deleted.contains(&number(read.key)));
+        let shown: BTreeSet<Value> = local_reads.clone().map(|read| number(read.key)).collect();
         for op in registers.ops.iter().filter(|op| shown.contains(&op.key)) {
             if let Some((f, input)) = effect(op) {
                 let process = &registers.sessions[op.session.0 as usize];
                 add(process, f, &op.key, (input, Value::Nil), op.outcome);
             }
         }
-        for look in looks {
-            add("nodes", "read", &number(look.key), (Value::Nil, look.value.clone()), Outcome::Ok);
+        for read in local_reads {
+            add("nodes", "read", &number(read.key), (Value::Nil, read.value.clone()), Outcome::Ok);
         }
         builder
     }

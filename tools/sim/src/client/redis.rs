@@ -54,7 +54,7 @@ const SLOT_BY_SLOT: ShardMap = ShardMap { count: SLOTS as usize, have_leaders: t
 const TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[2] < tonumber(ARGV[1]) then return false end \
                         return {redis.call('DECRBY', KEYS[1], ARGV[1]), redis.call('INCRBY', KEYS[2], ARGV[1])}";
 
-/// The same, but it declares only the first account.
+/// Like [`TRANSFER`], but declares only the first account.
 const UNDECLARED_TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[3] < tonumber(ARGV[2]) then \
                                    return false end \
                                    return {redis.call('DECRBY', KEYS[1], ARGV[2]), redis.call('INCRBY', ARGV[1], ARGV[2])}";
@@ -66,7 +66,7 @@ const LIMIT: i64 = 10_000;
 /// Consumes `requests` requests of the rate limiter. With 0, only reads it.
 fn throttle(requests: u64) -> Command {
     let (burst, requests) = ((LIMIT - 1).to_string(), requests.to_string());
-    words(&["CL.THROTTLE", "limit", &burst, "1", "100000", &requests])
+    parse(&["CL.THROTTLE", "limit", &burst, "1", "100000", &requests])
 }
 
 /// The value of a counter.
@@ -81,13 +81,13 @@ fn count(reply: &Reply) -> i64 {
     }
 }
 
-fn words(words: &[&str]) -> Command {
-    in_database(0, words)
+fn parse(args: &[&str]) -> Command {
+    in_database(0, args)
 }
 
-fn in_database(database: u16, words: &[&str]) -> Command {
-    let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
-    Command::parse(words.collect(), database).expect("all of these are valid commands")
+fn in_database(database: u16, args: &[&str]) -> Command {
+    let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+    Command::parse(args.collect(), database).expect("all of these are valid commands")
 }
 
 fn queue(queue: u64) -> String {
@@ -104,7 +104,7 @@ fn take_entry(wait_ms: Option<u64>) -> Command {
     let wait = wait_ms.map(|ms| ["BLOCK".to_owned(), ms.to_string()]);
     let wait: Vec<&str> = wait.iter().flatten().map(String::as_str).collect();
     let (start, end) = (["XREADGROUP", "GROUP", GROUP, "one", "COUNT", "1"], ["STREAMS", STREAM, ">"]);
-    words(&[&start[..], &wait, &end].concat())
+    parse(&[&start[..], &wait, &end].concat())
 }
 
 /// The second ranking is a leaderboard. Every writer declares it first.
@@ -115,11 +115,11 @@ const ACCOUNTS: u64 = 4;
 /// How much money an account can owe.
 const CREDIT: i64 = 10;
 
-/// The accounts have a database of their own, which clients flush.
+/// The accounts have their own database, which clients flush.
 const BANK: u16 = 1;
 
-fn in_bank(words: &[&str]) -> Command {
-    in_database(BANK, words)
+fn in_bank(args: &[&str]) -> Command {
+    in_database(BANK, args)
 }
 
 fn account(account: u64) -> String {
@@ -144,9 +144,9 @@ fn ranking(ranking: u64) -> String {
 fn ranked(of: u64, plain: &str, declared: &str, rest: &[&str], writes: bool) -> Vec<Command> {
     let key = ranking(of);
     let name = if of == DECLARED { declared } else { plain };
-    let command = words(&[&[name, &key], rest].concat());
+    let command = parse(&[&[name, &key], rest].concat());
     let declares = writes && of == DECLARED;
-    let declaration = declares.then(|| words(&["LB.CREATE", &key]));
+    let declaration = declares.then(|| parse(&["LB.CREATE", &key]));
     declaration.into_iter().chain([command]).collect()
 }
 
@@ -168,8 +168,8 @@ fn limited(call: &ApiCall) -> Option<Vec<Command>> {
 fn streamed(call: &ApiCall) -> Vec<Command> {
     match call {
         ApiCall::Push { element, .. } => vec![
-            words(&["XGROUP", "CREATE", STREAM, GROUP, "0", "MKSTREAM"]),
-            words(&["XADD", STREAM, "*", "element", &element.to_string()]),
+            parse(&["XGROUP", "CREATE", STREAM, GROUP, "0", "MKSTREAM"]),
+            parse(&["XADD", STREAM, "*", "element", &element.to_string()]),
         ],
         ApiCall::AwaitPop { wait_ms, .. } => vec![take_entry(Some(*wait_ms))],
         _ => vec![take_entry(None)],
@@ -182,7 +182,7 @@ fn send(request: RedisRequest) -> Next {
 
 /// Increments a counter `times` times. In causal keyspaces, every second counter is incremented in transactions.
 fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
-    let increment = words(&["INCR", &format!("counter/{counter}")]);
+    let increment = parse(&["INCR", &format!("counter/{counter}")]);
     let commands = vec![increment; times as usize];
     if keyspace == Keyspace::Causal && counter.is_multiple_of(2) {
         RedisRequest::Transaction { watched: Vec::new(), commands }
@@ -211,13 +211,13 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         return (Step::Backup(backup), next);
     }
     match call {
-        ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => one(words(&["GET", &register(*key)])),
-        ApiCall::Put { key, value } => one(words(&["SET", &register(*key), &filled(*value)])),
+        ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => one(parse(&["GET", &register(*key)])),
+        ApiCall::Put { key, value } => one(parse(&["SET", &register(*key), &filled(*value)])),
         ApiCall::PutFor { key, value, ttl_ms } => {
-            one(words(&["SET", &register(*key), &filled(*value), "PX", &ttl_ms.to_string()]))
+            one(parse(&["SET", &register(*key), &filled(*value), "PX", &ttl_ms.to_string()]))
         }
         ApiCall::CompareAndSet { key, from: 0, to } => {
-            one(words(&["SET", &register(*key), &filled(*to), "NX"]))
+            one(parse(&["SET", &register(*key), &filled(*to), "NX"]))
         }
         ApiCall::CompareAndSet { key, .. } => watch(0, register(*key)),
         ApiCall::Transfer { from, to, amount } => transfer(*from, *to, *amount),
@@ -226,24 +226,24 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         ApiCall::Delete { key, end } => {
             let keys: Vec<String> = (*key..*end).map(register).collect();
             let all: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
-            one(words(&all))
+            one(parse(&all))
         }
         ApiCall::Transact { reads, appends } => lists::begin(reads, appends),
         // With a leader, a script increments the other counter.
         ApiCall::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
-            one(words(&["EVAL", INCREMENT, "1", &format!("counter/{counter}")]))
+            one(parse(&["EVAL", INCREMENT, "1", &format!("counter/{counter}")]))
         }
-        ApiCall::Increment { counter } => one(words(&["INCR", &format!("counter/{counter}")])),
-        ApiCall::Count { counter } => one(words(&["GET", &format!("counter/{counter}")])),
+        ApiCall::Increment { counter } => one(parse(&["INCR", &format!("counter/{counter}")])),
+        ApiCall::Count { counter } => one(parse(&["GET", &format!("counter/{counter}")])),
         ApiCall::Burst { counter, times } => (Step::Only, send(increments(*counter, *times, knows.keyspace))),
         ApiCall::Push { queue: STREAMED, .. }
         | ApiCall::Pop { queue: STREAMED }
         | ApiCall::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
-        ApiCall::Push { queue: to, element } => one(words(&["RPUSH", &queue(*to), &element.to_string()])),
-        ApiCall::Pop { queue: from } => one(words(&["LPOP", &queue(*from)])),
+        ApiCall::Push { queue: to, element } => one(parse(&["RPUSH", &queue(*to), &element.to_string()])),
+        ApiCall::Pop { queue: from } => one(parse(&["LPOP", &queue(*from)])),
         ApiCall::AwaitPop { queue: from, wait_ms, .. } => {
             let wait = format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
-            one(words(&["BLPOP", &queue(*from), &wait]))
+            one(parse(&["BLPOP", &queue(*from), &wait]))
         }
         ApiCall::Score { ranking, player, score } => {
             let rest = [score.to_string(), player.to_string()];
@@ -325,16 +325,16 @@ impl Step {
     ///
     /// # Panics
     /// If the response does not fit the request.
-    pub(super) fn on_answered(
+    pub(super) fn on_response(
         &mut self,
         call: &ApiCall,
-        answered: RedisResponse,
+        response: RedisResponse,
         knows: &mut Knowledge,
     ) -> Next {
-        knows.position = knows.position.max(answered.seen);
-        let mut body = answered.body;
+        knows.position = knows.position.max(response.seen);
+        let mut body = response.body;
         if let Step::Backup(backup) = self {
-            match backup.on_response(body, answered.seen) {
+            match backup.on_response(body, response.seen) {
                 ControlFlow::Continue(next) => return next,
                 ControlFlow::Break(replies) => (*self, body) = (Step::Only, Response::Replies(replies)),
             }
@@ -358,7 +358,7 @@ impl Step {
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
-                let get = words(&["GET", &register(*key)]);
+                let get = parse(&["GET", &register(*key)]);
                 send(RedisRequest::Commands(vec![get]))
             }
             (
@@ -371,7 +371,7 @@ impl Step {
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
-                let set = words(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
+                let set = parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
                 send(RedisRequest::Transaction { watched, commands: vec![set] })
             }
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {

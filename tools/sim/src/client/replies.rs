@@ -46,7 +46,7 @@ pub(super) fn standing(call: &ApiCall, reply: &Reply) -> Value {
         (ApiCall::Score { .. } | ApiCall::Retire { .. }, Reply::Integer(count)) => Value::Bool(*count > 0),
         (ApiCall::Gain { .. }, score) => whole(score),
         (ApiCall::Rank { .. }, Reply::Integer(ahead)) => Value::Int(*ahead),
-        (ApiCall::Rank { .. }, Reply::Array(told)) => match told[0] {
+        (ApiCall::Rank { .. }, Reply::Array(items)) => match items[0] {
             Reply::Integer(rank) => Value::Int(rank - 1),
             ref other => panic!("{other:?} is not a rank"),
         },

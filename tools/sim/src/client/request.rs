@@ -20,13 +20,13 @@ pub struct ClientRequest {
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum RequestKind {
-    /// A write. The response is [`Response::Answered`], [`Response::Failed`] or [`Response::Gone`].
+    /// A write. The response is [`Response::Written`], [`Response::Failed`] or [`Response::Gone`].
     Write { request: RequestId, envelope: Envelope, timeout: Duration },
     /// A read. The response is [`Response::Readable`], [`Response::Failed`] or [`Response::Gone`].
     Read {
         request: RequestId,
         timeout: Duration,
-        /// See [`quorate_node::ReadRequest`].
+        /// The maximum staleness of the result, as in [`quorate_node::ReadRequest`].
         max_staleness: Duration,
     },
     /// Reads the applied state of a node. The response is immediate: [`Response::Readable`] or [`Response::Gone`].
@@ -39,7 +39,7 @@ pub enum RequestKind {
         body: quorate_redis_data::Request,
         /// The newest log index that the client has seen.
         seen: LogIndex,
-        /// See [`quorate_node::RedisRequest`].
+        /// The maximum staleness of reads, as in [`quorate_node::RedisRequest`].
         max_staleness: Option<Duration>,
         /// If absent, the timeout of the command applies.
         timeout: Option<Duration>,
@@ -60,7 +60,7 @@ pub enum RequestKind {
 #[derive(Clone, Debug)]
 pub enum Response {
     /// The result of a write.
-    Answered(WriteResult),
+    Written(WriteResult),
     /// The view that a read is served from.
     Readable(Arc<View>),
     Redis(RedisResponse),

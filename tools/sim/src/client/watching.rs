@@ -44,21 +44,21 @@ pub(super) enum News {
 impl Watching {
     pub(super) fn open(client: u64, node: u64, next: i64, lot: u64, out: &mut Vec<ClientRequest>) -> Self {
         let mut watching = Watching { client, node, next, reopen_at: None, lot, tries: 0 };
-        watching.ask_stream(out);
+        watching.request_stream(out);
         watching
     }
 
-    fn ask_stream(&mut self, out: &mut Vec<ClientRequest>) {
+    fn request_stream(&mut self, out: &mut Vec<ClientRequest>) {
         self.reopen_at = None;
         self.tries += 1;
         out.push(ClientRequest {
             node: NodeId(self.node),
             what: RequestKind::OpenStream { client: self.client },
         });
-        self.ask_watcher(out);
+        self.request_watcher(out);
     }
 
-    fn ask_watcher(&self, out: &mut Vec<ClientRequest>) {
+    fn request_watcher(&self, out: &mut Vec<ClientRequest>) {
         let range = KeyRange::prefix(REGISTERS.as_bytes());
         // Every second client permits the node to split large messages.
         let fragment = self.client.is_multiple_of(2);
@@ -94,7 +94,7 @@ impl Watching {
     /// Opens a new stream at the next node.
     pub(super) fn reopen(&mut self, nodes: u64, out: &mut Vec<ClientRequest>) {
         self.node = self.node % nodes.max(1) + 1;
-        self.ask_stream(out);
+        self.request_stream(out);
     }
 
     fn lose(&mut self, now: Time) -> News {
@@ -131,7 +131,7 @@ impl Watching {
             }
             WatchMessage::Compacted { compact_revision, .. } => {
                 self.next = self.next.max(compact_revision.0);
-                self.ask_watcher(out);
+                self.request_watcher(out);
                 (News::Other, Some(compact_revision))
             }
             WatchMessage::Canceled { revision, .. } => (News::Other, Some(revision)),

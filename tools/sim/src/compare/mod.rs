@@ -1,8 +1,8 @@
 //! Compares the protocols: each gets the same commands and faults.
 //!
-//! **Problem:** comparisons of consensus protocols usually list adjectives. **Idea:** measure what the simulator sees.
-//! A run with 30 commands minus one with 10 is the cost of 20 commands, without that of elections and signs of life.
-//! **Invariant:** everything follows from fixed scenarios, so each run of a build gives the same numbers.
+//! **Problem:** comparisons of consensus protocols usually list adjectives. **Idea:** measure them in the simulator. A
+//! run with 30 commands minus one with 10 is the cost of 20 commands, without elections and heartbeats. **Invariant:**
+//! everything follows from fixed scenarios, so each run of a build gives the same numbers.
 
 mod page;
 
@@ -16,16 +16,16 @@ use crate::scenario::{
 use crate::trace::{Actor, Event, EventKind};
 use quorate_types::Time;
 
-/// What was measured for one protocol and number of members.
+/// The measurements for one protocol and cluster size.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Row {
     pub protocol: Protocol,
     pub nodes: u64,
     /// The number of members that can fail.
     pub faulty_max: u64,
-    /// With all members.
+    /// The cost with all members up.
     pub usual: Cost,
-    /// After as many members have failed as possible, but not the leader.
+    /// The cost after the maximum tolerated number of followers has failed.
     pub with_failures: Cost,
     /// The median time from the crash of a leader until there is a new one.
     pub new_leader_ms: f64,
@@ -53,7 +53,7 @@ struct Timing {
     start_ms: u64,
 }
 
-/// Nothing but commands causes messages while a cost is measured.
+/// Timing for cost measurements: only commands cause messages.
 const QUIET: Timing =
     Timing { one_way_ms: 1, heartbeat_ms: 100_000, election_ms: (300_000, 400_000), start_ms: 3_050_000 };
 const USUAL: Timing = Timing { one_way_ms: 1, heartbeat_ms: 50, election_ms: (150, 300), start_ms: 5_000 };

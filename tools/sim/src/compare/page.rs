@@ -33,7 +33,7 @@ fn cells(row: &Row) -> [String; 9] {
     ]
 }
 
-/// Without digits after the point, if they are zero.
+/// Formats a number, without decimals if they are zero.
 fn number(number: f64) -> String {
     let text = format!("{number:.1}");
     text.strip_suffix(".0").map_or(text.clone(), str::to_owned)

@@ -52,7 +52,7 @@ enum Harm {
     Misdirected,
 }
 const HARMS: [(u64, Harm); 3] = [(1, Harm::Flip), (1, Harm::Latent), (1, Harm::Misdirected)];
-/// Scenario files must be able to represent the places.
+/// Limits the positions of disk damage, so that scenario files can represent them.
 const PLACES: u64 = 1 << 32;
 const WIPED: [(u64, Wiped); 3] = [(1, Wiped::All), (1, Wiped::Log), (2, Wiped::Tables)];
 

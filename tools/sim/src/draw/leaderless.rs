@@ -28,7 +28,7 @@ const OLD_COPY_US: Range = (50_000, 2_000_000);
 /// other clients have lower numbers.
 const LAST_OTHER: u64 = 300;
 const APART: u64 = 100;
-/// 1 of this many eventual keyspaces is partitioned over the nodes.
+/// 1 of this many eventual keyspaces is sharded over the nodes.
 const SHARDED_ONE_OF: u64 = 2;
 const SHARDS: [(u64, u8); 3] = [(2, 1), (1, 2), (1, 3)];
 const REPLICAS: [(u64, u64); 2] = [(1, 2), (2, 3)];
@@ -52,7 +52,7 @@ pub fn add_old_copies(
     let data_moves = new_members > 0 || keyspaces.iter().any(|keyspace| keyspace.replicas.is_some());
     let is_possible = !keyspaces.is_empty() && !data_moves && options.faults.contains(&FaultClass::Crash);
     if is_possible && rng.chance(1, OLD_COPIES_ONE_OF) {
-        // Two outdated replicas first ask each other for seconds, longer than a healed cluster may take.
+        // Two outdated replicas would query each other for seconds, longer than a healed cluster may take.
         let target = Target::Node(rng.between(1, nodes));
         for _ in 0..rng.between(1, 3) {
             let (at_us, for_us) = (rng.below(faulty_us / 2), within(&mut rng, OLD_COPY_US));
@@ -97,7 +97,7 @@ pub fn draw(
         let hosts = nodes + new_members;
         let mut settings = settings(&mut rng, *level, hosts, clients.into_iter().collect());
         if *level == Level::Eventual {
-            divide(seed, sharded, hosts, &mut settings);
+            add_shards(seed, sharded, hosts, &mut settings);
         }
         keyspaces.push(settings);
     }
@@ -125,8 +125,8 @@ fn settings(rng: &mut Rng, level: Level, nodes: u64, clients: Vec<u64>) -> Leade
     }
 }
 
-/// Stores each partition on only some of the hosts, if there are enough.
-fn divide(seed: u64, requested: Option<bool>, hosts: u64, settings: &mut LeaderlessSettings) {
+/// Stores each shard on only some of the hosts, if there are enough.
+fn add_shards(seed: u64, requested: Option<bool>, hosts: u64, settings: &mut LeaderlessSettings) {
     let mut rng = Rng::new(Rng::new(seed ^ FAN_OUT).next_u64());
     let drawn = rng.chance(1, SHARDED_ONE_OF);
     let replicas = weighted(&mut rng, &REPLICAS).min(hosts - 1);

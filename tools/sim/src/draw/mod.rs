@@ -3,13 +3,13 @@
 //! **Problem:** if every run had all kinds of faults, faults would hide one another. For example, the disk of an
 //! isolated node rarely fails at an interesting moment. **Idea:** swarm testing (Groce et al., ISSTA 2012): each seed
 //! draws its own subset of fault classes and workloads, often a single one, and its own rates, limits and speeds.
-//! **Invariant:** the same seed and wishes give the same scenario. Settings, classes of faults and operations have
+//! **Invariant:** the same seed and options give the same scenario. Settings, classes of faults and operations have
 //! separate random streams. So a restriction changes the rest of the scenario as little as possible.
 //!
 //! **Fault budget.** Damage to a disk can destroy a node permanently. It affects only a fixed minority of the nodes.
-//! The core, which is healed for the second phase, does not contain them. So the core is a quorum that has lost
-//! nothing. In a run with membership changes, no disk is damaged permanently and all nodes are healed, because the run
-//! itself determines the final quorum.
+//! The *core* is the set of nodes that are healed for the second phase, and it excludes this minority. So the core is a
+//! quorum that has lost nothing. In a run with membership changes, no disk is damaged permanently and all nodes are
+//! healed, because the run itself determines the final quorum.
 //!
 //! | module | contents |
 //! |---|---|
@@ -84,7 +84,7 @@ pub struct DrawOptions {
     pub etcd_clients: Option<bool>,
     /// Whether there are leaderless keyspaces.
     pub leaderless: Option<bool>,
-    /// Whether eventual keyspaces are partitioned over the nodes, and linearizable Redis data has several groups.
+    /// Whether eventual and linearizable Redis keyspaces are sharded.
     pub sharded: Option<bool>,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
@@ -94,7 +94,7 @@ pub struct DrawOptions {
     pub faulty_ms: Option<u64>,
     /// Run only this protocol, instead of the product.
     pub protocol: Option<Protocol>,
-    /// The number of members that lie. Only with PBFT.
+    /// The number of Byzantine members. Only with PBFT.
     pub liars: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ impl Default for DrawOptions {
 /// The scenario of this seed.
 ///
 /// # Panics
-/// If `wishes` contains a cluster without nodes or a run without time.
+/// If `options` specifies a cluster without nodes or a run of zero duration.
 #[must_use]
 pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.nodes != Some(0), "a cluster needs at least one node");

@@ -83,12 +83,12 @@ const RANKINGS: u64 = 2;
 const PLAYERS: u64 = 5;
 const ACCOUNTS: u64 = 4;
 const AMOUNTS: u64 = 10;
-/// Few, so that players often have equal scores.
+/// The number of distinct scores. It is small, so that players often have equal scores.
 const SCORES: u64 = 9;
 /// The timeout of a blocking command; 0: none.
 const WAIT_MS: [(u64, Range); 3] = [(2, (0, 0)), (2, (1, 100)), (2, (100, 1_500))];
-/// The time after which its client disconnects. Usually longer. Sometimes the request has hardly left its node by then,
-/// or a follower has renewed it.
+/// The time after which the client of a blocking command disconnects. It is usually long. Sometimes the request has
+/// hardly left its node by then, or a follower has renewed it.
 const LEAVE_MS: [(u64, Range); 4] = [(1, (1, 10)), (1, (10, 300)), (4, (1_000, 2_800)), (2, (3_100, 6_000))];
 const MAX_STALENESS_MS: [(u64, Range); 2] = [(1, (1, 20)), (1, (20, 500))];
 /// The seed of the random stream for staleness.

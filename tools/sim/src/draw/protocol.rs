@@ -8,17 +8,16 @@ use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario,
 use quorate_types::Rng;
 
 const FAULTY_MS: [(u64, Range); 2] = [(3, (300, 1_500)), (1, (1_500, 4_000))];
-/// The number of calls. Few calls are enough, because a protocol treats all commands alike.
 /// The number of members.
 const NODES: [(u64, u64); 4] = [(12, 3), (2, 4), (5, 5), (1, 7)];
 const PBFT_NODES: [(u64, u64); 2] = [(3, 4), (1, 7)];
 const CALLS: [(u64, Range); 2] = [(3, (4, 24)), (1, (24, 100))];
-/// 1 of this many runs has a storm: many elections, and many short power failures. Most faults of a protocol need
-/// several leaders in a row, and a crash between two writes of one of them.
+/// 1 of this many runs has a storm: many elections, and many short power failures. Most protocol bugs need several
+/// leaders in a row, and a crash between two writes of one of them.
 const STORM_ONE_OF: u64 = 2;
 const STORM_FAULTS: Range = (5, 40);
 const STORM_ALONE_ONE_OF: u64 = 4;
-/// A storm takes at least as long as so many elections.
+/// The minimum duration of a storm, in elections.
 const STORM_ELECTIONS: u64 = 8;
 const DOWN_US: Range = (0, 30_000);
 /// The seed of the random stream for these choices.
@@ -31,7 +30,7 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     let nodes = weighted(&mut rng, if is_pbft { &PBFT_NODES[..] } else { &NODES });
     let nodes = options.nodes.unwrap_or(nodes);
     let mut faults = options.faults.clone();
-    // For PBFT, a damaged disk is one more way to lie.
+    // For PBFT, a damaged disk is one more Byzantine fault.
     faults.retain(|class| !(class.needs_product() || is_pbft && class.harms_disks()));
     let product = DrawOptions {
         nodes: Some(nodes),
@@ -79,7 +78,7 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
     scenario.faulty_ms = scenario.faulty_ms.max(STORM_ELECTIONS * election_ms);
     for class in subset(rng, &classes, STORM_ALONE_ONE_OF) {
         if class == FaultClass::Crash {
-            // Then many of them lose something.
+            // With slow syncs, many power failures lose data.
             let sync_max_us = &mut scenario.settings.disk.sync_max_us;
             *sync_max_us = (*sync_max_us).max(250 * scenario.settings.election_min_ms);
         }
@@ -111,8 +110,8 @@ fn cut(rng: &mut Rng, nodes: u64) -> FaultKind {
     FaultKind::Cut { shape: Shape::Bridge, links: vec![(one, other), (other, one)] }
 }
 
-/// Less than a third of the members lie, unless the wishes say otherwise. The others are healed in the end, or at
-/// least a quorum of them.
+/// Makes fewer than a third of the members Byzantine, unless `requested` overrides this. The others are healed in the
+/// end, or at least a quorum of them.
 fn add_liars(rng: &mut Rng, requested: Option<u64>, scenario: &mut Scenario) {
     let faulty_max = (scenario.nodes - 1) / 3;
     let drawn = rng.below(faulty_max + 1);
@@ -128,7 +127,7 @@ fn add_liars(rng: &mut Rng, requested: Option<u64>, scenario: &mut Scenario) {
     scenario.core.sort_unstable();
 }
 
-/// Clients read only what is agreed on.
+/// Clients read only through the log.
 fn without_local_reads(operation: Operation) -> Operation {
     let call = match operation.call {
         ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. } => ApiCall::Get { key },

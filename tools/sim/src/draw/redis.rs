@@ -33,12 +33,12 @@ const LEADER_REGION_ONE_OF: u64 = 2;
 const CACHE_ONE_OF: u64 = 4;
 /// Enough for a few keys.
 const MAX_MEMORY: Range = (200, 2_000);
-/// 1 of this many linearizable keyspaces has several groups.
+/// 1 of this many linearizable keyspaces is sharded.
 const SHARDED_ONE_OF: u64 = 3;
-/// In 1 of this many of these in larger clusters, three nodes keep each group.
+/// In larger clusters, 1 of this many sharded keyspaces stores each shard on only three nodes.
 const PLACED_ONE_OF: u64 = 2;
 const SHARDS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
-/// In 1 of this many keyspaces with shards, the clients crowd together: all calls of `CROWD_US` begin at once.
+/// In 1 of this many sharded keyspaces, clients send in bursts: all calls within `CROWD_US` begin at once.
 const CROWDED_ONE_OF: u64 = 2;
 const CROWD_US: Range = (100_000, 1_000_000);
 /// The seeds of this module's random streams.
@@ -82,8 +82,8 @@ pub fn add_etcd_clients(
     (LAST_OTHER + 1..=LAST_OTHER + ETCD_CLIENTS).collect()
 }
 
-/// Lets many calls begin at once, if the seed says so. Transactions across shards conflict only for a few milliseconds,
-/// so calls that are spread over seconds seldom meet.
+/// Starts many calls at once, in some seeds. Cross-shard transactions conflict only for a few milliseconds, so calls
+/// that are spread over seconds rarely overlap.
 pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operation]) {
     let mut rng = Rng::new(Rng::new(seed ^ CROWD).next_u64());
     if redis.is_some_and(|redis| redis.shards.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
@@ -102,8 +102,8 @@ pub fn read_only_redis(operations: &mut [Operation]) {
     }
 }
 
-/// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `wish` and `divided` override what the seed
-/// decides.
+/// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `request` and `sharded` override what the
+/// seed decides.
 pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64) -> Option<RedisSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let level = weighted(&mut rng, &LEVELS);
@@ -127,7 +127,7 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
     let shards = is_sharded.then(|| weighted(&mut fan_out, &SHARDS));
     let is_placed = is_sharded && nodes > 3 && fan_out.chance(1, PLACED_ONE_OF);
     let replicas = is_placed.then_some(3);
-    // Each shard has its share.
+    // The limit is split among the shards.
     let maxmemory = maxmemory.map(|bytes| bytes * u32::from(shards.unwrap_or(1)));
     let leader_region = None;
     let settings = RedisSettings {

@@ -55,7 +55,7 @@ const SLOW_APPLY_ENTRIES: u64 = 4;
 pub const ENTRIES_PER_S: u64 = 150;
 /// The approximate size of an entry.
 pub const ENTRY_BYTES: u64 = 120;
-/// Minimum piece size per millisecond that a piece can take, for a state of about 30 KiB.
+/// Minimum snapshot chunk size per millisecond that a chunk can take, for a state of about 30 KiB.
 const CHUNK_BYTES_PER_MS: u64 = 40;
 
 /// Most limits are small. The others are large, so that the code behind them is also exercised.
@@ -159,8 +159,8 @@ fn network(rng: &mut Rng, nodes: u64, election_min_us: u64, bad: bool) -> Networ
     if nodes > 1 && rng.chance(1, REGIONS_ONE_OF) {
         network.regions = (0..nodes).map(|_| rng.below(REGIONS)).collect();
         // The distance between the first and the last region, in the slower direction.
-        let room_us = (most_us - base_us - jitter_us - 1) * 2 / 3 / (REGIONS - 1);
-        network.region_us = within(rng, REGION_US).min(room_us);
+        let max_region_us = (most_us - base_us - jitter_us - 1) * 2 / 3 / (REGIONS - 1);
+        network.region_us = within(rng, REGION_US).min(max_region_us);
     }
     network
 }

@@ -6,11 +6,11 @@
 //! a timeline that can be zoomed. **Invariant:** an explanation depends only on the
 //! [`Explanation`](crate::trace::Explanation), so the same run gives the same bytes.
 
+mod descriptions;
 mod page;
 mod pick;
 mod text;
-mod words;
 
+pub use descriptions::describe_fault;
 pub use page::{MAX_DRAWN, html};
 pub use text::text;
-pub use words::fault_words;

@@ -1,7 +1,7 @@
 //! Explains a run in a terminal: the violation, the command that repeats the run, and the relevant events.
 
+use crate::explain::descriptions::describe_timed_fault;
 use crate::explain::pick;
-use crate::explain::words::timed_words;
 use crate::scenario::Scenario;
 use crate::trace::{CallOutcome, Event, EventKind, Explanation};
 use quorate_types::Time;
@@ -34,9 +34,9 @@ fn broken(out: &mut String, story: &Explanation<'_>) {
     let Some(violation) = story.violation else {
         return field(out, "held", "no violation found");
     };
-    field(out, "broken", violation.invariant.promise());
+    field(out, "broken", violation.invariant.guarantee());
     // The full description, because it is the most important part.
-    field(out, "", &one_line(&violation.words, 1000));
+    field(out, "", &one_line(&violation.description, 1000));
     field(out, "when", &format!("at {}, {}", violation.at, phase(story.scenario, violation.at)));
 }
 
@@ -70,7 +70,7 @@ fn counted(count: u64, noun: &str) -> String {
 
 fn faults(out: &mut String, scenario: &Scenario) {
     let all = &scenario.faults;
-    let lines: Vec<(String, String)> = all.iter().take(MAX_FAULTS).map(timed_words).collect();
+    let lines: Vec<(String, String)> = all.iter().take(MAX_FAULTS).map(describe_timed_fault).collect();
     let width = lines.iter().map(|(when, _)| when.chars().count()).max().unwrap_or(0);
     for (at, (when, what)) in lines.iter().enumerate() {
         let name = if at == 0 { "faults" } else { "" };
@@ -107,9 +107,9 @@ fn events(out: &mut String, story: &Explanation<'_>) {
         let event = &before[at];
         let skipped = if at > next { format!("+{}", at - next) } else { String::new() };
         next = at + 1;
-        let words = one_line(&words(event, before, &sent), MAX_CHARS);
+        let description = one_line(&describe_event(event, before, &sent), MAX_CHARS);
         let (time, actor) = (event.at.to_string(), event.actor.to_string());
-        line(out, &format!("{skipped:>8} {time:>13}  {actor:<width$}  {words}"));
+        line(out, &format!("{skipped:>8} {time:>13}  {actor:<width$}  {description}"));
     }
     if let Some(violation) = story.violation {
         let skipped = if end > next { format!("+{}", end - next) } else { String::new() };
@@ -119,16 +119,16 @@ fn events(out: &mut String, story: &Explanation<'_>) {
 }
 
 /// The text of an event. For messages that arrive or get lost, it includes their contents.
-fn words(event: &Event, events: &[Event], sent: &BTreeMap<u64, usize>) -> String {
+fn describe_event(event: &Event, events: &[Event], sent: &BTreeMap<u64, usize>) -> String {
     let contents = |message: &u64| match sent.get(message).map(|at| &events[*at]) {
-        Some(Event { actor, what: EventKind::Sent { to, kind, term, words, .. }, .. }) => {
-            (format!(": {kind} in term {term} {words}"), format!(" from {actor} to node {to}"))
+        Some(Event { actor, what: EventKind::Sent { to, kind, term, description, .. }, .. }) => {
+            (format!(": {kind} in term {term} {description}"), format!(" from {actor} to node {to}"))
         }
         _ => (String::new(), String::new()),
     };
     match &event.what {
-        EventKind::Sent { message, to, kind, term, words } => {
-            format!("sends #{message} to node {to}: {kind} in term {term} {words}")
+        EventKind::Sent { message, to, kind, term, description } => {
+            format!("sends #{message} to node {to}: {kind} in term {term} {description}")
         }
         EventKind::Delivered { message, from } => {
             format!("gets #{message} from node {from}{}", contents(message).0)
@@ -142,24 +142,24 @@ fn words(event: &Event, events: &[Event], sent: &BTreeMap<u64, usize>) -> String
                 leader.map_or_else(|| "no known leader".to_owned(), |id| format!("leader node {id}"));
             format!("is {role:?} in term {term}, {leader}")
         }
-        EventKind::Returned { operation, outcome, words } => {
+        EventKind::Returned { operation, outcome, description } => {
             let how = match outcome {
                 CallOutcome::Done => "succeeded",
                 CallOutcome::Failed => "failed",
                 CallOutcome::Unknown => "has an unknown result",
             };
-            format!("call {operation} {how}: {words}")
+            format!("call {operation} {how}: {description}")
         }
         other => other.to_string(),
     }
 }
 
-fn field(out: &mut String, name: &str, words: &str) {
-    line(out, &format!("{name:<10} {words}"));
+fn field(out: &mut String, name: &str, value: &str) {
+    line(out, &format!("{name:<10} {value}"));
 }
 
-fn line(out: &mut String, words: &str) {
-    writeln!(out, "{}", words.trim_end()).expect("a string takes everything");
+fn line(out: &mut String, text: &str) {
+    writeln!(out, "{}", text.trim_end()).expect("a string takes everything");
 }
 
 /// Replaces newlines and other characters that control a terminal, and limits the length.

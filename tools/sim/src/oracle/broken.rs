@@ -6,13 +6,13 @@ use crate::violation::Invariant;
 #[derive(Debug)]
 pub(super) struct Broken {
     pub(super) invariant: Invariant,
-    pub(super) words: String,
+    pub(super) description: String,
 }
 
 /// The result of a check.
 pub(super) type Check<T = ()> = Result<T, Broken>;
 
-/// Reports a violation. `words` describe it, with the relevant numbers.
-pub(super) fn broken<T>(invariant: Invariant, words: String) -> Check<T> {
-    Err(Broken { invariant, words })
+/// Reports a violation. `description` includes the relevant numbers.
+pub(super) fn broken<T>(invariant: Invariant, description: String) -> Check<T> {
+    Err(Broken { invariant, description })
 }

@@ -40,7 +40,7 @@ impl Deadlines {
 
     /// Forgets the requests at `node`, because it no longer ends them.
     pub(super) fn on_failed(&mut self, node: NodeId) {
-        self.open.retain(|_, (asked, _)| *asked != node);
+        self.open.retain(|_, (target, _)| *target != node);
     }
 
     pub(super) fn on_crashed(&mut self, node: NodeId) {
@@ -78,13 +78,14 @@ impl Deadlines {
     pub(super) fn check_all(&self, now: Time, nodes: &[NodeId]) -> Check {
         let is_late = |(_, (node, due)): &(&RequestId, &(NodeId, Time))| *due < now && nodes.contains(node);
         match self.open.iter().find(is_late) {
-            Some((request, asked)) => late(now, *request, *asked),
+            Some((request, pending)) => late(now, *request, *pending),
             None => Ok(()),
         }
     }
 }
 
 fn late(now: Time, request: RequestId, (node, due): (NodeId, Time)) -> Check {
-    let words = format!("Request {request} at node {node} was due by {due} and is still pending at {now}.");
-    broken(Invariant::Liveness, words)
+    let description =
+        format!("Request {request} at node {node} was due by {due} and is still pending at {now}.");
+    broken(Invariant::Liveness, description)
 }

@@ -26,7 +26,7 @@ struct Disk {
     /// The entries that are really on disk, in groups that acknowledge entries from memory.
     synced: Terms,
     /// The truncations of the log in memory that are not durable yet.
-    cuts: VecDeque<LogIndex>,
+    truncations: VecDeque<LogIndex>,
     harmed: bool,
     /// The entries before the last stop, if the node may lose them.
     before: Option<Terms>,
@@ -67,13 +67,13 @@ impl Disks {
 
     pub(super) fn on_started(&mut self, node: NodeId, raft: &Raft, stored: LogIndex) -> Check {
         if let Some(disk) = self.disks.get(&node) {
-            disk.check_start(raft, stored, !self.from_memory).or_else(|words| {
+            disk.check_start(raft, stored, !self.from_memory).or_else(|description| {
                 let should = if disk.harmed {
                     "Its disk is damaged, so it must refuse to start if data is missing."
                 } else {
                     "Its disk is undamaged."
                 };
-                broken(Invariant::DiskDurability, format!("Node {node} starts {words}. {should}"))
+                broken(Invariant::DiskDurability, format!("Node {node} starts {description}. {should}"))
             })?;
         }
         let start = raft.first_index().previous();
@@ -84,8 +84,14 @@ impl Disks {
         let harmed = self.disks.get(&node).is_some_and(|disk| disk.harmed);
         let before = self.disks.remove(&node).filter(|_| self.from_memory).map(|disk| disk.terms);
         let synced = terms.clone();
-        let disk =
-            Disk { hard_state: raft.hard_state(), terms, synced, cuts: VecDeque::new(), harmed, before };
+        let disk = Disk {
+            hard_state: raft.hard_state(),
+            terms,
+            synced,
+            truncations: VecDeque::new(),
+            harmed,
+            before,
+        };
         self.disks.insert(node, disk);
         self.groups.insert(node, GroupState::of(raft));
         if !raft.configuration().voters().is_empty() {
@@ -126,9 +132,9 @@ impl Disks {
     }
 
     /// A node has truncated its log in memory from this index on.
-    pub(super) fn on_cut(&mut self, node: NodeId, from: LogIndex) {
+    pub(super) fn on_truncated(&mut self, node: NodeId, from: LogIndex) {
         if let Some(disk) = self.disks.get_mut(&node) {
-            disk.cuts.push_back(from);
+            disk.truncations.push_back(from);
         }
     }
 
@@ -152,12 +158,12 @@ impl Disks {
         }
     }
 
-    /// Checks that a node's promises to other nodes are durable: its votes and the entries that it acknowledges.
+    /// Checks that a node has synced its votes and the entries that it acknowledges before it sends them.
     pub(super) fn on_sent(&self, node: NodeId, raft: &Raft, to: NodeId, message: &Message) -> Check {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
         let HardState { term, vote } = disk.hard_state;
         if term > message.term {
-            // Promises from earlier terms were durable before this term began.
+            // Votes and acknowledgments from earlier terms were durable before this term began.
             return Ok(());
         }
         if self.from_memory
@@ -168,7 +174,7 @@ impl Disks {
             // message leaves.
             return Ok(());
         }
-        let words = match message.body {
+        let description = match message.body {
             Body::VoteReply { granted: true, .. } if term < message.term || vote != Some(to) => {
                 format!(
                     "votes for {to} in term {}, but its disk says term {term}, vote {vote:?}",
@@ -192,7 +198,7 @@ impl Disks {
             }
             _ => return Ok(()),
         };
-        broken(Invariant::SyncBeforeSend, format!("Node {node} {words}."))
+        broken(Invariant::SyncBeforeSend, format!("Node {node} {description}."))
     }
 
     /// Checks that an entry which other groups rely on is on the disks of a quorum, even with durability in memory.
@@ -202,12 +208,13 @@ impl Disks {
         if !self.from_memory || self.quorum_for(index).has_quorum(holds) {
             return Ok(());
         }
-        let words = format!("Other parts rely on entry {index} of term {term}, but it is only in memory.");
-        broken(Invariant::Durability, words)
+        let description =
+            format!("Other shards rely on entry {index} of term {term}, but it is only in memory.");
+        broken(Invariant::Durability, description)
     }
 
     /// Checks the durability of an entry when a client gets its response.
-    pub(super) fn on_answered(&self, index: LogIndex, term: Term) -> Check {
+    pub(super) fn on_write_response(&self, index: LogIndex, term: Term) -> Check {
         let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
         let holds = |node: NodeId| {
             let disk = self.disks.get(&node);
@@ -221,11 +228,11 @@ impl Disks {
             return Ok(());
         }
         let holders: Vec<NodeId> = configuration.all_voters().filter(|node| holds(*node)).collect();
-        let words = format!(
+        let description = format!(
             "A client gets the response to entry {index} of term {term}, but of {} voters only {holders:?} have this entry on disk.",
             configuration.all_voters().count()
         );
-        broken(Invariant::Durability, words)
+        broken(Invariant::Durability, description)
     }
 }
 
@@ -237,7 +244,7 @@ impl Disk {
     /// Adds the entries of a durable write, without term and vote.
     fn take(&mut self, write: &LogWrite) {
         if self.terms.take(write) {
-            self.cuts.pop_front();
+            self.truncations.pop_front();
         }
     }
 
@@ -259,7 +266,7 @@ impl Disk {
         if !keeps_entries {
             return Ok(());
         }
-        let certain_below = self.cuts.iter().min().copied().unwrap_or(LogIndex(u64::MAX));
+        let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));
         let synced = self.terms.iter().take_while(|(index, _)| *index < certain_below);
         for (index, term) in synced.filter(|(index, _)| *index > start) {
             match raft.term_at(index) {

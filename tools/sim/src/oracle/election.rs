@@ -36,15 +36,15 @@ impl Elections {
         let incarnation = self.incarnations.get(&node).copied().unwrap_or_default();
         let led = self.leaders.entry(term).or_insert(Leadership { by: node, incarnation, since: now });
         if led.by != node {
-            let words = format!("Nodes {} and {node} both lead in term {term}.", led.by);
-            return broken(Invariant::ElectionSafety, words);
+            let description = format!("Nodes {} and {node} both lead in term {term}.", led.by);
+            return broken(Invariant::ElectionSafety, description);
         }
         if led.incarnation != incarnation {
-            let words = format!(
+            let description = format!(
                 "Node {node} leads in term {term} after start {incarnation}, and already did so after start {}.",
                 led.incarnation
             );
-            return broken(Invariant::ElectionSafety, words);
+            return broken(Invariant::ElectionSafety, description);
         }
         self.last = Some((term, node));
         Ok(())

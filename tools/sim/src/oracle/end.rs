@@ -49,10 +49,10 @@ pub(super) fn check_known(core: &[GroupOnNode<'_>], known: LogIndex) -> Check {
     let last = core.iter().map(|(_, group, _)| group.raft().last_index()).max();
     match last {
         Some(last) if last < known => {
-            let words = format!(
+            let description = format!(
                 "A client has seen log index {known}, but the logs of the healed core end at {last}."
             );
-            broken(Invariant::Durability, words)
+            broken(Invariant::Durability, description)
         }
         _ => Ok(()),
     }
@@ -72,17 +72,17 @@ pub(super) fn check_replicas(
         let index = if serves_redis { group.raft().applied() } else { view.applied().0 };
         let missed = machines.placed(index.next()).filter(|placed| now.since(placed.at) > SETTLED_AFTER);
         if let Some(placed) = missed {
-            let words = format!(
+            let description = format!(
                 "At the end, node {id} has applied the log up to {index}, but entry {} was applied at {}, and the newest one is {newest}.",
                 index.next(),
                 placed.at
             );
-            return broken(Invariant::Liveness, words);
+            return broken(Invariant::Liveness, description);
         }
         let waiting = group.status().pending_requests;
         if waiting > 0 {
-            let words = format!("At the end, {waiting} requests are still pending at node {id}.");
-            return broken(Invariant::Liveness, words);
+            let description = format!("At the end, {waiting} requests are still pending at node {id}.");
+            return broken(Invariant::Liveness, description);
         }
     }
     Ok(())

@@ -131,8 +131,8 @@ impl Invariants {
             if raft.role() == Role::Leader {
                 self.elections.on_leads(now, node, raft.term())?;
             }
-            if let Some(cut) = self.logs.on_stepped(node, raft)? {
-                self.disks.on_cut(node, cut);
+            if let Some(truncated_from) = self.logs.on_stepped(node, raft)? {
+                self.disks.on_truncated(node, truncated_from);
             }
             self.disks.on_stepped(node, raft);
             if self.steps.is_multiple_of(WHOLE_LOGS_EVERY) {
@@ -167,11 +167,16 @@ impl Invariants {
         self.leases.on_done(now, &done, self.machines.view())
     }
 
-    pub(super) fn on_answered(&mut self, node: NodeId, request: RequestId, response: &WriteResult) -> Check {
+    pub(super) fn on_write_response(
+        &mut self,
+        node: NodeId,
+        request: RequestId,
+        response: &WriteResult,
+    ) -> Check {
         self.deadlines.on_ended(request);
         let placed = self.machines.placed(response.index);
-        self.requests.on_answered(node, request, response, placed)?;
-        self.disks.on_answered(response.index, response.term)
+        self.requests.on_write_response(node, request, response, placed)?;
+        self.disks.on_write_response(response.index, response.term)
     }
 
     pub(super) fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &Node, &View)]) -> Check {

@@ -103,12 +103,12 @@ impl Leases {
             }
             None if !incarnations => Ok(()),
             known => {
-                let words = format!(
+                let description = format!(
                     "The renewal of lease {id} at log index {index} reports that it is {}, but it is {}.",
                     if incarnations { "alive" } else { "expired" },
                     if known.is_some() { "alive" } else { "expired" }
                 );
-                broken(Invariant::Leases, words)
+                broken(Invariant::Leases, description)
             }
         }
     }
@@ -124,26 +124,26 @@ impl Leases {
     ) -> Check {
         let index = done.index;
         if proposed_in != done.term {
-            let words = format!(
+            let description = format!(
                 "Lease {id} expires at log index {index} in term {}, but the expiry was proposed in term {proposed_in}.",
                 done.term
             );
-            return broken(Invariant::Leases, words);
+            return broken(Invariant::Leases, description);
         }
         if seen != lease.renewal {
-            let words = format!(
+            let description = format!(
                 "Lease {id} expires at log index {index}. The expiry includes {seen} renewals, but there were {}.",
                 lease.renewal
             );
-            return broken(Invariant::Leases, words);
+            return broken(Invariant::Leases, description);
         }
         let age = now.since(lease.since);
         if self.clocks_are_true && age + self.slack(lease.ttl) < lease.ttl {
-            let words = format!(
+            let description = format!(
                 "Lease {id} expires at log index {index}, {age:?} after it was last requested at {}, but its time to live is {:?}.",
                 lease.since, lease.ttl
             );
-            return broken(Invariant::Leases, words);
+            return broken(Invariant::Leases, description);
         }
         Ok(())
     }
@@ -163,11 +163,11 @@ impl Leases {
             let counted = now.since(lease.applied_at.max(led_since));
             let limit = lease.ttl.saturating_add(self.slack(lease.ttl) * 2).saturating_add(GRACE);
             if counted > limit {
-                let words = format!(
+                let description = format!(
                     "Lease {id} has a time to live of {:?} and was last renewed at {}, but still exists at {now}, after {counted:?} with the same leader.",
                     lease.ttl, lease.applied_at
                 );
-                return broken(Invariant::Leases, words);
+                return broken(Invariant::Leases, description);
             }
         }
         Ok(())

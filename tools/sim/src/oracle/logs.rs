@@ -71,9 +71,9 @@ impl Logs {
 
     /// A node has handled an input. Returns the first index that was truncated from its log, if any.
     pub(super) fn on_stepped(&mut self, node: NodeId, raft: &Raft) -> Check<Option<LogIndex>> {
-        let cut = self.follow(node, raft)?;
+        let truncated_from = self.follow(node, raft)?;
         self.follow_commit(node, raft)?;
-        Ok(cut)
+        Ok(truncated_from)
     }
 
     /// Updates the mirror of a log with the changes at its end.
@@ -88,7 +88,7 @@ impl Logs {
         while agreed > start && terms.at(agreed) != raft.term_at(agreed) {
             agreed = agreed.previous();
         }
-        let cut = (agreed < known).then(|| agreed.next());
+        let truncated_from = (agreed < known).then(|| agreed.next());
         if agreed < start || agreed <= terms.start() || terms.at(agreed) != raft.term_at(agreed) {
             // The log was replaced by a snapshot.
             agreed = agreed.max(start);
@@ -102,7 +102,7 @@ impl Logs {
             let previous = raft.term_at(index.previous());
             note(&mut self.seen, node, index, term, previous, None)?;
         }
-        Ok(cut)
+        Ok(truncated_from)
     }
 
     /// Entries are on a node's disk.
@@ -148,11 +148,11 @@ impl Logs {
         // Entries that were compacted before any node showed them cannot be checked.
         let Some(known) = self.committed.get_mut(offset as usize) else { return Ok(()) };
         if known.term != term {
-            let words = format!(
+            let description = format!(
                 "At log index {index}, node {node} committed an entry of term {term}, but node {} committed one of term {}.",
                 known.by, known.term
             );
-            return broken(Invariant::StateMachineSafety, words);
+            return broken(Invariant::StateMachineSafety, description);
         }
         known.known_in = known.known_in.min(known_in);
         Ok(())
@@ -170,12 +170,12 @@ impl Logs {
                     || format!("ends at {}", raft.last_index()),
                     |found| format!("has an entry of term {found} there"),
                 );
-                let words = format!(
+                let description = format!(
                     "Node {node} leads in term {term}, but its log lacks entry {index} of term {}, which node {} committed \
                      by term {}: it {has}.",
                     committed.term, committed.by, committed.known_in
                 );
-                return broken(Invariant::LeaderCompleteness, words);
+                return broken(Invariant::LeaderCompleteness, description);
             }
         }
         Ok(())
@@ -188,13 +188,13 @@ impl Logs {
         for (index, term) in terms.iter().filter(|(index, _)| *index >= start) {
             let found = raft.term_at(index);
             if found != Some(term) {
-                let words = format!(
+                let description = format!(
                     "Node {node} had an entry of term {term} at log index {index} and now has {found:?} there, but its log still ends with \
                      entry {} of term {:?}.",
                     terms.last(),
                     terms.at(terms.last())
                 );
-                return broken(Invariant::LogMatching, words);
+                return broken(Invariant::LogMatching, description);
             }
         }
         Ok(())
@@ -206,13 +206,13 @@ fn check_own_term(node: NodeId, raft: &Raft, led: Option<Term>) -> Check {
     let leads_on = raft.role() == Role::Leader && led == Some(raft.term());
     match raft.term_at(raft.commit()) {
         Some(term) if leads_on && term != raft.term() => {
-            let words = format!(
+            let description = format!(
                 "Node {node} leads in term {} and commits entry {}, whose term is {term}: another leader may \
                  still replace it.",
                 raft.term(),
                 raft.commit()
             );
-            broken(Invariant::LeaderCompleteness, words)
+            broken(Invariant::LeaderCompleteness, description)
         }
         _ => Ok(()),
     }
@@ -231,21 +231,21 @@ fn note(
     if let (Some(theirs), Some(ours)) = (known.previous, previous)
         && theirs != ours
     {
-        let words = format!(
+        let description = format!(
             "Nodes {} and {node} both have an entry of term {term} at log index {index}, but the terms of their previous entries are {theirs} and \
              {ours}.",
             known.by
         );
-        return broken(Invariant::LogMatching, words);
+        return broken(Invariant::LogMatching, description);
     }
     known.previous = known.previous.or(previous);
     match (&known.payload, payload) {
         (Some(theirs), Some(ours)) if theirs != ours => {
-            let words = format!(
+            let description = format!(
                 "Nodes {} and {node} have different entries of term {term} at log index {index}.",
                 known.by
             );
-            broken(Invariant::LogMatching, words)
+            broken(Invariant::LogMatching, description)
         }
         (None, Some(ours)) => {
             known.payload = Some(ours.clone());

@@ -98,11 +98,11 @@ impl Machines {
     /// from before the run. Otherwise it starts without data.
     pub(super) fn on_started(&mut self, node: NodeId, index: LogIndex, is_member: bool) -> Check {
         if index < self.base && (is_member || index > LogIndex(0)) {
-            let words = format!(
+            let description = format!(
                 "Node {node} starts at log index {index}, before the first one of the run, {}.",
                 self.base
             );
-            return broken(Invariant::DiskDurability, words);
+            return broken(Invariant::DiskDurability, description);
         }
         self.stands.insert(node, (index, index));
         Ok(())
@@ -117,21 +117,21 @@ impl Machines {
         let index = entry.index;
         let (stands, _) = self.stands.entry(node).or_insert((index.previous(), index.previous()));
         if stands.next() != index {
-            let words = format!(
+            let description = format!(
                 "Node {node} applies entry {index}, but the last one that its state machine has applied is {stands}."
             );
-            return broken(Invariant::StateMachineSafety, words);
+            return broken(Invariant::StateMachineSafety, description);
         }
         *stands = index;
         if let Some(known) = self.placed(index) {
             if known.entry == *entry {
                 return Ok(None);
             }
-            let words = format!(
+            let description = format!(
                 "At log index {index}, node {} applied an entry of term {}, but node {node} applied a different one, of term {}.",
                 known.by, known.entry.term, entry.term
             );
-            return broken(Invariant::StateMachineSafety, words);
+            return broken(Invariant::StateMachineSafety, description);
         }
         self.apply(now, node, entry)
     }
@@ -140,10 +140,10 @@ impl Machines {
         let (newest, newest_term) = self.kv.applied();
         let Entry { index, term, payload } = entry;
         if *index != newest.next() || *term < newest_term {
-            let words = format!(
+            let description = format!(
                 "Node {node} applies entry {index} of term {term}, but the last one that any node has applied is {newest} of term {newest_term}."
             );
-            return broken(Invariant::StateMachineSafety, words);
+            return broken(Invariant::StateMachineSafety, description);
         }
         let envelope = match payload {
             // Redis data has its own check: see `redis_data`.
@@ -151,16 +151,16 @@ impl Machines {
             Payload::Command(bytes) => match Envelope::decode(bytes.clone()) {
                 Ok(envelope) => Some(envelope),
                 Err(error) => {
-                    let words =
+                    let description =
                         format!("Node {node} applies entry {index}, which cannot be decoded: {error}.");
-                    return broken(Invariant::StateMachineSafety, words);
+                    return broken(Invariant::StateMachineSafety, description);
                 }
             },
             Payload::NoOp | Payload::Configuration(_) => None,
         };
         let failed = |error: quorate_table::TableError| {
-            let words = format!("The oracle's own state machine cannot apply entry {index}: {error}.");
-            broken(Invariant::Assertion, words)
+            let description = format!("The oracle's own state machine cannot apply entry {index}: {error}.");
+            broken(Invariant::Assertion, description)
         };
         let applied = match self.kv.apply(*index, *term, envelope.as_ref()) {
             Ok(applied) => applied,
@@ -193,9 +193,9 @@ impl Machines {
     pub(super) fn on_stored(&mut self, node: NodeId, index: LogIndex) -> Check<bool> {
         let (stands, published) = self.stands.entry(node).or_insert((index, index));
         if index < *published {
-            let words =
+            let description =
                 format!("Node {node} publishes its state at log index {index} after the one at {published}.");
-            return broken(Invariant::StateMachineSafety, words);
+            return broken(Invariant::StateMachineSafety, description);
         }
         let jumped = index > *stands;
         (*stands, *published) = (index.max(*stands), index);
@@ -210,12 +210,12 @@ impl Machines {
             // Only a snapshot changes a view without applying entries. It includes the state hash, so compare more than
             // the hash.
             Some(placed) if jumped && placed.leases != view.leases().len() => {
-                let words = format!(
+                let description = format!(
                     "Node {node} installed a snapshot at log index {index} with {} leases, but there must be {}.",
                     view.leases().len(),
                     placed.leases
                 );
-                broken(Invariant::ReplicaEquality, words)
+                broken(Invariant::ReplicaEquality, description)
             }
             _ => Ok(()),
         }
@@ -228,22 +228,22 @@ impl Machines {
             if index <= self.base {
                 return Ok(());
             }
-            let words = format!(
+            let description = format!(
                 "{who} at log index {index}, but the last entry that any node has applied is {}.",
                 self.newest()
             );
-            return broken(Invariant::ReplicaEquality, words);
+            return broken(Invariant::ReplicaEquality, description);
         };
         let expected = (placed.hash, placed.stands, placed.keys);
         let found = (view.state_hash(), view.revision(), view.key_count());
         if found == expected {
             return Ok(());
         }
-        let words = format!(
+        let description = format!(
             "{who} at log index {index} with state hash {:032x}, revision {} and {} keys, but expected are {:032x}, {} and {}, as when node {} first \
              applied this entry.",
             found.0.0, found.1, found.2, expected.0.0, expected.1, expected.2, placed.by
         );
-        broken(Invariant::ReplicaEquality, words)
+        broken(Invariant::ReplicaEquality, description)
     }
 }

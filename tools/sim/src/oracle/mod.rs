@@ -175,9 +175,9 @@ impl Oracle {
     fn run_check(&mut self, now: Time, run_check: impl FnOnce(&mut Invariants) -> Check) {
         self.now = self.now.max(now);
         if self.violation.is_none()
-            && let Err(Broken { invariant, words }) = run_check(&mut self.invariants)
+            && let Err(Broken { invariant, description }) = run_check(&mut self.invariants)
         {
-            self.violation = Some(Violation { invariant, words, at: now });
+            self.violation = Some(Violation { invariant, description, at: now });
         }
     }
 
@@ -266,8 +266,8 @@ impl Oracle {
         });
     }
 
-    pub fn on_answered(&mut self, now: Time, node: NodeId, request: RequestId, response: &WriteResult) {
-        self.run_check(now, |invariants| invariants.on_answered(node, request, response));
+    pub fn on_write_response(&mut self, now: Time, node: NodeId, request: RequestId, response: &WriteResult) {
+        self.run_check(now, |invariants| invariants.on_write_response(node, request, response));
     }
 
     /// A write or a read has failed.

@@ -59,11 +59,11 @@ impl Numbered {
             Ok(outcome) => outcome,
             Err(_) if before == after => return Ok(Executed::Nothing),
             Err(refusal) => {
-                let words = format!(
+                let description = format!(
                     "{} at log index {index} failed ({refusal:?}), but it changed the state.",
                     name(write)
                 );
-                return broken(Invariant::ExactlyOnce, words);
+                return broken(Invariant::ExactlyOnce, description);
             }
         };
         let Some(first) = self.done.get(&number) else {
@@ -72,16 +72,16 @@ impl Numbered {
             return Ok(Executed::Command(&envelope.command));
         };
         if before != after {
-            let words = format!(
+            let description = format!(
                 "{} was applied twice: at log index {} and at log index {index}.",
                 name(write),
                 first.index
             );
-            return broken(Invariant::ExactlyOnce, words);
+            return broken(Invariant::ExactlyOnce, description);
         }
         let was = (&first.outcome, first.revision);
         if *outcome != Outcome::DoneBefore && (outcome, placed.revision) != was {
-            let words = format!(
+            let description = format!(
                 "{} was applied at log index {} with the response {:?} at revision {}, but at log index {index} the response is {outcome:?} at revision {}.",
                 name(write),
                 first.index,
@@ -89,7 +89,7 @@ impl Numbered {
                 was.1,
                 placed.revision
             );
-            return broken(Invariant::TrueResponses, words);
+            return broken(Invariant::TrueResponses, description);
         }
         Ok(Executed::Nothing)
     }

@@ -47,22 +47,26 @@ impl Queues {
         floor: LogIndex,
         seen: LogIndex,
     ) -> Check {
-        let words = || format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue));
+        let description =
+            || format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue));
         let Some((index, receiver)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {
-            let words =
-                format!("Request {request} returned {}, but the log does not contain its removal.", words());
-            return broken(Invariant::TrueResponses, words);
+            let description = format!(
+                "Request {request} returned {}, but the log does not contain its removal.",
+                description()
+            );
+            return broken(Invariant::TrueResponses, description);
         };
         if let Some(before) = receiver.replace(request) {
-            let words = format!("Request {before} and request {request} both returned {}.", words());
-            return broken(Invariant::ExactlyOnce, words);
+            let description =
+                format!("Request {before} and request {request} both returned {}.", description());
+            return broken(Invariant::ExactlyOnce, description);
         }
         if *index <= floor || *index > seen {
-            let words = format!(
+            let description = format!(
                 "Request {request} returned {} between log index {floor} and {seen}, but it was removed at {index}.",
-                words()
+                description()
             );
-            return broken(Invariant::TrueResponses, words);
+            return broken(Invariant::TrueResponses, description);
         }
         Ok(())
     }
@@ -76,11 +80,11 @@ impl Queues {
         let named = unreceived().map(|((queue, element), (index, _))| {
             format!("{} of {} at {index}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue))
         });
-        let words = format!(
+        let description = format!(
             "No client received {}, but the results of only {} clients are unknown.",
             named.collect::<Vec<_>>().join(", "),
             self.in_doubt + open
         );
-        broken(Invariant::ExactlyOnce, words)
+        broken(Invariant::ExactlyOnce, description)
     }
 }

@@ -37,16 +37,16 @@ impl Reads {
     /// A read is served from a view at `index`.
     pub(super) fn on_read(&mut self, request: RequestId, index: LogIndex) -> Check {
         let Some(OpenRequest { node, floor }) = self.open.remove(&request) else {
-            let words = format!(
+            let description = format!(
                 "Read {request} is served at log index {index}, but it has already ended or never existed."
             );
-            return broken(Invariant::TrueResponses, words);
+            return broken(Invariant::TrueResponses, description);
         };
         if index < floor {
-            let words = format!(
+            let description = format!(
                 "Read {request} at node {node} is served at log index {index}, but a node had already applied {floor} when the read started."
             );
-            return broken(Invariant::FreshReads, words);
+            return broken(Invariant::FreshReads, description);
         }
         Ok(())
     }

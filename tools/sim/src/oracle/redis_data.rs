@@ -83,9 +83,9 @@ fn commands(body: &Request) -> &[Command] {
     }
 }
 
-fn command(words: &[&[u8]]) -> Command {
-    let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-    Command::parse(words, 0).expect("the command is valid")
+fn command(args: &[&[u8]]) -> Command {
+    let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+    Command::parse(args, 0).expect("the command is valid")
 }
 
 /// The queue whose first element a request removes.
@@ -130,7 +130,7 @@ impl RedisData {
     }
 
     /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other shards may rely
-    /// on it: it adds a promise or a decision, ends a promise, or begins a term.
+    /// on the entry: it prepares a transaction, records a decision, ends a prepared transaction, or begins a term.
     pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
             return Ok(false);
@@ -142,9 +142,9 @@ impl RedisData {
             && RedisEntry::is_one(command)
         {
             let Ok(RedisEntry { sequence, effects, .. }) = RedisEntry::decode(command.clone()) else {
-                let words =
+                let description =
                     format!("The entry with Redis effects at log index {} cannot be decoded.", entry.index);
-                return Err(Broken { invariant: Invariant::StateMachineSafety, words });
+                return Err(Broken { invariant: Invariant::StateMachineSafety, description });
             };
             let follows = sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
             if follows || sequence.epoch > self.last.epoch && sequence.number == 1 {
@@ -190,12 +190,12 @@ impl RedisData {
         // All last requests of a run append the same value.
         for value in values.iter().filter(|value| *value != "last") {
             let written = (key.clone(), value.clone());
-            let words = named(&written);
+            let description = named(&written);
             if self.undone.contains(&written) {
-                let words = format!(
-                    "{words} was written at log index {index}, but its client got the response that it was not."
+                let description = format!(
+                    "{description} was written at log index {index}, but its client got the response that it was not."
                 );
-                return broken(Invariant::ExactlyOnce, words);
+                return broken(Invariant::ExactlyOnce, description);
             }
             match self.written.entry(written) {
                 Entry::Vacant(place) => _ = place.insert(index),
@@ -203,9 +203,10 @@ impl RedisData {
                 Entry::Occupied(_) if is_at_front && self.queues.on_put_back(key, value) => {}
                 Entry::Occupied(before) => {
                     let before = before.get();
-                    let words =
-                        format!("{words} was written twice: at log index {before} and at log index {index}.");
-                    return broken(Invariant::ExactlyOnce, words);
+                    let description = format!(
+                        "{description} was written twice: at log index {before} and at log index {index}."
+                    );
+                    return broken(Invariant::ExactlyOnce, description);
                 }
             }
         }
@@ -221,11 +222,11 @@ impl RedisData {
             Moved::Returned(elements) => {
                 if let Some(element) = elements.iter().find(|element| !self.queues.on_put_back(key, element))
                 {
-                    let words = named(&(key.clone(), element.clone()));
-                    let words = format!(
-                        "{words} returns to the queue at log index {index}, but a client has received it."
+                    let description = named(&(key.clone(), element.clone()));
+                    let description = format!(
+                        "{description} returns to the queue at log index {index}, but a client has received it."
                     );
-                    return broken(Invariant::ExactlyOnce, words);
+                    return broken(Invariant::ExactlyOnce, description);
                 }
             }
         }
@@ -240,8 +241,8 @@ impl RedisData {
     /// Checks the final state, after all clients have stopped.
     pub(super) fn check_end(&self) -> Check {
         if self.dataset.has_prepared() {
-            let words = "At the end, a transaction across shards is still open.".to_owned();
-            return broken(Invariant::Liveness, words);
+            let description = "At the end, a cross-shard transaction is still open.".to_owned();
+            return broken(Invariant::Liveness, description);
         }
         let open = self.open.values().filter(|open| taken_from(&open.body).is_some());
         self.queues.check_end(open.count())
@@ -253,20 +254,20 @@ impl RedisData {
             Some(state) => state.hash,
             None if index <= self.base => StateHash::default(),
             None => {
-                let words = format!(
+                let description = format!(
                     "The Redis data of node {node} is at log index {index}, but no node has applied this entry."
                 );
-                return broken(Invariant::ReplicaEquality, words);
+                return broken(Invariant::ReplicaEquality, description);
             }
         };
         if hash == expected {
             return Ok(());
         }
-        let words = format!(
+        let description = format!(
             "The Redis data of node {node} has the hash {:032x} at log index {index}, but expected is {:032x}.",
             hash.0, expected.0
         );
-        broken(Invariant::ReplicaEquality, words)
+        broken(Invariant::ReplicaEquality, description)
     }
 
     /// A client sends a request. `seen` is the last log index that its session knows. `requested` is the maximum
@@ -306,11 +307,11 @@ impl RedisData {
     fn undo(&mut self, body: &Request, why: impl std::fmt::Debug) -> Check {
         for written in commands(body).iter().filter_map(unique) {
             if let Some(index) = self.written.get(&written) {
-                let words = format!(
+                let description = format!(
                     "{} was written at log index {index}, but its client got the response {why:?}.",
                     named(&written)
                 );
-                return broken(Invariant::ExactlyOnce, words);
+                return broken(Invariant::ExactlyOnce, description);
             }
             self.undone.insert(written);
         }
@@ -322,10 +323,10 @@ impl RedisData {
         let Some(OpenRequest { body, floor }) = self.open.remove(&request) else { return Ok(()) };
         let seen = response.seen;
         if seen > self.newest() {
-            let words = format!(
+            let description = format!(
                 "The response to request {request} refers to log index {seen}, which no node has applied."
             );
-            return broken(Invariant::TrueResponses, words);
+            return broken(Invariant::TrueResponses, description);
         }
         let Response::Replies(replies) = &response.body else { return Ok(()) };
         if body.is_read() {
@@ -355,11 +356,11 @@ impl RedisData {
         for written in commands(&body).iter().filter_map(unique) {
             let index = self.written.get(&written);
             if index.is_none_or(|index| *index <= floor || *index > seen) {
-                let words = format!(
+                let description = format!(
                     "A client got the response at log index {seen} that {} was written after {floor}, but the log contains it at {index:?}.",
                     named(&written)
                 );
-                return broken(Invariant::Durability, words);
+                return broken(Invariant::Durability, description);
             }
         }
         Ok(())
@@ -410,11 +411,11 @@ impl RedisData {
         let was = (self.base.0..=self.newest().0).rev().find(|index| shows(*index));
         let what: Vec<String> =
             commands(body).iter().map(|command| format!("{:?}", command.arguments())).collect();
-        let words = format!(
+        let description = format!(
             "Request {request}, {}, got the response {replies:?} at log index {seen}. This was last correct at {was:?}, but the client already knew {floor}.",
             what.join(" ")
         );
-        broken(Invariant::FreshReads, words)
+        broken(Invariant::FreshReads, description)
     }
 }
 

@@ -1,4 +1,4 @@
-//! **Exactly once:** a request is applied at most once, and never if its client was told that it failed. **Correct
+//! **Exactly once:** a request is applied at most once, and never if the response said that it failed. **Correct
 //! responses:** a response contains the log index, revision and result of its request. The Raft paper requires both
 //! from clients and servers together (Raft §8; dissertation §6.3).
 //!
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// The result of a request for its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum End {
-    Answered,
+    Responded,
     /// The response said that the request had no effect.
     Undone(RequestFailure),
     /// The response said that the request may have had an effect, or the node crashed.
@@ -62,42 +62,42 @@ impl Requests {
             return Ok(());
         }
         let Some(open) = self.open.get(&request) else {
-            let words = format!("Entry {index} contains request {request}, which no client sent.");
-            return broken(Invariant::ExactlyOnce, words);
+            let description = format!("Entry {index} contains request {request}, which no client sent.");
+            return broken(Invariant::ExactlyOnce, description);
         };
         if let Some(before) = self.placed.insert(request, index) {
-            let words = format!(
+            let description = format!(
                 "Request {request} was applied twice: at log index {before} and at log index {index}."
             );
-            return broken(Invariant::ExactlyOnce, words);
+            return broken(Invariant::ExactlyOnce, description);
         }
         if let Some(End::Undone(failure)) = open.end {
-            let words = format!(
+            let description = format!(
                 "Request {request} is applied at log index {index}, but its client got the response {failure:?}."
             );
-            return broken(Invariant::ExactlyOnce, words);
+            return broken(Invariant::ExactlyOnce, description);
         }
         let as_sent = Envelope { cluster_time_ns: 0, ..envelope.clone() };
         if as_sent != open.envelope {
-            let words = format!(
+            let description = format!(
                 "Request {request} was sent as {:?}, but entry {index} contains {as_sent:?}.",
                 open.envelope
             );
-            return broken(Invariant::ExactlyOnce, words);
+            return broken(Invariant::ExactlyOnce, description);
         }
         if index <= open.floor {
-            let words = format!(
+            let description = format!(
                 "Request {request} is applied at log index {index}, but entry {} had already been applied when the request started.",
                 open.floor
             );
-            return broken(Invariant::TrueResponses, words);
+            return broken(Invariant::TrueResponses, description);
         }
         Ok(())
     }
 
     /// `node` responds to a request. `placed` is the entry at the log index in the response. A state machine that
     /// applies an entry again after a crash responds again.
-    pub(super) fn on_answered(
+    pub(super) fn on_write_response(
         &mut self,
         node: NodeId,
         request: RequestId,
@@ -105,7 +105,7 @@ impl Requests {
         placed: Option<&AppliedEntry>,
     ) -> Check {
         let index = response.index;
-        let wrong = |words: String| broken(Invariant::TrueResponses, words);
+        let wrong = |description: String| broken(Invariant::TrueResponses, description);
         let Some(open) = self.open.get_mut(&request) else {
             return wrong(format!("Node {node} responds to request {request}, which no client sent."));
         };
@@ -141,7 +141,7 @@ impl Requests {
             ));
         }
         if open.end.is_none() {
-            open.end = Some(End::Answered);
+            open.end = Some(End::Responded);
             self.known = self.known.max(index);
         }
         Ok(())
@@ -152,19 +152,19 @@ impl Requests {
         let Some(open) = self.open.get_mut(&request) else { return Ok(()) };
         let is_undone = !failure.may_be_done();
         if let Some(index) = self.placed.get(&request).filter(|_| is_undone) {
-            let words = format!(
+            let description = format!(
                 "Request {request} was applied at log index {index}, but its client gets the response {failure:?}."
             );
-            return broken(Invariant::ExactlyOnce, words);
+            return broken(Invariant::ExactlyOnce, description);
         }
         match open.end {
             None => open.end = Some(if is_undone { End::Undone(failure) } else { End::Unknown }),
             // The node timed out before it received the response of its state machine, or it is down.
-            Some(End::Answered | End::Unknown) if !is_undone => {}
+            Some(End::Responded | End::Unknown) if !is_undone => {}
             Some(end) => {
-                let words =
+                let description =
                     format!("Request {request} already ended as {end:?}, but then fails with {failure:?}.");
-                return broken(Invariant::TrueResponses, words);
+                return broken(Invariant::TrueResponses, description);
             }
         }
         Ok(())

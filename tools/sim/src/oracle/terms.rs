@@ -46,20 +46,20 @@ impl Terms {
     /// Adds the entries of a write. Returns whether it removes others.
     pub(super) fn take(&mut self, write: &LogWrite) -> bool {
         let last = self.last();
-        let mut cuts = false;
+        let mut truncates = false;
         if let Some(meta) = &write.reset {
-            cuts = last > meta.index;
+            truncates = last > meta.index;
             *self = Terms::after(meta.index, meta.term);
         }
         if let Some(first) = write.entries.first() {
-            cuts |= write.reset.is_none() && first.index <= last;
+            truncates |= write.reset.is_none() && first.index <= last;
             if first.index <= self.start() {
                 *self = Terms::after(first.index.previous(), Term(0));
             }
             self.truncate_from(first.index);
             write.entries.iter().for_each(|entry| self.push(entry.term));
         }
-        cuts
+        truncates
     }
 
     /// The entries after the start, with their terms.

@@ -40,8 +40,8 @@ pub(super) struct Watches {
     streams: BTreeMap<u64, Stream>,
 }
 
-fn wrong<T>(client: u64, words: &str) -> Check<T> {
-    broken(Invariant::Watches, format!("Client {client}'s stream: {words}"))
+fn wrong<T>(client: u64, description: &str) -> Check<T> {
+    broken(Invariant::Watches, format!("Client {client}'s stream: {description}"))
 }
 
 impl Watches {
@@ -83,8 +83,8 @@ impl Watches {
             return Ok(());
         }
         let Some(stream) = self.streams.get_mut(&client) else { return Ok(()) };
-        if let Err(words) = stream.on_response(message, truth) {
-            return wrong(client, &words);
+        if let Err(description) = stream.on_response(message, truth) {
+            return wrong(client, &description);
         }
         Ok(())
     }
@@ -103,13 +103,13 @@ impl Watches {
             }
             for (id, watcher) in &stream.watchers {
                 if let Some(event) = watcher.missed(truth.revision(), truth.events()) {
-                    let words = format!(
+                    let description = format!(
                         "watcher {id} at node {} never received the change of {:?} at revision {}.",
                         stream.node,
                         event.key(),
                         event.revision()
                     );
-                    return wrong(*client, &words);
+                    return wrong(*client, &description);
                 }
             }
         }
@@ -140,9 +140,9 @@ impl Stream {
                 self.on_compacted(*id, *compact_revision, truth)
             }
             WatchMessage::Canceled { id, .. } => {
-                let was_asked = self.canceling.remove(id);
+                let was_requested = self.canceling.remove(id);
                 match self.watchers.remove(id) {
-                    Some(_) if was_asked => Ok(()),
+                    Some(_) if was_requested => Ok(()),
                     _ => Err(format!("watcher {id} is canceled without a request, or had already ended.")),
                 }
             }

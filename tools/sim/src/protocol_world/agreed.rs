@@ -9,10 +9,10 @@ use crate::violation::Invariant;
 use quorate_types::NodeId;
 use std::collections::BTreeMap;
 
-/// What a client gets: the value of a register, or whether a conditional write took place.
+/// The reply to a client: the value of a register, or whether a conditional write succeeded.
 pub type Reply = u64;
 
-/// What is wrong.
+/// A violated invariant, with a description.
 pub type Wrong = (Invariant, String);
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub struct Agreed {
     registers: BTreeMap<u64, u64>,
     /// The position and result of each command. A command that was chosen twice takes effect once.
     results: BTreeMap<Command, (Position, Reply)>,
-    /// Who led with each number, and in which life.
+    /// The leader for each leadership number, with its incarnation.
     leaders: BTreeMap<u64, (NodeId, u64)>,
 }
 
@@ -56,12 +56,12 @@ impl Agreed {
             if *chosen == value {
                 return Ok(());
             }
-            let words = format!(
+            let description = format!(
                 "node {id} applies {} at position {position}, where {} was applied before",
                 name(value),
                 name(*chosen)
             );
-            return Err((Invariant::StateMachineSafety, words));
+            return Err((Invariant::StateMachineSafety, description));
         }
         self.values.push(value);
         if let Some(command) = value.filter(|command| !self.results.contains_key(command)) {
@@ -101,8 +101,8 @@ impl Agreed {
     ) -> Result<(), Wrong> {
         let (other, other_incarnation) = *self.leaders.entry(number).or_insert((id, incarnation));
         if (other, other_incarnation) != (id, incarnation) {
-            let words = format!("node {id} leads with number {number}, as node {other} did before");
-            return Err((Invariant::ElectionSafety, words));
+            let description = format!("node {id} leads with number {number}, as node {other} did before");
+            return Err((Invariant::ElectionSafety, description));
         }
         // A leader that was elected late can lack what a newer one has committed.
         let is_newest = self.leaders.last_key_value().is_some_and(|(newest, _)| *newest == number);
@@ -111,15 +111,15 @@ impl Agreed {
             None => Ok(()),
             Some((position, chosen)) => {
                 let chosen = name(*chosen);
-                let words =
+                let description =
                     format!("node {id} leads without {chosen}, which is chosen at position {position}");
-                Err((Invariant::LeaderCompleteness, words))
+                Err((Invariant::LeaderCompleteness, description))
             }
         }
     }
 }
 
-/// A value for messages.
+/// Formats a value for messages.
 pub fn name(value: Value) -> String {
     value.map_or_else(|| "nothing".to_owned(), |Command(number)| format!("command {number}"))
 }

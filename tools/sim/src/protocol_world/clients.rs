@@ -38,7 +38,7 @@ struct OpenCall {
     after: Position,
 }
 
-/// What a client does.
+/// A request that a client sends.
 pub struct Request {
     pub command: Command,
     pub to: Vec<NodeId>,
@@ -102,15 +102,15 @@ impl Clients {
         Some(Request { command, to: vec![NodeId(node)], again_at: now + self.timeout })
     }
 
-    /// The client repeats the request for this command, if it still needs responses. If members can lie, it asks all of
-    /// them.
+    /// The client repeats the request for this command, if it still needs responses. If members can be Byzantine, it
+    /// sends the request to all of them.
     pub fn repeat(&mut self, now: Time, client: u64, command: Command) -> Option<Request> {
         let state = self.clients.get_mut(&client)?;
         let call = state.call.as_mut().filter(|call| call.command == command)?;
         let next = self.members.iter().find(|node| **node > call.node);
         call.node = *next.unwrap_or(&self.members[0]);
-        let asked = if self.replies_needed > 1 { &self.members[..] } else { &[call.node] };
-        let to = asked.iter().map(|node| NodeId(*node)).collect();
+        let receivers = if self.replies_needed > 1 { &self.members[..] } else { &[call.node] };
+        let to = receivers.iter().map(|node| NodeId(*node)).collect();
         Some(Request { command, to, again_at: now + self.timeout })
     }
 

@@ -17,7 +17,7 @@ pub struct MessagePosition {
     message: u64,
 }
 
-/// One end.
+/// One end of a connection.
 #[derive(Default)]
 struct End {
     connection: u64,
@@ -31,9 +31,9 @@ struct End {
 #[derive(PartialEq, Eq, Debug)]
 pub enum Arrival {
     Accept,
-    /// It is of a newer connection: the receiver must first learn that the old one has ended.
+    /// The message belongs to a newer connection: the receiver must first learn that the old one has ended.
     AcceptAfterEnd,
-    /// It is of an older connection: the sender must learn that this has ended.
+    /// The message belongs to an older connection: the sender must learn that it has ended.
     Discard,
     /// A message before it is missing: the connection ends for both.
     Break,
@@ -44,7 +44,7 @@ pub enum Arrival {
 pub struct Connections(BTreeMap<(NodeId, NodeId), End>);
 
 impl Connections {
-    /// The place of the next message, and when it arrives at the earliest.
+    /// The position of the next message, and its earliest arrival time.
     pub fn send(&mut self, from: NodeId, to: NodeId, arrives_at: Time) -> (MessagePosition, Time) {
         let end = self.0.entry((from, to)).or_default();
         end.sent += 1;
@@ -69,7 +69,7 @@ impl Connections {
         if is_newer { Arrival::AcceptAfterEnd } else { Arrival::Accept }
     }
 
-    /// The present connection of one end.
+    /// The current connection of one end.
     pub fn current(&mut self, of: NodeId, with: NodeId) -> u64 {
         self.0.entry((of, with)).or_default().connection
     }

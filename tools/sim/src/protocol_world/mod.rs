@@ -1,6 +1,6 @@
 //! Runs a consensus protocol alone, to compare it with others.
 //!
-//! **Problem:** the product's node needs Raft, with snapshots, reads and changes of members. Its relatives in
+//! **Problem:** the product's node needs Raft, with snapshots, reads and membership changes. The other protocols in
 //! [`crate::protocols`] have none of that.
 //!
 //! **Idea:** a small world drives any [`Core`], with the network, clocks, scenarios, traces and minimizer of the
@@ -51,9 +51,9 @@ fn run_core<C: Core>(scenario: &Scenario, trace: Trace, guard: Guard<'_>) -> Out
     let failed = guard(&mut || world.run());
     let at = world.now();
     let (mut violation, counts, trace) = world.into_parts();
-    if let Some(words) = failed {
-        violation = Some(Violation { invariant: Invariant::Assertion, words, at });
+    if let Some(description) = failed {
+        violation = Some(Violation { invariant: Invariant::Assertion, description, at });
     }
-    let marks = coverage_point::take_reached();
-    Outcome { violation, inconclusive: None, counts, marks, trace, histories: Vec::new() }
+    let coverage = coverage_point::take_reached();
+    Outcome { violation, inconclusive: None, counts, coverage, trace, histories: Vec::new() }
 }

@@ -1,7 +1,7 @@
-//! The product's Raft core behind the interface of its relatives.
+//! The product's Raft core behind the interface that all protocols share.
 
 use crate::protocols::{COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, Position, Value};
-use crate::world::words;
+use crate::world::descriptions;
 use quorate_consensus::raft::{
     self, Configuration, Entry, LogWrite, Payload, Proposal, Raft, Restored, Role, SnapshotMeta, WriteId,
 };
@@ -107,14 +107,14 @@ impl Core for RaftCore {
             _ => 0,
         };
         (
-            words::raft_kind(&message.body),
+            descriptions::raft_kind(&message.body),
             message.encoded().len() + commands * (COMMAND_BYTES - size_of::<u64>()),
         )
     }
 
-    fn words(message: &Message) -> String {
+    fn contents(message: &Message) -> String {
         match message {
-            Message::Peer(message) => words::raft_message(&message.body),
+            Message::Peer(message) => descriptions::raft_message(&message.body),
             Message::Persisted(_) => String::new(),
         }
     }
@@ -140,7 +140,7 @@ impl RaftCore {
                 out.extend(entries.iter().map(|entry| Effect::Apply { value: value_of(entry) }));
                 return entries.last().map(|last| raft::Input::Applied { index: last.index });
             }
-            // Clients repeat rejected requests. Nobody reads beside the log, and nothing is compacted.
+            // Clients repeat rejected requests. All reads go through the log, and nothing is compacted.
             _ => {}
         }
         None

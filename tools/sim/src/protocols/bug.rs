@@ -1,4 +1,4 @@
-//! Known mistakes that a core can be told to make, to prove that the simulator finds them.
+//! Known bugs that can be injected into a core, to prove that the simulator finds them.
 //!
 //! They are always built in, because nothing here serves real clients.
 
@@ -35,7 +35,7 @@ impl Protocol {
 macro_rules! bugs {
     ($($protocol:pat, $variant:ident, $name:literal, $about:literal;)*) => {
         quorate_types::named! {
-            /// A known mistake. Its name is used on the command line and in scenario files.
+            /// A known bug. Its name is used on the command line and in scenario files.
             #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
             pub enum Bug (name) {
                 $(#[doc = $about] $variant = $name,)*
@@ -49,7 +49,7 @@ macro_rules! bugs {
                 match self { $(Bug::$variant => $about,)* }
             }
 
-            /// Whether a core of this protocol can make the mistake.
+            /// Whether the bug can be injected into a core of this protocol.
             #[must_use]
             pub fn concerns(self, protocol: Protocol) -> bool {
                 match self { $(Bug::$variant => matches!(protocol, $protocol),)* }
@@ -94,7 +94,7 @@ bugs! {
 }
 
 impl Bug {
-    /// The mistake with this name, if a core of this protocol can make it.
+    /// The bug with this name, if it applies to this protocol.
     #[must_use]
     pub fn named(name: &str, protocol: Protocol) -> Option<Bug> {
         Bug::ALL.iter().copied().find(|bug| bug.name() == name && bug.concerns(protocol))

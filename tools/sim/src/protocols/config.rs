@@ -1,4 +1,4 @@
-//! The configuration of a member, and what all protocols do the same way.
+//! The configuration of a member, and helpers that all protocols share.
 
 use crate::protocols::{Bug, Effect};
 use quorate_types::{NodeId, Rng};
@@ -9,19 +9,19 @@ pub struct Config {
     pub id: NodeId,
     /// The number of members. Their ids are 1 to `nodes`.
     pub nodes: u64,
-    /// How often a leader shows that it is alive, and how often lost messages are repeated.
+    /// How often a leader sends heartbeats, and how often lost messages are repeated.
     pub heartbeat: Duration,
-    /// Without a sign of life for a random time in this range, a member wants another leader.
+    /// A member that gets no heartbeat for a random time in this range tries to replace the leader.
     pub timeout_min: Duration,
     pub timeout_max: Duration,
-    /// A mistake that this member makes.
+    /// The bug that is injected into this member.
     pub bug: Option<Bug>,
-    /// Whether this member lies. Only PBFT tolerates that.
+    /// Whether this member is Byzantine (it lies). Only PBFT tolerates that.
     pub lies: bool,
 }
 
 impl Config {
-    /// Whether this member makes this mistake.
+    /// Whether this member has this bug.
     #[must_use]
     pub fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
@@ -37,7 +37,7 @@ impl Config {
         self.nodes as usize / 2 + 1
     }
 
-    /// A random time without a sign of life.
+    /// A random election timeout.
     #[must_use]
     pub fn timeout(&self, rng: &mut Rng) -> Duration {
         let [min, max] = [self.timeout_min, self.timeout_max].map(|time| time.as_nanos() as u64);

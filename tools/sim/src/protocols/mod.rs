@@ -1,11 +1,11 @@
-//! Raft's relatives, to run and read beside it: Multi-Paxos, Viewstamped Replication, ZAB and PBFT.
+//! Other consensus protocols, for comparison with Raft: Multi-Paxos, Viewstamped Replication, ZAB and PBFT.
 //!
-//! **Problem:** papers describe these protocols with different words and different assumptions, so it is hard to see
+//! **Problem:** papers describe these protocols with different terms and different assumptions, so it is hard to see
 //! what they share and where they differ.
 //!
-//! **Idea:** each one is a state machine without I/O behind the same interface, [`Core`], which is that of the
-//! product's Raft core without snapshots, changes of members and reads beside the log. So one simulator runs all of
-//! them under the same faults. Each module begins with the terms of its paper, and says where it differs.
+//! **Idea:** each one is a state machine without I/O behind the same interface, [`Core`]. This is the interface of the
+//! product's Raft core without snapshots, membership changes and reads that bypass the log. So one simulator runs all
+//! of them under the same faults. Each module begins with the terms of its paper, and says where it differs.
 //!
 //! **Invariant:** all members apply the same value at the same position. The simulator checks this after each step.
 //!
@@ -40,9 +40,9 @@ pub type Position = u64;
 pub enum Input<M> {
     /// A message arrived. It can come from the core itself.
     Message { from: NodeId, message: M },
-    /// A client asks this node for a command. The client repeats its request until it gets a response.
+    /// A client submits a command to this node. The client repeats its request until it gets a response.
     Request { command: Command },
-    /// The connection with this node has ended, and what was on its way is lost. Only for protocols that use
+    /// The connection with this node has ended, and messages in transit are lost. Only for protocols that use
     /// connections ([`Core::USES_CONNECTIONS`]).
     Disconnected { from: NodeId },
     /// Time has passed. Sent at [`Core::next_deadline`] or later.
@@ -105,7 +105,7 @@ pub trait Core: Sized {
     fn describe(message: &Self::Message) -> (&'static str, usize);
 
     /// The contents of a message, for traces.
-    fn words(message: &Self::Message) -> String {
+    fn contents(message: &Self::Message) -> String {
         let text = format!("{message:?}");
         // The name is already in [`Core::describe`].
         text.split_once(['{', '('])

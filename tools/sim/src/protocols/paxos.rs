@@ -14,9 +14,9 @@
 //! **Invariant:** if a value was chosen in a ballot, every higher ballot proposes this value for the slot. Each phase-1
 //! quorum has a member in common with each phase-2 quorum, and reports what that member has accepted.
 //!
-//! **Differences to the paper:** a member starts a ballot when it has heard nothing from a leader for a while; the
-//! paper leaves open who leads. One promise covers all slots. Members learn what is chosen from the leader's next
-//! message, and ask it for values that they lack.
+//! **Differences from the paper:** a member starts a ballot when it has heard nothing from a leader for a while; the
+//! paper leaves leader election open. One promise covers all slots. Members learn which slots are chosen from the
+//! leader's next message, and request the values that they lack.
 
 use crate::protocols::{
     Bug, COMMAND_BYTES, Command, Config, Core, Effect, Effects, Input, NUMBER, Position, Value,
@@ -38,7 +38,7 @@ impl fmt::Debug for Ballot {
     }
 }
 
-/// What an acceptor has accepted.
+/// A value that an acceptor has accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct Report {
     slot: Position,
@@ -68,7 +68,7 @@ pub enum Message {
     Learn { first: Position, values: Vec<Value> },
 }
 
-/// What an acceptor must remember.
+/// The durable state of an acceptor.
 #[derive(Clone, Copy, Debug)]
 pub enum Record {
     Promised(Ballot),
@@ -94,7 +94,7 @@ struct Leadership {
 struct Proposal {
     value: Value,
     acceptors: BTreeSet<NodeId>,
-    /// When to send it again to those that have not accepted it.
+    /// When to send it again to the acceptors that have not accepted it.
     repeat_at: Time,
 }
 
@@ -115,7 +115,7 @@ pub struct Paxos {
     leader: Option<NodeId>,
     /// The highest counter of a ballot that this member knows.
     highest: u64,
-    /// For a leader, when to send the next sign of life. For others, when to start a ballot.
+    /// For a leader, when to send the next heartbeat. For others, when to start a ballot.
     deadline: Time,
 }
 
@@ -164,7 +164,7 @@ impl Core for Paxos {
             Input::Disconnected { .. } => {}
             Input::Tick if self.now < self.deadline => {}
             Input::Tick => match self.role {
-                Role::Leader(_) => self.show_incarnation(out),
+                Role::Leader(_) => self.send_heartbeat(out),
                 _ => self.start_ballot(out),
             },
         }
@@ -208,7 +208,7 @@ impl Core for Paxos {
             Message::Accepted { .. } => ("Accepted", 3 * NUMBER),
             Message::Refused { .. } => ("Refused", 2 * NUMBER),
             Message::Alive { .. } => ("Alive", 3 * NUMBER),
-            Message::Query { .. } => ("Ask", NUMBER),
+            Message::Query { .. } => ("Query", NUMBER),
             Message::Learn { values, .. } => ("Learn", NUMBER + values.len() * COMMAND_BYTES),
         }
     }
@@ -286,14 +286,14 @@ impl Paxos {
 
     fn on_promise(&mut self, from: NodeId, ballot: Ballot, reports: Vec<Report>, out: &mut Effects<Self>) {
         let quorum = self.phase_1_quorum();
-        let Role::Candidate(own, invariants) = &mut self.role else { return };
+        let Role::Candidate(own, promises) = &mut self.role else { return };
         if ballot != *own {
             return;
         }
-        invariants.insert(from, reports);
-        if invariants.len() >= quorum {
-            let invariants = std::mem::take(invariants);
-            self.take_over(ballot, invariants.into_values().flatten(), out);
+        promises.insert(from, reports);
+        if promises.len() >= quorum {
+            let promises = std::mem::take(promises);
+            self.take_over(ballot, promises.into_values().flatten(), out);
         }
     }
 
@@ -316,7 +316,7 @@ impl Paxos {
                 None => self.propose(None, out),
             }
         }
-        self.show_incarnation(out);
+        self.send_heartbeat(out);
     }
 
     fn skip_slot(&mut self) {
@@ -351,8 +351,8 @@ impl Paxos {
         }
     }
 
-    /// Shows the others that their leader is alive, and repeats proposals whose messages may be lost.
-    fn show_incarnation(&mut self, out: &mut Effects<Self>) {
+    /// Sends a heartbeat, and repeats proposals whose messages may be lost.
+    fn send_heartbeat(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let Role::Leader(Leadership { ballot, open, .. }) = &mut self.role else { return };
         let (ballot, chosen) = (*ballot, self.applied);
@@ -365,7 +365,7 @@ impl Paxos {
         }
     }
 
-    /// Ends the own ballot if it is older than this one.
+    /// Ends this member's ballot if it is older than `ballot`.
     fn give_up_below(&mut self, ballot: Ballot) {
         let own = match &self.role {
             Role::Follower => return,
@@ -415,7 +415,7 @@ impl Paxos {
         }
     }
 
-    /// Whether this acceptor has promised to ignore the ballot. Then the sender is told.
+    /// Whether this acceptor has promised to ignore the ballot. If so, notifies the sender.
     fn refuses(&self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) -> bool {
         let is_old = ballot < self.promised;
         if is_old {
@@ -424,7 +424,7 @@ impl Paxos {
         is_old
     }
 
-    /// Handles a sign of life from a leader. Returns whether this member accepts its proposals.
+    /// Handles a message from a leader. Returns whether this member accepts its proposals.
     fn follows(&mut self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) -> bool {
         if self.refuses(from, ballot, out) {
             return false;

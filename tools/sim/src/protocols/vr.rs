@@ -14,7 +14,7 @@
 //! **Invariant:** of any majority of logs, the longest one of the highest last normal view contains every committed
 //! operation. The last normal view changes only together with the log.
 //!
-//! **Differences to the paper:**
+//! **Differences from the paper:**
 //! - The state is on disk. Recovery as in section 4.3, from the memory of others, can lose committed operations: a vote
 //!   for a view change can arrive after its sender has restarted and forgotten it ([`Bug::RecoverWithoutDisk`]).
 //! - A member that is behind keeps its log until it has the newer one. The paper removes what may not be committed
@@ -67,7 +67,7 @@ pub enum Message {
         log: Vec<Command>,
         commit: Position,
     },
-    /// A member that is behind asks for the log after `number`.
+    /// A member that is behind requests the log after `number`.
     GetState {
         number: Position,
     },
@@ -77,7 +77,7 @@ pub enum Message {
         log: Vec<Command>,
         commit: Position,
     },
-    /// A member without a disk asks for everything. Only with [`Bug::RecoverWithoutDisk`].
+    /// A member without a disk requests the whole state. Only with [`Bug::RecoverWithoutDisk`].
     Recovery {
         nonce: u64,
     },
@@ -106,14 +106,14 @@ enum Status {
     Recovering,
 }
 
-/// What a new primary has received for its view.
+/// A vote that a new primary has received for its view.
 struct Vote {
     last_normal: u64,
     log: Vec<Command>,
     commit: Position,
 }
 
-/// What a recovering member has received: the view of each responder, and the log of those that lead.
+/// The responses to a recovering member: the view of each responder, and the log of each primary.
 type Responses = BTreeMap<NodeId, (u64, Option<(Vec<Command>, Position)>)>;
 
 pub struct Vr {
@@ -133,7 +133,7 @@ pub struct Vr {
     /// Identifies this recovery.
     nonce: u64,
     responses: Responses,
-    /// For a primary, when to send the next sign of life. For others, when to change the view.
+    /// For a primary, when to send the next heartbeat. For others, when to change the view.
     deadline: Time,
 }
 
@@ -198,7 +198,7 @@ impl Core for Vr {
                 self.deadline = self.now + self.config.heartbeat;
                 self.config.broadcast(&Message::Recovery { nonce: self.nonce }, out);
             }
-            Input::Tick if self.is_leader() => self.show_incarnation(out),
+            Input::Tick if self.is_leader() => self.send_heartbeat(out),
             Input::Tick => self.change_view(self.view + 1, out),
         }
     }
@@ -334,7 +334,7 @@ impl Vr {
         self.write(number - 1, vec![(self.config.id, Message::PrepareOk { view, number })], out);
     }
 
-    /// Handles a sign of life from the primary of a view. Returns whether this member is its backup.
+    /// Handles a message from the primary of a view. Returns whether this member is its backup.
     fn follows(&mut self, from: NodeId, view: u64, out: &mut Effects<Self>) -> bool {
         if view < self.view || from == self.config.id {
             return false;
@@ -389,8 +389,8 @@ impl Vr {
         }
     }
 
-    /// Shows the backups that their primary is alive, and repeats the first operation that each of them may lack.
-    fn show_incarnation(&mut self, out: &mut Effects<Self>) {
+    /// Sends a heartbeat to the backups, and repeats the first operation that each of them may lack.
+    fn send_heartbeat(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let (view, commit) = (self.view, self.commit);
         self.config.broadcast(&Message::Commit { view, commit }, out);
@@ -457,7 +457,7 @@ impl Vr {
         self.commit_up_to(commit, out);
         let start = Message::StartView { view, log: best.log, commit: self.commit };
         self.config.broadcast(&start, out);
-        self.show_incarnation(out);
+        self.send_heartbeat(out);
     }
 
     /// Continues in a view with its log: everything after a position is replaced.

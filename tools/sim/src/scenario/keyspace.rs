@@ -45,10 +45,10 @@ pub struct LeaderlessSettings {
     /// How many nodes a read contacts. Only eventual keyspaces allow more than 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub reads: u8,
-    /// How many nodes store each partition of the data. If absent, all nodes store everything. Eventual keyspaces only.
+    /// How many nodes store each shard. If absent, all nodes store everything. Eventual keyspaces only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
-    /// Number of partitions, if `replicas` is set.
+    /// Number of shards, if `replicas` is set.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub shards: u8,
     /// Whether clients use session tokens: what they saw on one node, they also see on every other.

@@ -45,7 +45,7 @@ pub struct Scenario {
     /// Only this protocol runs, without the rest of the product. Its clients use registers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
-    /// The members that lie. Only with PBFT.
+    /// The Byzantine members. Only with PBFT.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub liars: Vec<u64>,
     /// The initial number of voters. Their ids are 1 to `nodes`.
@@ -61,7 +61,7 @@ pub struct Scenario {
     pub noise: u64,
     /// Phase one, safety: how long faults begin and clients send requests.
     pub faulty_ms: u64,
-    /// Phase two, liveness: how long the healed core may take to answer all requests.
+    /// Phase two, liveness: how long the healed core may take to respond to all requests.
     pub healing_ms: u64,
     /// The nodes that are healed for phase two, at least a quorum. The others stay broken.
     pub core: Vec<u64>,

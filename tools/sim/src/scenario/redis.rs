@@ -23,8 +23,7 @@ pub struct RedisSettings {
     /// The number of bytes beyond which the least recently used keys are evicted. If absent, no key is evicted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxmemory: Option<u32>,
-    /// The number of Raft groups that the data is divided into, at the level linearizable. If absent, it is not
-    /// divided.
+    /// The number of shards (Raft groups) of a linearizable keyspace. If absent, the keyspace is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The number of nodes that keep each shard. If absent, all do.

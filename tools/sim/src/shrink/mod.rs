@@ -73,7 +73,7 @@ const PASSES: [(&str, Pass); 9] = [
 
 /// The scenario does not violate the invariant, so there is nothing to minimize.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the scenario does not violate the guarantee that {promise}{}", other(.found.as_ref()), promise = .invariant.promise())]
+#[error("the scenario does not violate the guarantee that {guarantee}{}", other(.found.as_ref()), guarantee = .invariant.guarantee())]
 pub struct NotBroken {
     pub invariant: Invariant,
     /// The violation that was found instead.

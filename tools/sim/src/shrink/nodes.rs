@@ -61,7 +61,7 @@ fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
     })
 }
 
-/// Whether so many members lie that no protocol can agree. Fewer members must not cause this.
+/// Whether too many members are Byzantine for any protocol to agree. Removing nodes must not cause this.
 fn has_too_many_liars(scenario: &Scenario) -> bool {
     3 * scenario.liars.len() as u64 >= scenario.nodes
 }

@@ -70,7 +70,7 @@ impl Checks {
     }
 
     /// All shards of leaderless keyspaces.
-    pub fn shards(&self) -> impl Iterator<Item = GroupId> + '_ {
+    pub fn leaderless_shards(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.shards.keys().copied()
     }
 
@@ -79,13 +79,13 @@ impl Checks {
         !self.shards.is_empty()
     }
 
-    /// The oracle of a Raft group; `None` for a shard.
+    /// The oracle of a Raft group; `None` for a leaderless shard.
     pub fn group(&mut self, group: GroupId) -> Option<&mut Oracle> {
         self.groups.get_mut(&group)
     }
 
-    /// The oracle of a shard; `None` for a Raft group.
-    pub fn shard(&mut self, shard: GroupId) -> Option<&mut LeaderlessOracle> {
+    /// The oracle of a leaderless shard; `None` for a Raft group.
+    pub fn leaderless_shard(&mut self, shard: GroupId) -> Option<&mut LeaderlessOracle> {
         self.shards.get_mut(&shard)
     }
 
@@ -216,11 +216,11 @@ impl Checks {
     }
 
     /// The world itself has noticed a violation.
-    pub fn fail(&mut self, now: Time, invariant: Invariant, words: String) {
-        self.violation.get_or_insert(Violation { invariant, words, at: now });
+    pub fn fail(&mut self, now: Time, invariant: Invariant, description: String) {
+        self.violation.get_or_insert(Violation { invariant, description, at: now });
     }
 
-    /// Looks for a violation that an oracle has found.
+    /// Checks whether an oracle has found a violation.
     pub fn poll(&mut self) {
         if self.violation.is_none() {
             let of_shards = || self.shards.values().find_map(LeaderlessOracle::violation);

@@ -1,4 +1,4 @@
-//! What a running node keeps for the clients of the default keyspace: collected requests and watch streams.
+//! A running node's state for the clients of the default keyspace: collected requests and watch streams.
 
 use super::MS;
 use super::event::{Incarnation, Local};

@@ -14,7 +14,7 @@ quorate_types::coverage_points! {
     LOST_DISK_REFUSED, "sim: a node that had lost its disk was recognized by another one";
     HARM_SURVIVED, "sim: a node started from a damaged disk because nothing was missing";
     ALL_DOWN, "sim: all nodes were down at once";
-    WATCH_CUT, "sim: a watch stream was cut by a crash";
+    WATCH_CLOSED, "sim: a watch stream was closed by a crash";
     BARE_QUORUM, "sim: only a minimal quorum was healed";
     WRITE_ASTRAY, "sim: a misdirected write was followed by others";
     OLD_COPY, "sim: leaderless replicas started from an old copy of their disk";

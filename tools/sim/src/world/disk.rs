@@ -31,7 +31,7 @@ pub struct HostDisk {
     full: u64,
     /// Set while a misdirected write is planned or has happened: the number of batches written since it was planned.
     astray: Option<u64>,
-    /// See [`HostDisk::set_last_batch`].
+    /// The offset from [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
 }
 

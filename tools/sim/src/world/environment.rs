@@ -1,6 +1,6 @@
-//! What all shards of the world share: the scenario, simulated time, and the checks.
+//! The state that all components of the world share: the scenario, simulated time, and the checks.
 //!
-//! It has no access to hosts, the network or clients. So a shard that gets only this cannot affect another shard,
+//! It has no access to hosts, the network or clients. So a component that gets only this cannot affect another one,
 //! except by scheduling an event.
 
 use super::checks::Checks;
@@ -59,7 +59,7 @@ impl Environment {
         }
     }
 
-    pub fn report_violation(&mut self, invariant: Invariant, words: String) {
-        self.checks.fail(self.timeline.now(), invariant, words);
+    pub fn report_violation(&mut self, invariant: Invariant, description: String) {
+        self.checks.fail(self.timeline.now(), invariant, description);
     }
 }

@@ -83,7 +83,7 @@ pub enum Local {
         /// The log index that the rows correspond to.
         index: LogIndex,
     },
-    /// Reads a piece of a snapshot.
+    /// Reads a chunk of a snapshot.
     ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// A client receives a message of its watch stream.
     Watched { client: u64, stream: StreamId, message: WatchMessage },

@@ -3,7 +3,7 @@
 use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
-use super::{Event, Local, MS, World, coverage_points, words};
+use super::{Event, Local, MS, World, coverage_points, descriptions};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
@@ -243,7 +243,7 @@ impl World {
             }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
-            MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare room"),
+            MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare capacity"),
             MachineEffect::Skipped { index, source } => {
                 env.report_violation(
                     Invariant::Assertion,
@@ -258,11 +258,12 @@ impl World {
         assert_ne!(from, to, "nodes never send messages to themselves");
         self.counts.messages += 1;
         let (number, link) = (self.counts.messages, (from.0, to.0));
-        let (kind, term) = words::kind(message);
-        let text = self.env.timeline.text(|| words::message(message));
-        self.env
-            .timeline
-            .record(Actor::Node(from), EventKind::Sent { message: number, to, kind, term, words: text });
+        let (kind, term) = descriptions::kind(message);
+        let text = self.env.timeline.text(|| descriptions::message(message));
+        self.env.timeline.record(
+            Actor::Node(from),
+            EventKind::Sent { message: number, to, kind, term, description: text },
+        );
         let sender = self.hosts.running(from).expect("the sender is running");
         let bootstrap_id = sender.known.list().bootstrap_id;
         if let Some(oracle) = self.env.checks.group(group) {
@@ -315,7 +316,9 @@ impl World {
                 let local = self.hosts[&to].clock.local(self.env.now());
                 let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
                 match message {
-                    PeerMessage::WallClock { unix, asks } => self.on_time(to, sent_at, from, unix, asks),
+                    PeerMessage::WallClock { unix, wants_reply } => {
+                        self.on_time(to, sent_at, from, unix, wants_reply)
+                    }
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }
@@ -337,25 +340,26 @@ impl World {
     /// Exchanges the time with the other members.
     pub(super) fn compare_clocks(&mut self, id: NodeId) {
         let local = self.hosts[&id].clock.local(self.env.now());
-        for (to, asks) in self.host(id).up().clocks.receivers(local) {
-            self.send_time(id, to, asks);
+        for (to, wants_reply) in self.host(id).up().clocks.receivers(local) {
+            self.send_time(id, to, wants_reply);
         }
     }
 
-    fn send_time(&mut self, id: NodeId, to: NodeId, asks: bool) {
-        let message = PeerMessage::WallClock { unix: self.hosts[&id].wall_clock.unix(self.env.now()), asks };
+    fn send_time(&mut self, id: NodeId, to: NodeId, wants_reply: bool) {
+        let message =
+            PeerMessage::WallClock { unix: self.hosts[&id].wall_clock.unix(self.env.now()), wants_reply };
         self.send(id, to, DEFAULT_GROUP, &message);
     }
 
     /// `id` receives the time of another member, which was sent at `sent_at` by its own clock.
-    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, unix: UnixMs, asks: bool) {
+    fn on_time(&mut self, id: NodeId, sent_at: Time, from: NodeId, unix: UnixMs, wants_reply: bool) {
         let now = self.env.now();
         let host = self.host(id);
         let local = host.clock.local(now);
         // The sender knows the time of this node from an earlier message, which took about as long.
         let earliest = Time(sent_at.0.saturating_sub(local.since(sent_at).as_nanos() as u64));
         host.up().clocks.on_time(earliest, local, from, unix);
-        if asks {
+        if wants_reply {
             self.send_time(id, from, false);
         }
     }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub struct ActiveFaults {
     /// By number.
     active: BTreeMap<usize, Active>,
-    /// Those that wait for the next membership change.
+    /// The faults that wait for the next membership change.
     await_change: Vec<usize>,
 }
 
@@ -64,9 +64,9 @@ impl World {
     fn begin_fault_on(&mut self, fault: usize, node: Option<NodeId>) {
         let planned = self.env.scenario.faults[fault].clone();
         *self.counts.faults.entry(planned.kind.name()).or_default() += 1;
-        let words = self.env.timeline.text(|| crate::explain::fault_words(&planned.kind));
+        let description = self.env.timeline.text(|| crate::explain::describe_fault(&planned.kind));
         let actor = node.map_or(Actor::World, Actor::Node);
-        self.env.timeline.record(actor, EventKind::FaultBegan { fault, words });
+        self.env.timeline.record(actor, EventKind::FaultBegan { fault, description });
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
         let links = planned.kind.cut_links(node.map(|id| id.0), &all);
         let incarnation = node.map_or(0, |id| self.hosts[&id].starts());
@@ -266,7 +266,7 @@ impl World {
     pub(super) fn heal(&mut self) {
         self.env.timeline.record(
             Actor::World,
-            EventKind::Note { words: "phase two: all faults in the core end".to_owned() },
+            EventKind::Note { description: "phase two: all faults in the core end".to_owned() },
         );
         self.healed_at = Some(self.env.now());
         let core = self.hosts.core(&self.env.scenario);

@@ -49,7 +49,7 @@ pub struct Host {
     has_left: bool,
     /// Crashes the node after this many more effects. The flag means a power failure.
     crash_after: Option<(u64, bool)>,
-    /// What a fault will start the leaderless replicas from.
+    /// The copy from which a fault will restart the leaderless replicas.
     old_copy: Option<OldCopy>,
 }
 
@@ -96,7 +96,7 @@ impl Host {
         self.running.is_some()
     }
 
-    /// Whether the node is up, and has not restarted since `life`.
+    /// Whether the node is up, and has not restarted since `incarnation`.
     #[must_use]
     pub fn is_running_as(&self, incarnation: u64) -> bool {
         self.running.is_some() && self.incarnation == incarnation
@@ -131,21 +131,21 @@ impl Host {
         (self.running.as_mut().expect("callers check that the node is up"), &mut self.disk)
     }
 
-    /// See [`Running::schedule_ticks`].
+    /// Sets the timers of the node and its state machines to their next deadlines.
     pub fn schedule_ticks(&mut self, env: &mut Environment) {
         if let Some(running) = &mut self.running {
             running.schedule_ticks(&self.clock, &mut env.timeline);
         }
     }
 
-    /// See [`Running::reschedule_ticks`].
+    /// Sets all timers again after a change of the clock.
     pub fn reschedule_ticks(&mut self, env: &mut Environment) {
         if let Some(running) = &mut self.running {
             running.reschedule_ticks(&self.clock, &mut env.timeline);
         }
     }
 
-    /// See [`Running::on_timer`].
+    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is due.
     pub fn on_timer(&mut self, group: Option<GroupId>, at: Time, env: &mut Environment) -> bool {
         self.running
             .as_mut()
@@ -167,7 +167,7 @@ impl Host {
         self.queue_machine(group, MachineInput::Redis { message, unix }, env);
     }
 
-    /// Begins a new life and opens the data. With `may_lose_power`, the power sometimes fails during a restart.
+    /// Begins a new incarnation and opens the data. With `may_lose_power`, the power sometimes fails during a restart.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -215,8 +215,8 @@ impl Host {
         } else {
             self.disk.kill_processes();
         }
-        if let Err(words) = self.disk.tables().check_space() {
-            env.report_violation(Invariant::DiskSpace, format!("On node {}, {words}.", self.id));
+        if let Err(description) = self.disk.tables().check_space() {
+            env.report_violation(Invariant::DiskSpace, format!("On node {}, {description}.", self.id));
         }
         streams
     }
@@ -283,7 +283,7 @@ impl Host {
         self.reschedule_ticks(env);
     }
 
-    /// See [`HostClock::set_drift`].
+    /// Changes the drift of the clock. `None` restores the usual drift.
     pub fn set_drift(&mut self, ppm: Option<i64>, env: &mut Environment) {
         self.clock.set_drift(env.now(), ppm);
         self.reschedule_ticks(env);
@@ -367,7 +367,7 @@ impl Host {
         if self.is_up() {
             let opened = self.open_log(&self.disk.files().copy(), &env.scenario.settings).ok();
             self.old_copy = opened.map(|(_, mut logs)| {
-                logs.retain(|group, _| env.checks.shards().any(|shard| shard == *group));
+                logs.retain(|group, _| env.checks.leaderless_shards().any(|shard| shard == *group));
                 OldCopy { logs, tables: self.disk.tables().copy() }
             });
         }

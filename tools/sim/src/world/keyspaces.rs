@@ -58,7 +58,7 @@ impl Keyspaces {
         Keyspaces { shards: Keyspace::ALL.into_iter().filter_map(shards).collect(), declarations }
     }
 
-    /// The Raft group of a keyspace, or one id for each partition of a leaderless keyspace.
+    /// The group ids of the shards of a keyspace.
     ///
     /// # Panics
     /// If the run does not have this keyspace.
@@ -67,7 +67,7 @@ impl Keyspaces {
         self.shards.get(&keyspace).expect("only clients of an existing keyspace call this")
     }
 
-    /// The shards of a keyspace.
+    /// The mapping from keys to the shards of a keyspace.
     #[must_use]
     pub fn shard_map(&self, keyspace: Keyspace) -> ShardMap {
         ShardMap { count: self.shards(keyspace).len(), have_leaders: keyspace.has_leader() }

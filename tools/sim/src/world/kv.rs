@@ -92,10 +92,10 @@ impl<'a> KvFrontEnd<'a> {
 
     pub fn on_response(&mut self, request: RequestId, response: WriteResult) {
         let now = self.env.now();
-        self.env.oracle(DEFAULT_GROUP).on_answered(now, self.host.id, request, &response);
+        self.env.oracle(DEFAULT_GROUP).on_write_response(now, self.host.id, request, &response);
         // A state machine that applies an entry again after a crash responds again.
         if self.requests.remove(request).is_some() {
-            self.requests.respond(request, Response::Answered(response), self.env);
+            self.requests.respond(request, Response::Written(response), self.env);
         }
     }
 

@@ -76,13 +76,13 @@ impl World {
             running.machine(DEFAULT_GROUP).set_bootstrapper(bootstrapper.with_replicas(new_replicas));
         }
         let raft = running.group(self.env.keyspaces.main()).expect("every node hosts all groups").raft();
-        let words =
+        let description =
             format!("log up to {}, applied {}, term {}", raft.last_index(), raft.applied(), raft.term());
         for (group, worker) in running.machines() {
             self.env.oracle(*group).on_started(now, id, &running.node, worker.stored_index(), worker.view());
         }
         for replica in running.node.replicas() {
-            let oracle = self.env.checks.shard(replica.id()).expect("every shard has one");
+            let oracle = self.env.checks.leaderless_shard(replica.id()).expect("every shard has one");
             oracle.on_started(now, id, replica);
         }
         if self.hosts[&id].disk.is_harmed() {
@@ -91,7 +91,7 @@ impl World {
         self.host(id).running = Some(running);
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
-        self.env.timeline.record(Actor::Node(id), EventKind::Started { words });
+        self.env.timeline.record(Actor::Node(id), EventKind::Started { description });
         self.hosts[&id].schedule_ticks(&mut self.env);
         for group in self.env.checks.groups().collect::<Vec<_>>() {
             self.hosts[&id].up().machine(group).schedule_persist(&mut self.env);
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    fn on_refused(&mut self, id: NodeId, words: String) {
+    fn on_refused(&mut self, id: NodeId, description: String) {
         self.counts.refused_starts += 1;
         self.host(id).keep_down();
         if self.hosts[&id].disk.is_harmed() {
@@ -114,10 +114,10 @@ impl World {
         } else {
             self.env.report_violation(
                 Invariant::Restart,
-                format!("node {id}, whose disk is undamaged, refuses to start: {words}"),
+                format!("node {id}, whose disk is undamaged, refuses to start: {description}"),
             );
         }
-        self.env.timeline.record(Actor::Node(id), EventKind::Refused { words });
+        self.env.timeline.record(Actor::Node(id), EventKind::Refused { description });
     }
 
     /// Stops `id` now. With `power`, the power fails and unsynced data can be lost. Otherwise the process is killed.
@@ -161,7 +161,7 @@ impl World {
             coverage_points::ALL_DOWN.reach();
         }
         for client in streams {
-            coverage_points::WATCH_CUT.reach();
+            coverage_points::WATCH_CLOSED.reach();
             self.env.oracle(DEFAULT_GROUP).on_stream_gone(*client);
             self.requests.notify_stream(*client, StreamEvent::Gone, &mut self.env);
         }

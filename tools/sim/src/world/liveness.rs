@@ -20,10 +20,10 @@ use std::time::Duration;
 /// Maximum response time of a healed cluster, without network and disk latency.
 const SETTLING_MS: u64 = 400;
 
-/// How often it may take that long while a state machine has other work.
+/// The maximum number of settling periods while a state machine has other work.
 const BUSY_ROUNDS_MAX: u32 = 8;
 
-/// How much more often it may take that long while shards elect leaders.
+/// The maximum number of additional settling periods while shards elect leaders.
 const ELECTION_ROUNDS_MAX: u32 = 2;
 
 /// Leaders of different groups can hand over one after the other.
@@ -42,10 +42,10 @@ const MEMBERS_SETTLE_MS: u64 = 10_000;
 /// In the end, the time of a replica may differ from the right one by this much.
 const DIFFERENCE_MAX_MS: u64 = 1_000;
 
-/// Lets the world run, sends requests like a client, and looks at the nodes.
+/// Runs the world, sends requests like a client, and inspects the nodes.
 pub struct LivenessCheck<'a> {
     world: &'a mut World,
-    /// How far the world was asked to run. A violation stops it earlier.
+    /// The time up to which the world should have run. A violation stops it earlier.
     until: Time,
     /// Maximum response time.
     settling_ns: u64,
@@ -130,10 +130,10 @@ impl<'a> LivenessCheck<'a> {
                 return Vec::new();
             }
             if self.until >= deadline {
-                let words = format!(
+                let description = format!(
                     "after healing, the list of members says {listed:?}, but the leaders' configurations are {present:?}, and {moving} sets of data are still moving"
                 );
-                env.report_violation(Invariant::Liveness, words);
+                env.report_violation(Invariant::Liveness, description);
                 return Vec::new();
             }
             self.wait(self.settling_ns);
@@ -141,12 +141,12 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Checks that `id` responds to the last requests. If jobs are slow, many watchers that catch up keep its state
-    /// machine busy, so it gets more time. So it does after an election: leaders of shards hand over to the preferred
-    /// members many seconds after the faults have ended, and with slow disks that can take several terms.
+    /// machine busy, so it gets more time. It also gets more time after an election: shard leaders hand over to the
+    /// preferred members many seconds after the faults have ended. With slow disks, that can take several terms.
     fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
         if !self.world.hosts.is_up(id) {
-            let words = format!("node {id} is healed but not running");
-            return self.world.env.report_violation(Invariant::Liveness, words);
+            let description = format!("node {id} is healed but not running");
+            return self.world.env.report_violation(Invariant::Liveness, description);
         }
         let requests = self.probe(id, core);
         for round in 1..=BUSY_ROUNDS_MAX {
@@ -166,8 +166,9 @@ impl<'a> LivenessCheck<'a> {
         }
         if let Some(open) = self.world.requests.open_among(&requests) {
             let ms = self.settling_ns / MS;
-            let words = format!("after healing, node {id} does not answer its {open} within {ms} ms");
-            self.world.env.report_violation(Invariant::Liveness, words);
+            let description =
+                format!("after healing, node {id} does not respond to its {open} within {ms} ms");
+            self.world.env.report_violation(Invariant::Liveness, description);
         }
     }
 
@@ -236,8 +237,8 @@ fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
     placements.all(|placement| 2 * here(placement) > placement.nodes.len())
 }
 
-/// Whether the nodes do not agree on the leader of a group. For a moment, this is so if one hands over to the
-/// member that should lead.
+/// Whether the nodes disagree on the leader of a group. This happens briefly while a leader hands over to the preferred
+/// member.
 fn is_handing_over(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
     env.checks.groups().any(|group| {
         let mut known = core.iter().filter_map(|id| {
@@ -260,9 +261,9 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
             && placement.is_none_or(|placement| placement.nodes.contains(id))
     };
     if !is_there(&leader) && core.iter().any(is_there) {
-        let words =
+        let description =
             format!("after healing, node {leader} leads, but the leader should be in region {region}");
-        env.report_violation(Invariant::Liveness, words);
+        env.report_violation(Invariant::Liveness, description);
     }
 }
 
@@ -281,9 +282,9 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
     });
     let wrong = times.into_iter().find(|(_, ahead_ms)| ahead_ms.unsigned_abs() > DIFFERENCE_MAX_MS);
     if let Some((id, ahead_ms)) = wrong {
-        let words = format!(
+        let description = format!(
             "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
         );
-        env.report_violation(Invariant::CommonTime, words);
+        env.report_violation(Invariant::CommonTime, description);
     }
 }

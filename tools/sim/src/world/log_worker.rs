@@ -74,7 +74,7 @@ pub struct LogWorker {
     keeps_house: bool,
     /// Reports arrive in order, none before this time.
     reports_at: Time,
-    /// See [`HostDisk::set_last_batch`].
+    /// The offset for [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
     reader: Option<WalReader>,
     /// The position of the newest snapshot for each follower, in the current leadership.
@@ -238,7 +238,7 @@ impl LogWorker {
         false
     }
 
-    /// This node has read a piece of the snapshot at `index` for a follower.
+    /// This node has read a chunk of the snapshot at `index` for a follower.
     pub fn on_snapshot(&mut self, group: GroupId, to: NodeId, index: LogIndex) {
         self.snapshots.insert((group, to), index);
     }
@@ -261,10 +261,10 @@ impl LogWorker {
             wal.written_bytes() + wal.len_bytes() < env.scenario.settings.bounds.log_retention_kib << 9;
         let snapshot = self.snapshots.remove(&(group, to)).filter(|index| *index < first);
         if let Some(index) = snapshot.filter(|_| entries.is_empty() && had_capacity && !disk.is_harmed()) {
-            let words = format!(
+            let description = format!(
                 "Node {id} sent node {to} a snapshot at {index}, and then no longer has entry {first}."
             );
-            return env.report_violation(Invariant::CatchUp, words);
+            return env.report_violation(Invariant::CatchUp, description);
         }
         let delay = env.timeline.decide(Topic::SnapshotRead, id).below(2 * MS);
         env.timeline.schedule_local(

@@ -179,14 +179,14 @@ impl MachineWorker {
         Some(effects)
     }
 
-    fn on_failure(&mut self, words: &str, disk: &HostDisk, env: &mut Environment) {
+    fn on_failure(&mut self, description: &str, disk: &HostDisk, env: &mut Environment) {
         let (id, group) = (self.owner.node, self.group);
         if !disk.may_tables_fail() {
-            let words = format!("the state machine of node {id} fails: {words}");
-            return env.report_violation(Invariant::Assertion, words);
+            let description = format!("the state machine of node {id} fails: {description}");
+            return env.report_violation(Invariant::Assertion, description);
         }
         coverage_points::MACHINE_FAILED.reach();
-        env.timeline.note(id, || format!("the state machine fails: {words}"));
+        env.timeline.note(id, || format!("the state machine fails: {description}"));
         self.machine = None;
         self.jobs.clear();
         env.oracle(group).on_redis_failed(id);
@@ -246,15 +246,15 @@ impl MachineWorker {
         Some(true)
     }
 
-    /// Reads a piece of a snapshot, and returns it as an input for the node.
+    /// Reads a chunk of a snapshot, and returns it as an input for the node.
     pub fn read_snapshot(&mut self, request: &ChunkRequest) -> Input {
-        // If a piece cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.
+        // If a chunk cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.
         let chunk = self.reader.read(&self.stored, request).unwrap_or_default();
         Input::SnapshotRead { group: self.group, to: request.to, chunk }
     }
 }
 
-/// Whether this is the last piece of a snapshot.
+/// Whether this is the last chunk of a snapshot.
 #[must_use]
 pub fn installs_snapshot(input: &MachineInput) -> bool {
     matches!(input, MachineInput::StoreSnapshot { chunk } if chunk.last)

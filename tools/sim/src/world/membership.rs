@@ -44,7 +44,7 @@ impl World {
             .collect()
     }
 
-    /// When `id` is upgraded from the last release. `None` if it never had it.
+    /// When `id` is upgraded from the previous release. `None` if it starts with the current one.
     fn upgraded_at(&self, id: NodeId) -> Option<Time> {
         let is_upgraded = self.env.timeline.noise().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
         let faulty_ns = self.env.scenario.faulty_ms * MS;
@@ -133,7 +133,7 @@ impl World {
 
     /// Does what the driver's executor does regularly: it compares clocks, and stops a removed node permanently, unless
     /// it is still needed.
-    pub(super) fn look_at_members(&mut self, id: NodeId, incarnation: u64) {
+    pub(super) fn check_members(&mut self, id: NodeId, incarnation: u64) {
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
         }

@@ -4,9 +4,10 @@
 //! out the effects of nodes and state machines like the threads of the driver, each with its own delay. It makes no
 //! decision that production code makes.
 //!
-//! [`World`] runs the event loop and does what affects several shards: it carries out effects (`executor`), starts and
-//! stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The shards do not know it. Each one keeps
-//! its own state, and gets the `Environment` as an argument. Only `liveness` drives the world, at the end of a run.
+//! [`World`] runs the event loop and does everything that affects several components: it carries out effects
+//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), and injects faults (`faults`). The components do
+//! not depend on it. Each one keeps its own state, and gets the `Environment` as an argument. Only `liveness` drives
+//! the world, at the end of a run.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
@@ -14,6 +15,7 @@ mod checks;
 pub(crate) mod clock;
 mod connections;
 pub mod coverage_points;
+pub(crate) mod descriptions;
 mod disk;
 mod environment;
 pub(crate) mod event;
@@ -38,7 +40,6 @@ mod sessions;
 mod sharded;
 mod timeline;
 mod wall_clocks;
-pub(crate) mod words;
 
 use crate::client::{ClientRequest, Clients, RequestKind};
 use crate::outcome::Counts;
@@ -170,7 +171,7 @@ impl World {
                 }
             }
             Event::Restart { node } => self.restart(node),
-            Event::CheckMembership { node, incarnation } => self.look_at_members(node, incarnation),
+            Event::CheckMembership { node, incarnation } => self.check_members(node, incarnation),
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),

@@ -24,7 +24,7 @@ pub enum Topic {
     Report,
     /// When tables are persisted.
     Persist,
-    /// The delay of reading a snapshot piece.
+    /// The delay of reading a snapshot chunk.
     SnapshotRead,
     /// What survives a power failure.
     Survivors,

@@ -6,7 +6,7 @@ use crate::scenario::Keyspace;
 use quorate_redis_data::{Command, Request};
 use quorate_types::{Bytes, GroupId, NodeId};
 
-/// Each shard has some of so many keys.
+/// The number of candidate keys, enough for each shard to have some.
 const PROBE_KEYS: u64 = 10_000;
 
 /// The requests for a Raft group. No client waits for elements of queues any more, so new elements must stay there.
@@ -17,7 +17,7 @@ pub fn for_group(group: GroupId, keyspaces: &Keyspaces) -> [Request; 2] {
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
     let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
     let mut others = others.iter().map(String::as_str);
-    let mut other = || others.next().expect("each shard has some of so many keys");
+    let mut other = || others.next().expect("each shard has some of the candidate keys");
     let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
     let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
     let lists = if queues.is_empty() { vec![other()] } else { queues };
@@ -32,15 +32,15 @@ pub fn for_replica() -> [Request; 2] {
 }
 
 fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
-    let command = |words: Vec<&str>| {
-        let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes()));
-        Command::parse(words.collect(), 0).expect("all are commands")
+    let command = |args: Vec<&str>| {
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()));
+        Command::parse(args.collect(), 0).expect("all are commands")
     };
     Request::Commands(commands.into_iter().map(command).collect())
 }
 
-/// Whether enough replicas of a shard are in `healed`. A partitioned keyspace needs all of them, because a node can
-/// still send requests to one that is down.
+/// Whether enough replicas of a shard are in `healed`. A sharded keyspace needs all of them, because a node can still
+/// send requests to one that is down.
 #[must_use]
 pub fn can_serve(keyspace: Keyspace, group: GroupId, healed: &[NodeId], env: &Environment) -> bool {
     let Some(placement) = env.checks.members().replicas.get(&group) else {

@@ -127,8 +127,8 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
-    fn put_back(&mut self, request: RequestId, node: NodeId, command: Command, answered: RedisResponse) {
-        if let Some(body) = Request::put_back(command, answered.body).filter(|_| self.hosts.is_up(node)) {
+    fn put_back(&mut self, request: RequestId, node: NodeId, command: Command, response: RedisResponse) {
+        if let Some(body) = Request::put_back(command, response.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(body).expect("the element was taken from one key");
             let requests = vec![execution(request, body, deadline)];
@@ -163,8 +163,8 @@ impl<'a> RedisFrontEnd<'a> {
             }
             self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &reply);
             self.requests.respond(request, reply.map_or_else(Response::Failed, Response::Redis), self.env);
-        } else if let (Some((node, command)), Ok(answered)) = (taker, reply) {
-            self.put_back(request, node, command, answered);
+        } else if let (Some((node, command)), Ok(response)) = (taker, reply) {
+            self.put_back(request, node, command, response);
         }
     }
 
@@ -183,7 +183,7 @@ impl<'a> RedisFrontEnd<'a> {
             (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
         };
         for (shard_index, id, body) in
-            self.requests.sharded.divide(request, commands, self.env.keyspaces.shard_map(keyspace))
+            self.requests.sharded.split(request, commands, self.env.keyspaces.shard_map(keyspace))
         {
             self.request_replica(node, self.env.keyspaces.shards(keyspace)[shard_index], id, body, timeout);
         }
@@ -203,7 +203,7 @@ impl<'a> RedisFrontEnd<'a> {
         self.requests.add(request, node, group, !body.is_read());
         let is_paused = self.hosts.is_paused(node);
         let (now, due) = (self.env.now(), due(self.env.now(), timeout));
-        let oracle = self.env.checks.shard(group).expect("every shard has one");
+        let oracle = self.env.checks.leaderless_shard(group).expect("every shard has one");
         oracle.on_request(now, node, request, &body, due);
         if is_paused {
             oracle.on_paused(node);

@@ -200,9 +200,9 @@ impl Requests {
             if let Response::Redis(reply) = &response {
                 self.on_probe_response(reply, env);
             }
-            if !matches!(response, Response::Answered(_) | Response::Readable(_) | Response::Redis(_)) {
-                let words = format!("after healing, a final request gets no result: {response:?}");
-                env.report_violation(Invariant::Liveness, words);
+            if !matches!(response, Response::Written(_) | Response::Readable(_) | Response::Redis(_)) {
+                let description = format!("after healing, a final request gets no result: {response:?}");
+                env.report_violation(Invariant::Liveness, description);
             }
             return;
         }
@@ -221,8 +221,8 @@ impl Requests {
         }
         let quorate_redis_data::Response::Replies(replies) = &response.body else { return };
         if replies.chunks(2).any(|pair| matches!(pair, [pushed, len] if pushed != len)) {
-            let words = "an element was removed from a queue for a waiting client, although all clients have disconnected";
-            env.report_violation(Invariant::ExactlyOnce, words.to_owned());
+            let description = "an element was removed from a queue for a waiting client, although all clients have disconnected";
+            env.report_violation(Invariant::ExactlyOnce, description.to_owned());
         }
     }
 

@@ -31,7 +31,7 @@ pub struct Running {
     pub log: LogWorker,
     /// The members that the node knows.
     pub known: KnownMembers,
-    /// Their wall clocks.
+    /// The wall clocks of the members.
     pub clocks: WallClocks,
     /// When the node last published its version.
     pub published_at: Option<Time>,
@@ -188,7 +188,7 @@ impl Running {
         let replica = self.replica(group).expect("every node hosts all keyspaces");
         match persisted.and_then(|()| replica.committed_version()) {
             Ok(version) => {
-                let oracle = env.checks.shard(group).expect("every shard has one");
+                let oracle = env.checks.leaderless_shard(group).expect("every shard has one");
                 oracle.on_rows_persisted(self.owner.node, version);
                 Input::Durable { group, index }
             }
@@ -200,14 +200,14 @@ impl Running {
     }
 
     /// The tables of a replica have failed. An operator must restart the node.
-    pub fn fail_replica(&mut self, words: &str, disk: &HostDisk, env: &mut Environment) {
+    pub fn fail_replica(&mut self, description: &str, disk: &HostDisk, env: &mut Environment) {
         let id = self.owner.node;
         if !disk.may_tables_fail() && !disk.is_harmed() {
-            let words = format!("the tables of a replica of node {id} fail: {words}");
-            return env.report_violation(Invariant::Assertion, words);
+            let description = format!("the tables of a replica of node {id} fail: {description}");
+            return env.report_violation(Invariant::Assertion, description);
         }
         self.has_failed_replica = true;
         coverage_points::REPLICA_FAILED.reach();
-        env.timeline.note(id, || format!("a replica fails: {words}"));
+        env.timeline.note(id, || format!("a replica fails: {description}"));
     }
 }

@@ -74,10 +74,10 @@ impl Sessions {
         let core = hosts.running(node).and_then(|running| running.replica(group)).map(Replica::core);
         if let Some(core) = core.filter(|core| !core.covers(&seen)) {
             let version = core.version();
-            let words = format!(
+            let description = format!(
                 "client {client} has seen {seen}, but node {node} responds although it has {version}"
             );
-            env.report_violation(Invariant::Sessions, words);
+            env.report_violation(Invariant::Sessions, description);
         }
     }
 
@@ -98,8 +98,8 @@ impl Sessions {
                 Some(format!("in the end, node {node} has {version}, but client {client} has seen {seen}"))
             },
         );
-        if let Some(words) = lacking {
-            env.report_violation(Invariant::Sessions, words);
+        if let Some(description) = lacking {
+            env.report_violation(Invariant::Sessions, description);
         }
     }
 }

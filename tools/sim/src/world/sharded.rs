@@ -1,5 +1,5 @@
-//! Requests to partitioned keyspaces. As in the production front end, each partition receives its commands, and the
-//! replies are merged into one response.
+//! Requests to sharded keyspaces. As in the production front end, each shard receives its commands, and the replies are
+//! merged into one response.
 
 use crate::client::{RequestId, Response};
 use quorate_node::{FanOut, RedisResponse, ShardMap};
@@ -8,18 +8,18 @@ use quorate_resp::Reply;
 use quorate_types::{LogIndex, RequestFailure};
 use std::collections::BTreeMap;
 
-/// Requests to a single partition have ids above this number. All others have lower ids.
+/// Requests to a single shard have ids above this number. All others have lower ids.
 pub(super) const FIRST_SHARD: RequestId = 1 << 42;
 
 struct Sharded {
     fan_out: FanOut,
-    /// Number of partitions without a response.
+    /// Number of shards that have not responded.
     missing: usize,
     outcomes: BTreeMap<usize, Vec<Result<Reply, RequestFailure>>>,
 }
 
-/// Maps a request to one partition to the request of the client.
-struct Shard {
+/// Maps a request to one shard to the request of the client.
+struct ShardRequest {
     of: RequestId,
     shard: usize,
     commands: usize,
@@ -29,18 +29,18 @@ struct Shard {
 #[derive(Default)]
 pub(super) struct ShardedRequests {
     open: BTreeMap<RequestId, Sharded>,
-    shards: BTreeMap<RequestId, Shard>,
+    shards: BTreeMap<RequestId, ShardRequest>,
     last: u64,
 }
 
 impl ShardedRequests {
-    /// The client's request that this request to a partition belongs to, or the request itself.
+    /// The client's request that this request to a shard belongs to, or the request itself.
     pub(super) fn whole(&self, request: RequestId) -> RequestId {
         self.shards.get(&request).map_or(request, |shard| shard.of)
     }
 
-    /// Divides the commands of a request. Returns the partitions, each with the id and the body of its request.
-    pub(super) fn divide(
+    /// Splits the commands of a request by shard. Returns the shards, each with the id and the body of its request.
+    pub(super) fn split(
         &mut self,
         request: RequestId,
         commands: Vec<Command>,
@@ -52,19 +52,20 @@ impl ShardedRequests {
         let requests = shards.into_iter().map(|(shard, commands)| {
             self.last += 1;
             let id = FIRST_SHARD + self.last;
-            self.shards.insert(id, Shard { of: request, shard, commands: commands.len() });
+            self.shards.insert(id, ShardRequest { of: request, shard, commands: commands.len() });
             (shard, id, Request::Commands(commands))
         });
         requests.collect()
     }
 
-    /// Handles the response of a partition. After the last one, returns the request of the client and its response.
+    /// Handles the response of a shard. After the last one, returns the request of the client and its response.
     pub(super) fn on_response(
         &mut self,
         request: RequestId,
         response: Response,
     ) -> Option<(RequestId, Response)> {
-        let Shard { of, shard, commands } = self.shards.remove(&request).expect("each shard responds once");
+        let ShardRequest { of, shard, commands } =
+            self.shards.remove(&request).expect("each shard responds once");
         let failed = |failure| vec![Err(failure); commands];
         let outcomes = match response {
             Response::Redis(RedisResponse { body: Replies::Replies(replies), .. }) => {
@@ -74,7 +75,7 @@ impl ShardedRequests {
             Response::Gone { sent: true } => failed(RequestFailure::TimedOut),
             _ => failed(RequestFailure::NotApplied),
         };
-        let whole = self.open.get_mut(&of).expect("the request waits for this partition");
+        let whole = self.open.get_mut(&of).expect("the request waits for this shard");
         whole.outcomes.insert(shard, outcomes);
         whole.missing -= 1;
         if whole.missing > 0 {

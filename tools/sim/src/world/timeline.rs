@@ -80,13 +80,13 @@ impl Timeline {
     }
 
     /// The text for an event. It is empty unless the trace keeps its events.
-    pub fn text(&self, words: impl FnOnce() -> String) -> String {
-        if self.trace.keeps() { words() } else { String::new() }
+    pub fn text(&self, description: impl FnOnce() -> String) -> String {
+        if self.trace.keeps() { description() } else { String::new() }
     }
 
     /// Records an event of `id` that is only text.
-    pub fn note(&mut self, id: NodeId, words: impl FnOnce() -> String) {
-        self.record(Actor::Node(id), EventKind::Note { words: self.text(words) });
+    pub fn note(&mut self, id: NodeId, description: impl FnOnce() -> String) {
+        self.record(Actor::Node(id), EventKind::Note { description: self.text(description) });
     }
 
     /// For clients, which record their own events.

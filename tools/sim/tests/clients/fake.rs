@@ -350,7 +350,7 @@ impl World {
                 assert!((300..=2800).contains(&timeout.as_millis()));
                 if !in_doubt {
                     let reply = self.write(&envelope);
-                    return self.after(back_us, Due::Response(request, Response::Answered(reply)));
+                    return self.after(back_us, Due::Response(request, Response::Written(reply)));
                 }
                 match self.rng.below(5) {
                     0 => drop(self.write(&envelope)),
@@ -414,7 +414,9 @@ impl World {
     /// The results of all calls, in the order in which they ended.
     pub fn ends(&self) -> Vec<(usize, CallOutcome, String)> {
         let end = |event: &quorate_sim::trace::Event| match &event.what {
-            EventKind::Returned { operation, outcome, words } => Some((*operation, *outcome, words.clone())),
+            EventKind::Returned { operation, outcome, description } => {
+                Some((*operation, *outcome, description.clone()))
+            }
             _ => None,
         };
         self.trace.events().iter().filter_map(end).collect()

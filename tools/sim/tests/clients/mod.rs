@@ -107,12 +107,16 @@ fn every_call_returns_its_result() {
     let (world, histories) = run(by_one(table.iter().map(|(call, ..)| call.clone())), GOOD, 1);
     let ends = world.ends();
     assert_eq!(ends.len(), table.len());
-    for ((operation, outcome, words), (call, wanted, wanted_words)) in ends.iter().zip(&table) {
-        assert_eq!((outcome, words.as_str()), (wanted, *wanted_words), "call {operation}, {call:?}");
+    for ((operation, outcome, description), (call, wanted, wanted_description)) in ends.iter().zip(&table) {
+        assert_eq!(
+            (outcome, description.as_str()),
+            (wanted, *wanted_description),
+            "call {operation}, {call:?}"
+        );
     }
-    let invariants: Vec<Guarantee> = histories.iter().map(|(promise, _)| *promise).collect();
+    let guarantees: Vec<Guarantee> = histories.iter().map(|(guarantee, _)| *guarantee).collect();
     let all = [Guarantee::Registers, Guarantee::Lists, Guarantee::Counters, Guarantee::Locks];
-    assert_eq!(invariants, all, "there are no local reads of registers that are never deleted");
+    assert_eq!(guarantees, all, "there are no local reads of registers that are never deleted");
     assert_eq!(judge(&histories), Judged::default());
 }
 
@@ -219,12 +223,12 @@ fn the_history_shows_writes_that_were_applied_twice() {
     assert!((0..10).filter_map(judged).count() >= 5);
 }
 
-/// Checks that at least 3 of 10 runs detect the bug, with a short explanation that starts with `promise`.
-fn found(flaw: Flaw, promise: &str) {
+/// Checks that at least 3 of 10 runs detect the bug, with a short explanation that starts with `guarantee`.
+fn found(flaw: Flaw, guarantee: &str) {
     let manners = Manners { flaw, doubt: 3, ..GOOD };
     let judged = |seed| judge(&run(random(seed, 100, 5), manners, seed).1).violation;
     let said: Vec<String> = (0..10).filter_map(judged).collect();
-    let count = said.iter().filter(|said| said.starts_with(promise)).count();
+    let count = said.iter().filter(|said| said.starts_with(guarantee)).count();
     assert!(count >= 3, "{flaw:?} must be detected in 3 of 10 runs, not in {count}: {said:#?}");
     assert!(said.iter().all(|said| said.lines().count() < 40), "explanations are short: {said:#?}");
 }

@@ -59,7 +59,7 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         let scenario =
             draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
-        let redis = scenario.redis.expect("the wishes include it");
+        let redis = scenario.redis.expect("the options include it");
         levels.insert(redis.level);
         right += u32::from(redis.skews_ms.is_empty());
         let plain =

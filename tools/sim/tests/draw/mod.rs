@@ -1,4 +1,4 @@
-//! Tests the scenarios that seeds give: everything occurs, the fault budget holds, and wishes are respected.
+//! Tests the scenarios that seeds give: everything occurs, the fault budget holds, and options are respected.
 
 mod calls;
 mod faults;
@@ -130,7 +130,7 @@ fn faults_and_operations_are_sorted_and_refer_to_existing_nodes() {
 }
 
 #[test]
-fn wishes_restrict_what_is_drawn() {
+fn options_restrict_what_is_drawn() {
     for class in FaultClass::ALL {
         for nodes in [1, 2, 3, 4, 6] {
             let options = DrawOptions { nodes: Some(nodes), faulty_ms: Some(700), ..only([class]) };

@@ -24,16 +24,16 @@ fn synced_data_must_survive_a_restart() {
     start(&mut oracle, ONE, &node(ONE, &[1, 2]));
     oracle.on_harmed(Time(0), ONE);
     start(&mut oracle, ONE, &node(ONE, &[1]));
-    assert!(oracle.violation().unwrap().words.contains("must refuse"));
+    assert!(oracle.violation().unwrap().description.contains("must refuse"));
 }
 
 #[test]
 fn a_pending_truncation_may_survive_a_crash() {
-    let run = |is_cut: bool, found: &'static [u64]| {
+    let run = |is_truncated: bool, found: &'static [u64]| {
         move |oracle: &mut Oracle| {
             let mut node = node(ONE, &[1, 1, 1]);
             start(oracle, ONE, &node);
-            if is_cut {
+            if is_truncated {
                 append(&mut node, 2, 1, 1, &[2], 0);
             }
             oracle.on_stepped(Time(1), ONE, &node);
@@ -59,7 +59,7 @@ fn a_response_must_be_correct_and_durable_on_a_quorum() {
             }
             let mut response = write_and_apply(oracle);
             change(&mut response);
-            oracle.on_answered(Time(1), by, 7, &response);
+            oracle.on_write_response(Time(1), by, 7, &response);
         }
     };
     let broken = Some(Invariant::TrueResponses);

@@ -81,7 +81,7 @@ fn acknowledged_writes_must_be_in_a_log_at_the_end() {
         start(oracle, ONE, &node_in(ONE, 1, &[], (0, 0)));
         persist(oracle, ONE, None, vec![request(1, 7, put("k", "v"))]);
         let response = write_and_apply(oracle);
-        oracle.on_answered(Time(1), ONE, 7, &response);
+        oracle.on_write_response(Time(1), ONE, 7, &response);
         oracle.on_crashed(Time(2), ONE);
         oracle.on_end(Time(3), Time(2), &[(ONE, &node_in(ONE, 1, &[], (0, 0)), &empty().view())]);
     });

@@ -128,5 +128,5 @@ fn the_first_violation_is_reported() {
     oracle.on_apply(Time(3), ONE, &request(1, 7, put("k", "v")));
     let found = oracle.violation().unwrap();
     assert_eq!((found.invariant, found.at), (Invariant::ElectionSafety, Time(2)));
-    assert_eq!(found.words, "Nodes 1 and 2 both lead in term 1.");
+    assert_eq!(found.description, "Nodes 1 and 2 both lead in term 1.");
 }

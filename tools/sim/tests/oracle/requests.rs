@@ -31,14 +31,14 @@ fn requests_must_not_be_applied_twice_or_after_a_failure() {
 
 #[test]
 fn a_read_must_be_fresh() {
-    let run = |asked_first: bool, sees: bool| {
+    let run = |requested_first: bool, sees: bool| {
         move |oracle: &mut Oracle| {
             let mut kv = empty();
-            if asked_first {
+            if requested_first {
                 oracle.on_read_request(Time(0), TWO, 8, Duration::ZERO, Time(S));
             }
             write_and_apply(oracle);
-            if !asked_first {
+            if !requested_first {
                 oracle.on_read_request(Time(0), TWO, 8, Duration::ZERO, Time(S));
             }
             if sees {

@@ -275,7 +275,7 @@ fn durations(text: &mut MetricsText, server: &Server) {
     text.counter("etcd_server_slow_read_indexes_total", help, slow);
 }
 
-/// What this member believes about the others.
+/// This member's view of the health of the others.
 fn health(text: &mut MetricsText, server: &Server) {
     let (health, members) = (server.handle.member_health(), server.handle.members());
     let sample = |text: &mut MetricsText, name: &str, id: NodeId, value: f64| {

@@ -27,19 +27,19 @@ const FAMILIES: [Family; 13] = [
     (
         "quorate_redis_requests_waiting_for_locks",
         "gauge",
-        "Requests whose keys are locked by a transaction across shards.",
+        "Requests whose keys are locked by a cross-shard transaction.",
         |status| status.locked_out as u64,
     ),
     (
         "quorate_redis_cross_shard_transactions_total",
         "counter",
-        "Transactions across shards that this member has committed as their coordinator.",
+        "Cross-shard transactions that this member has committed as their coordinator.",
         |status| status.transactions,
     ),
     (
         "quorate_redis_transaction_conflicts_total",
         "counter",
-        "Transactions across shards that began again because a key was locked.",
+        "Cross-shard transactions that began again because a key was locked.",
         |status| status.conflicts,
     ),
     ("quorate_redis_changes_total", "counter", "Changes to the data.", |status| status.effects),
@@ -78,7 +78,7 @@ const FAMILIES: [Family; 13] = [
     ),
 ];
 
-/// The shards of keyspaces with a leader. One that is not divided has one shard.
+/// The shards of keyspaces with a leader. An unsharded keyspace has one shard.
 fn shards(text: &mut MetricsText, keyspaces: &[Keyspace]) {
     let mut family = |name: &str, help: &str, counts: fn(&ShardStatus) -> bool| {
         text.family(name, "gauge", help);

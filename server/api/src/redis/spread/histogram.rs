@@ -1,4 +1,4 @@
-//! Histograms of scores, to estimate ranks without asking the shards.
+//! Histograms of scores, to estimate ranks without querying the shards.
 
 use super::count;
 use quorate_resp::{Double, Reply};
@@ -107,8 +107,8 @@ mod tests {
         let mut worst = 0;
         for score in -1500..1010 {
             let rank = 1 + shards.iter().flatten().filter(|other| **other > score).count();
-            let Reply::Array(told) = histogram.estimate(score as f64) else { panic!("no answer") };
-            let (estimated, error) = (count(&told[0]), count(&told[1]));
+            let Reply::Array(reply) = histogram.estimate(score as f64) else { panic!("not an array") };
+            let (estimated, error) = (count(&reply[0]), count(&reply[1]));
             assert!(estimated.abs_diff(rank) <= error, "{score}: {estimated} ± {error}, not {rank}");
             worst = worst.max(error);
         }

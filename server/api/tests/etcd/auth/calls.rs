@@ -1,4 +1,4 @@
-//! Who may call what, and what is said to who may not.
+//! The permissions for each call, and the errors for callers without them.
 
 use super::*;
 use crate::json_api::send;
@@ -10,7 +10,7 @@ use quorate_proto::v3electionpb::election_client::ElectionClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// CVE-2026-33413: some methods asked nobody who calls.
+/// CVE-2026-33413: some methods did not check the caller.
 #[tokio::test]
 async fn no_method_serves_nobody_but_logging_in_and_health() {
     let guarded = Guarded::start().await;
@@ -143,7 +143,7 @@ async fn leases_show_and_lose_their_keys_by_permission() {
 #[tokio::test]
 async fn a_watcher_is_made_of_what_its_user_may_read_whole() {
     let guarded = Guarded::start().await;
-    let wishes = [
+    let cases = [
         ("a", "", true),
         ("a", "c", true),
         ("a", "\0", false),
@@ -158,15 +158,15 @@ async fn a_watcher_is_made_of_what_its_user_may_read_whole() {
             ..Default::default()
         })),
     };
-    let requests: Vec<_> = wishes.map(create).into();
+    let requests: Vec<_> = cases.map(create).into();
     let (held, stream) = tokio::sync::mpsc::unbounded_channel();
     requests.into_iter().for_each(|request| held.send(request).unwrap());
     let stream = tokio_stream::wrappers::UnboundedReceiverStream::new(stream);
     let mut client = pb::watch_client::WatchClient::new(guarded.front.channel().await);
     let mut responses = client.watch(by(&guarded.ann, stream)).await.unwrap().into_inner();
-    for (key, end, may) in wishes {
+    for (key, end, may) in cases {
         let response = responses.message().await.unwrap().unwrap();
-        assert!(response.created, "answers come in order");
+        assert!(response.created, "responses come in order");
         assert_eq!(!response.canceled, may, "{key:?} {end:?}");
         if !may {
             let expect = format!("rpc error: code = PermissionDenied desc = {DENIED}");
@@ -196,7 +196,7 @@ async fn an_invalid_token_cancels_the_watch_and_not_its_stream() {
 }
 
 #[tokio::test]
-async fn the_rules_are_changed_with_etcds_words() {
+async fn rule_changes_have_etcds_error_texts() {
     let node = Quorate::open_with(None, Declarations::default()).unwrap();
     let front = serve_with(node.handle().clone(), options(TTL)).await;
     let mut client = auth(&front).await;
@@ -296,7 +296,7 @@ async fn an_elections_news_are_for_those_who_may_read_its_keys() {
 }
 
 #[tokio::test]
-async fn strangers_send_only_short_messages() {
+async fn unauthenticated_clients_send_only_short_messages() {
     let guarded = Guarded::start().await;
     let long = pb::AuthenticateRequest { name: "ann".into(), password: "a".repeat(100_000) };
     let refused = guarded.auth().await.authenticate(long).await.unwrap_err();
@@ -304,9 +304,9 @@ async fn strangers_send_only_short_messages() {
     guarded.close().await;
 }
 
-/// Otherwise, strangers could fill the memory with requests that they never finish.
+/// Otherwise, unauthenticated clients could fill the memory with requests that they never finish.
 #[tokio::test]
-async fn a_stranger_is_refused_before_the_body_arrives() {
+async fn an_unauthenticated_client_is_refused_before_the_body_arrives() {
     let redis = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
     let guarded = Guarded::with(redis, TTL).await;
     for line in [

@@ -1,4 +1,4 @@
-//! Several members: what one does, all heed.
+//! Several members: a change through one of them applies to all.
 
 use super::super::cluster::Cluster;
 use super::*;
@@ -23,7 +23,8 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
     }
     for round in 0..5 {
         if round > 0 {
-            // A follower may not have heard of it when it is asked to write; then it says so, and is asked again.
+            // A follower may not have the change yet when the write arrives. Then it returns an error, and the write is
+            // retried.
             client.role_grant_permission(by(&root, grant("ab", Type::Readwrite, "a", "c"))).await.unwrap();
         }
         for kv in &mut members {

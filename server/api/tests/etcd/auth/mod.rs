@@ -1,4 +1,4 @@
-//! Users and roles, as clients meet them.
+//! Users and roles, as clients see them.
 
 mod calls;
 mod members;
@@ -20,7 +20,7 @@ use tonic::{Code, Request, Status};
 const DENIED: &str = "etcdserver: permission denied";
 const NOBODY: &str = "etcdserver: user name is empty";
 const INVALID: &str = "etcdserver: invalid auth token";
-/// Long enough for a slow machine to log in and ask within it.
+/// Long enough for a slow machine to log in and send a request.
 const TTL: Duration = Duration::from_secs(300);
 
 type AuthClient = pb::auth_client::AuthClient<Channel>;
@@ -48,8 +48,7 @@ fn user_role(user: &str, role: &str) -> pb::AuthUserGrantRoleRequest {
     pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() }
 }
 
-/// Puts rules in force by which `ann` may read and write from `a` up to `c`, and the certificate's `someone` may read
-/// `a`.
+/// Enables access control. `ann` may read and write from `a` up to `c`, and the certificate's `someone` may read `a`.
 async fn guard(client: &mut AuthClient) {
     client.user_add(user("root", "rootpw")).await.unwrap();
     client.user_grant_role(user_role("root", "root")).await.unwrap();
@@ -72,7 +71,7 @@ async fn log_in(client: &mut AuthClient, name: &str) -> String {
     client.authenticate(request).await.unwrap().into_inner().token
 }
 
-/// A node in memory whose rules are in force, and tokens for both who have a password.
+/// A node in memory with access control enabled, and tokens for both users with a password.
 struct Guarded {
     node: Quorate,
     front: Front,

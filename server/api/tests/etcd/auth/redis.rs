@@ -1,4 +1,4 @@
-//! What users may do with Redis' data and the connections beside their own.
+//! Permissions for Redis data and for other clients' connections.
 
 use super::*;
 use quorate_api::RedisStore;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 const REDIS: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 
 #[tokio::test]
-async fn only_who_has_all_keys_administers_and_nobody_watches_what_he_may_not_read() {
+async fn administration_needs_all_keys_and_watching_needs_read_permission() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let redis = RedisStore::new(guarded.node.handle(), 4).unwrap();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
@@ -30,7 +30,7 @@ async fn only_who_has_all_keys_administers_and_nobody_watches_what_he_may_not_re
     guarded.close().await;
 }
 
-/// Notifications have those of the keys that they are about.
+/// Notifications have the permissions of their keys.
 #[tokio::test]
 async fn channels_have_the_permissions_of_keys() {
     let guarded = Guarded::with(REDIS, TTL).await;
@@ -52,9 +52,9 @@ async fn channels_have_the_permissions_of_keys() {
     guarded.close().await;
 }
 
-/// Its scores lie under `a@…`, which may be somebody else's.
+/// Its scores are under `a@…`, which may belong to another user.
 #[tokio::test]
-async fn whoever_has_one_key_declares_no_leaderboard_there() {
+async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let one_key = by(&guarded.root, grant("a", Type::Readwrite, "a", ""));
     guarded.auth().await.role_grant_permission(one_key).await.unwrap();
@@ -67,7 +67,7 @@ async fn whoever_has_one_key_declares_no_leaderboard_there() {
         Request::Commands(vec![Command::parse(args, 0).unwrap()])
     };
     let create = || send_request("LB.CREATE a");
-    // The rules lie in a hash, which a backup's loader writes.
+    // The rules are in a hash, which a backup's loader writes.
     for line in ["LB.CREATE a", "HSET a field 1 leaderboard weekly", "HSETNX a leaderboard weekly"] {
         let refused = session.execute(send_request(line)).await.unwrap();
         assert_eq!(refused, Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]), "{line}");
@@ -138,7 +138,7 @@ impl Line {
 }
 
 #[tokio::test]
-async fn who_waits_gets_nothing_once_the_permission_or_the_user_is_gone() {
+async fn a_blocked_client_gets_nothing_once_the_permission_or_the_user_is_gone() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! What strangers, and users who may only write, learn from responses.
+//! Responses reveal nothing to unauthenticated clients, or to users who may only write.
 
 use super::*;
 use quorate_api::start_sagas;
@@ -27,7 +27,7 @@ async fn http(front: &Front, line: &str, headers: &str, body: &str) -> (u16, Str
 }
 
 #[tokio::test]
-async fn a_stranger_gets_the_same_response_whatever_exists() {
+async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
     let root = format!("Authorization: {}\r\n", guarded.root);
     let rules = r#"{"descriptors": []}"#;

@@ -1,4 +1,4 @@
-//! How users are known: by tokens and by certificates.
+//! Authentication with tokens and certificates.
 
 use super::super::pki::{Authority, CertificateOptions, side};
 use super::*;
@@ -8,8 +8,8 @@ use quorate_tls::{Acceptor, HTTP, TlsOptions};
 async fn a_token_that_is_not_one_lets_nobody_in() {
     let guarded = Guarded::start().await;
     let mut kv = guarded.kv().await;
-    let cut = &guarded.ann[..guarded.ann.len() - 1];
-    for token in ["", "x", "aaaaaaaaaaaaaaaa.12", cut] {
+    let truncated = &guarded.ann[..guarded.ann.len() - 1];
+    for token in ["", "x", "aaaaaaaaaaaaaaaa.12", truncated] {
         let response = kv.range(by(token, get("a"))).await;
         check(response, Code::Unauthenticated, INVALID);
     }
@@ -91,9 +91,9 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
     let tls = Some(Acceptor::new(&tls, HTTP).unwrap());
     let front = serve_with(node.handle().clone(), ServerOptions { tls, ..options(TTL) }).await;
     let client = |common_name: &'static str, user: Option<User>| {
-        let wish = CertificateOptions { common_name, ..CertificateOptions::default() };
+        let cert_options = CertificateOptions { common_name, ..CertificateOptions::default() };
         let mut config = Config::new([format!("https://localhost:{}", front.address.port())]);
-        config.tls = Some(side(Some(authority.issue(common_name, &wish)), &authority));
+        config.tls = Some(side(Some(authority.issue(common_name, &cert_options)), &authority));
         config.timeout = Duration::from_secs(60);
         config.user = user;
         Client::connect(config).unwrap()

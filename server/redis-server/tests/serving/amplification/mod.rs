@@ -37,7 +37,7 @@ struct Cost {
     /// The most memory at one time.
     allocated_bytes: u64,
     reads: u64,
-    /// What the request has charged.
+    /// The steps that the request has charged.
     steps: u64,
     /// The size of the data that it has removed. Removing is always allowed, and copies it at most once.
     removed_bytes: u64,
@@ -97,11 +97,11 @@ fn reply(evaluated: Evaluated) -> Reply {
     if let Outcome::Reply(reply) = evaluated.outcome { reply } else { Reply::Null }
 }
 
-/// Data, and the words for requests about it.
+/// Data, and the arguments for requests about it.
 struct Search {
     dataset: Dataset,
     args: Args,
-    /// What exceeds the budget.
+    /// The requests that exceed the budget.
     found: Vec<String>,
 }
 
@@ -242,7 +242,7 @@ fn no_command_exceeds_its_budget_alone_in_a_transaction_or_in_a_script() {
     let mut search = Search::new();
     for spec in commands() {
         let Some(costliest) = search.alone(spec) else {
-            search.found.push(format!("no request for {} is valid: add words for its arguments", spec.name));
+            search.found.push(format!("no request for {} is valid: add values for its arguments", spec.name));
             continue;
         };
         search.in_transaction(&costliest);

@@ -77,7 +77,7 @@ fn syntax(name: &str) -> Vec<Argument<'static>> {
     parse(&mut other.or(own).unwrap_or_default())
 }
 
-/// What arguments are made of.
+/// The values for arguments.
 pub struct Args {
     /// The keys that the command is made for, and all keys.
     pub keys: (Vec<Bytes>, Vec<Bytes>),

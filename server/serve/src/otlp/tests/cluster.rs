@@ -80,7 +80,7 @@ async fn send_request(node: &Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_trace_tells_of_all_members() {
+async fn one_trace_has_spans_of_all_members() {
     let collector = Collector::default();
     let (listener, address) = listen().await;
     let collecting = collector.collect(listener);

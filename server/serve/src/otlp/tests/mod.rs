@@ -21,7 +21,7 @@ fn endpoints_are_addresses() {
 }
 
 #[test]
-fn losses_are_told_once_in_a_while() {
+fn losses_are_logged_once_in_a_while() {
     let start = Instant::now();
     let mut losses = Losses { lost: 0, logged_at: None };
     assert_eq!(losses.due(start), None);

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 enum Nature {
     /// The result depends on the arguments only.
     Write,
-    /// It adds to what its replica saw. Beside a concurrent write it counts only if that was the older one and its
-    /// share began later.
+    /// It adds to what its replica saw. It survives a concurrent write only if that write is older and the share began
+    /// later.
     Increment(Group),
     /// It removes what its replica saw in a range.
     Range,

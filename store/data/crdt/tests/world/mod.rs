@@ -21,15 +21,15 @@ pub struct Sent {
     pub dot: Dot,
     pub time: u64,
     pub body: Bytes,
-    /// What its replica had seen.
+    /// The updates that its replica had seen.
     pub past: VersionVector,
-    /// Those that succeeded.
+    /// The commands that succeeded.
     pub commands: Vec<Command>,
 }
 
-/// What one replica last heard from another.
+/// The last status that one replica received from another.
 #[derive(Clone, Default)]
-struct Heard {
+struct PeerStatus {
     seen: VersionVector,
     now_ms: i64,
 }
@@ -40,11 +40,11 @@ struct Replica {
     seen: VersionVector,
     /// The updates that it merged or made, in order.
     log: Vec<usize>,
-    heard: Vec<Heard>,
-    /// Its wall clock is so much ahead.
+    peer_status: Vec<PeerStatus>,
+    /// How far its wall clock is ahead.
     ahead_ms: i64,
     tables: MemoryTables,
-    /// What the tables have, and how much of the log.
+    /// The updates in the tables, and the length of the log that they cover.
     saved: (VersionVector, usize),
 }
 
@@ -95,7 +95,7 @@ impl World {
             data: empty(),
             seen: VersionVector::new(),
             log: Vec::new(),
-            heard: vec![Heard::default(); 3],
+            peer_status: vec![PeerStatus::default(); 3],
             ahead_ms: rng.below(3) as i64,
             tables: MemoryTables::new(),
             saved: Default::default(),
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// Delivers one update whose causes are there.
+    /// Delivers one update whose causal dependencies were delivered.
     fn deliver(&mut self, at: usize) {
         let seen = &self.replicas[at].seen;
         let is_next = |sent: &&usize| {
@@ -196,21 +196,21 @@ impl World {
 
     fn hear(&mut self, at: usize, other: usize) {
         let (seen, now_ms) = (self.replicas[other].seen.clone(), self.now_ms + self.replicas[other].ahead_ms);
-        self.replicas[at].heard[other] = Heard { seen, now_ms };
+        self.replicas[at].peer_status[other] = PeerStatus { seen, now_ms };
     }
 
     /// The updates that all replicas have and the time that all clocks have passed, as far as this replica knows.
     /// `None` if it lacks an update that another one had.
-    fn common(&self, at: usize) -> Option<Heard> {
+    fn common(&self, at: usize) -> Option<PeerStatus> {
         let replica = &self.replicas[at];
-        let mut common = Heard { seen: replica.seen.clone(), now_ms: self.now_ms + replica.ahead_ms };
-        for (other, heard) in replica.heard.iter().enumerate().filter(|(other, _)| *other != at) {
-            if !replica.seen.includes(&heard.seen) {
+        let mut common = PeerStatus { seen: replica.seen.clone(), now_ms: self.now_ms + replica.ahead_ms };
+        for (other, peer_status) in replica.peer_status.iter().enumerate().filter(|(other, _)| *other != at) {
+            if !replica.seen.includes(&peer_status.seen) {
                 return None;
             }
-            self.say(|| format!("{} knows that {} has {}", at + 1, other + 1, heard.seen));
-            common.seen.intersect(&heard.seen);
-            common.now_ms = common.now_ms.min(heard.now_ms);
+            self.say(|| format!("{} knows that {} has {}", at + 1, other + 1, peer_status.seen));
+            common.seen.intersect(&peer_status.seen);
+            common.now_ms = common.now_ms.min(peer_status.now_ms);
         }
         Some(common)
     }

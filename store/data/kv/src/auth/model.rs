@@ -135,7 +135,7 @@ pub enum AuthCommand {
     Disable,
     UserAdd {
         name: String,
-        /// See [`User::password_hash`].
+        /// The hash of the password ([`User::password_hash`]).
         password_hash: Option<Bytes>,
     },
     UserDelete {
@@ -144,7 +144,7 @@ pub enum AuthCommand {
     /// Changes the password of a user. A user without a password still has none.
     UserChangePassword {
         name: String,
-        /// See [`User::password_hash`].
+        /// The hash of the new password ([`User::password_hash`]).
         password_hash: Bytes,
     },
     UserGrantRole {

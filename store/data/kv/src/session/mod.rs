@@ -67,7 +67,7 @@ pub(crate) fn admit(
     let mut known = store.rows.read().get(row::SESSIONS, &key)?;
     bug!(NumberedWriteRepeated, known = None);
     if let Some(row) = &known {
-        coverage_points::SESSION_ANSWERED_AGAIN.reach();
+        coverage_points::SESSION_RESPONSE_REPEATED.reach();
         let (outcome, mut revision) = response::decode(row)?;
         bug!(RepeatedWriteNewRevision, revision = store.meta.revision);
         return Ok(Admission::Repeated(outcome, revision));

@@ -13,7 +13,7 @@ pub(super) fn encode(outcome: &Outcome, revision: Revision) -> Bytes {
 }
 
 pub(super) fn decode(row: &Bytes) -> Result<(Outcome, Revision), TableError> {
-    let (revision, outcome) = decode_whole(row.clone()).map_err(|_| corrupt("answer", row))?;
+    let (revision, outcome) = decode_whole(row.clone()).map_err(|_| corrupt("response", row))?;
     Ok((outcome, revision))
 }
 

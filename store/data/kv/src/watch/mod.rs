@@ -4,9 +4,9 @@
 //! order and once. They read at their own speed or not at all, and none may slow down the machine or another watcher.
 //!
 //! **Idea:** a watcher is *synced*, *lagging* or *parked*. Synced watchers are in an index by key and get each new
-//! event when it is committed, without reading the history. If the stream of a watcher has no room, the watcher starts
+//! event when it is committed, without reading the history. If the stream of a watcher is full, the watcher starts
 //! lagging and only keeps a revision. Lagging watchers take turns reading small parts of the history when their streams
-//! have room. Parked watchers wait for a future revision.
+//! have capacity. Parked watchers wait for a future revision.
 //!
 //! **Invariants** for every watcher that was created at revision C with start S (0 means C + 1):
 //! 1. *Ordered, reliable, unique:* its messages are a prefix of the events in its range from S on, without gaps or

@@ -50,7 +50,7 @@ fn auth_revision(kv: &mut Kv) -> u64 {
 }
 
 /// Executes `command` as an authenticated user.
-fn asked(kv: &mut Kv, user: &str, envelope: impl Into<Envelope>) -> Result<Outcome, Refusal> {
+fn run_as(kv: &mut Kv, user: &str, envelope: impl Into<Envelope>) -> Result<Outcome, Refusal> {
     let auth_revision = auth_revision(kv);
     let by = Some(By::User { name: name(user), auth_revision });
     apply(kv, Envelope { by, ..envelope.into() })
@@ -202,18 +202,18 @@ fn commands_need_a_user_or_a_node() {
 #[test]
 fn permissions_are_checked_when_a_write_is_applied() {
     let mut kv = guarded();
-    asked(&mut kv, "u", Command::Put(put("a", "1"))).unwrap();
-    assert_eq!(asked(&mut kv, "u", Command::Put(put("c", "1"))), Err(Refusal::PermissionDenied));
-    assert_eq!(asked(&mut kv, "u", Command::Delete(delete(span("a", "d")))), Err(Refusal::PermissionDenied));
+    run_as(&mut kv, "u", Command::Put(put("a", "1"))).unwrap();
+    assert_eq!(run_as(&mut kv, "u", Command::Put(put("c", "1"))), Err(Refusal::PermissionDenied));
+    assert_eq!(run_as(&mut kv, "u", Command::Delete(delete(span("a", "d")))), Err(Refusal::PermissionDenied));
     let let_in = auth_revision(&mut kv);
     change(&mut kv, forbid("r", span("a", "c"))).unwrap();
     let by = Some(By::User { name: name("u"), auth_revision: let_in });
     let late = Envelope { by, ..Command::Put(put("a", "2")).into() };
     assert_eq!(apply(&mut kv, late), Err(Refusal::AuthRevisionOld));
-    assert_eq!(asked(&mut kv, "u", Command::Put(put("a", "2"))), Err(Refusal::PermissionDenied));
-    asked(&mut kv, "root", Command::Put(put("a", "3"))).unwrap();
+    assert_eq!(run_as(&mut kv, "u", Command::Put(put("a", "2"))), Err(Refusal::PermissionDenied));
+    run_as(&mut kv, "root", Command::Put(put("a", "3"))).unwrap();
     change(&mut kv, AuthCommand::UserDelete { name: name("u") }).unwrap();
-    assert_eq!(asked(&mut kv, "u", Command::SessionOpen), Err(Refusal::PermissionDenied));
+    assert_eq!(run_as(&mut kv, "u", Command::SessionOpen), Err(Refusal::PermissionDenied));
     let view = kv.commit().unwrap().view;
     assert_eq!(view.revision(), Revision(3));
     verify(&view).unwrap();
@@ -222,32 +222,32 @@ fn permissions_are_checked_when_a_write_is_applied() {
 #[test]
 fn access_to_a_lease_depends_on_its_keys() {
     let mut kv = guarded();
-    asked(&mut kv, "root", Command::LeaseGrant { id: LeaseId(7), ttl_s: 60 }).unwrap();
-    asked(&mut kv, "u", Command::Put(leased("a", 7))).unwrap();
-    asked(&mut kv, "root", Command::Put(leased("z", 7))).unwrap();
-    assert_eq!(asked(&mut kv, "u", Command::Put(leased("b", 7))), Err(Refusal::PermissionDenied));
+    run_as(&mut kv, "root", Command::LeaseGrant { id: LeaseId(7), ttl_s: 60 }).unwrap();
+    run_as(&mut kv, "u", Command::Put(leased("a", 7))).unwrap();
+    run_as(&mut kv, "root", Command::Put(leased("z", 7))).unwrap();
+    assert_eq!(run_as(&mut kv, "u", Command::Put(leased("b", 7))), Err(Refusal::PermissionDenied));
     let revoke = || Command::LeaseRevoke { id: LeaseId(7) };
-    assert_eq!(asked(&mut kv, "u", revoke()), Err(Refusal::PermissionDenied));
+    assert_eq!(run_as(&mut kv, "u", revoke()), Err(Refusal::PermissionDenied));
     let view = kv.commit().unwrap().view;
     let by = By::User { name: name("u"), auth_revision: view.auth().revision() };
     let shown = view.permit(Some(&by), &[Need::ReadLease(LeaseId(7))]);
     assert!(matches!(shown, Err(ReadError::Refused(Refusal::PermissionDenied))));
-    asked(&mut kv, "root", Command::Delete(delete(one("z")))).unwrap();
-    asked(&mut kv, "u", revoke()).unwrap();
+    run_as(&mut kv, "root", Command::Delete(delete(one("z")))).unwrap();
+    run_as(&mut kv, "u", revoke()).unwrap();
 }
 
 #[test]
 fn a_session_belongs_to_one_user() {
     let mut kv = guarded();
-    let Ok(Outcome::SessionOpened { id }) = asked(&mut kv, "u", Command::SessionOpen) else { panic!() };
+    let Ok(Outcome::SessionOpened { id }) = run_as(&mut kv, "u", Command::SessionOpen) else { panic!() };
     let numbered = |session: SessionId| {
         let session = Some(SessionWrite { session, sequence: 1, acknowledged: 0 });
         Envelope { session, ..Command::Put(put("a", "1")).into() }
     };
-    let first = asked(&mut kv, "u", numbered(id));
+    let first = run_as(&mut kv, "u", numbered(id));
     assert_eq!(first, Ok(Outcome::Put { prev_kv: None }));
-    assert_eq!(asked(&mut kv, "root", numbered(id)), Err(Refusal::SessionNotFound));
-    assert_eq!(asked(&mut kv, "u", numbered(id)), first, "a repeated write gets the same response");
+    assert_eq!(run_as(&mut kv, "root", numbered(id)), Err(Refusal::SessionNotFound));
+    assert_eq!(run_as(&mut kv, "u", numbered(id)), first, "a repeated write gets the same response");
     assert_eq!(kv.revision(), Revision(2));
 }
 

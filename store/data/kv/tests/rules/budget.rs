@@ -10,7 +10,7 @@ use quorate_types::{Bytes, LeaseId};
 
 const LEASE: LeaseId = LeaseId(1);
 
-/// A store with so many keys of 1 MiB, in one lease.
+/// A store with `keys` keys of 1 MiB, in one lease.
 fn filled(keys: usize) -> Kv {
     let (mut kv, value) = (empty(), Bytes::from(vec![1; 1 << 20]));
     apply(&mut kv, Command::LeaseGrant { id: LEASE, ttl_s: 5 }).unwrap();
@@ -99,7 +99,7 @@ fn a_replica_that_nobody_waits_for_decides_the_same_without_a_response() {
 }
 
 #[test]
-fn a_huge_lease_expires_in_parts_and_cannot_be_renewed_in_between() {
+fn a_huge_lease_expires_in_batches_and_cannot_be_renewed_in_between() {
     let mut kv = filled(260);
     let expire = |kv: &mut Kv| {
         let (leases, term) = (kv.view().due_leases(9 * SECOND_NS, 10), kv.applied().1.0);

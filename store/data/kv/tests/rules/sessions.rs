@@ -178,19 +178,19 @@ proptest! {
         let (mut once, mut often) = (empty(), empty());
         let session = open(&mut once);
         prop_assert_eq!(open(&mut often), session);
-        let mut asked: Vec<(Envelope, Result<Outcome, Refusal>)> = Vec::new();
+        let mut sent: Vec<(Envelope, Result<Outcome, Refusal>)> = Vec::new();
         let mut done = BTreeSet::new();
         for (command, again, snapshot) in writes {
-            let sequence = asked.len() as u64 + 1;
+            let sequence = sent.len() as u64 + 1;
             let write = numbered(session, sequence, 0, command);
             let outcome = apply(&mut once, write.clone());
             prop_assert_eq!(&apply(&mut often, write.clone()), &outcome);
             if outcome.is_ok() {
-                done.insert(asked.len());
+                done.insert(sent.len());
             }
-            asked.push((write, outcome));
-            let again = again.map(|index| index.index(asked.len())).filter(|at| done.contains(at));
-            if let Some((write, outcome)) = again.map(|at| &asked[at]) {
+            sent.push((write, outcome));
+            let again = again.map(|index| index.index(sent.len())).filter(|at| done.contains(at));
+            if let Some((write, outcome)) = again.map(|at| &sent[at]) {
                 prop_assert_eq!(&apply(&mut often, write.clone()), outcome);
             }
             if snapshot {

@@ -9,7 +9,7 @@ const IDLE: u8 = 0;
 const LANES_01: u64 = 0x0101_0101_0101_0101;
 const LANES_80: u64 = 0x8080_8080_8080_8080;
 
-/// Tags, slots, and the number of members with their home here or before that are in later buckets.
+/// Tags, slots, and the number of members that overflowed past this bucket into later ones.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(64))]
 pub struct Bucket {

@@ -10,9 +10,9 @@ const FULL_EIGHTHS: usize = 7;
 /// A segment shrinks when fewer than this many eighths are used.
 const SPARSE_EIGHTHS: usize = 3;
 /// Maximum fill of a segment after it has shrunk or split, in sixteenths.
-const ROOMY_SIXTEENTHS: usize = 12;
-/// Segments created by splits get up to this many steps of additional room, in turn, so that they do not all grow at
-/// the same time.
+const TARGET_SIXTEENTHS: usize = 12;
+/// Segments created by splits get up to this many steps of extra capacity, in turn, so that they do not all grow at the
+/// same time.
 const STAGGERS: usize = 8;
 
 /// Buckets, and the number of bits that the hashes of all members have in common.
@@ -48,7 +48,7 @@ impl Segment {
         self.len() * 8 >= self.buckets.len() * WAYS * FULL_EIGHTHS
     }
 
-    /// The bits after the prefix, scaled to the number of buckets: so homes are in the order of the hashes.
+    /// The home bucket: the bits after the prefix, scaled to the number of buckets. So home buckets are in hash order.
     fn home(&self, hash: u64) -> usize {
         let bits = (hash << self.depth) >> 32;
         ((u128::from(bits) * self.buckets.len() as u128) >> 32) as usize
@@ -142,21 +142,26 @@ impl Segment {
             self.hashed(hash_of).into_iter().partition(|(hash, _)| hash & bit != 0);
         let turn = (hash & !(bit | (bit - 1))).rotate_left(u32::from(self.depth)) as usize;
         let part = |members: &[(u64, Slot)], turn: usize| {
-            let roomy = roomy_buckets(members.len());
-            let buckets = roomy + roomy * (turn.wrapping_mul(5) % STAGGERS) / (2 * STAGGERS);
+            let target = target_buckets(members.len());
+            let buckets = target + target * (turn.wrapping_mul(5) % STAGGERS) / (2 * STAGGERS);
             Segment::filled(buckets, depth, members.iter().copied())
         };
         (part(&low, turn * 2), part(&high, turn * 2 + 1))
     }
 
     pub fn wants_fewer_buckets(&self) -> Option<usize> {
-        let smaller = roomy_buckets(self.len());
+        let smaller = target_buckets(self.len());
         let is_sparse = self.len() * 8 < self.buckets.len() * WAYS * SPARSE_EIGHTHS;
         (is_sparse && smaller < self.buckets.len()).then_some(smaller)
     }
 
-    /// Calls `each` for the members that have the same home as `from`, and a hash that is not lower.
-    pub fn at_home(&self, from: u64, hash_of: &impl Fn(Slot) -> u64, each: &mut impl FnMut(Slot)) -> usize {
+    /// Calls `each` for the members that have the same home bucket as `from`, and a hash that is not lower.
+    pub fn in_home_bucket(
+        &self,
+        from: u64,
+        hash_of: &impl Fn(Slot) -> u64,
+        each: &mut impl FnMut(Slot),
+    ) -> usize {
         let home = self.home(from);
         let (mut at, mut seen) = (home, 0);
         for _ in 0..self.buckets.len() {
@@ -175,7 +180,8 @@ impl Segment {
         seen
     }
 
-    /// The lowest hash whose home is after that of `from`, in this segment or the next one; `None` after the last.
+    /// The lowest hash whose home bucket is after that of `from`, in this segment or the next one; `None` after the
+    /// last.
     pub fn next_home(&self, from: u64) -> Option<u64> {
         let next = self.home(from) as u64 + 1;
         let bits = (next << 32).div_ceil(self.buckets.len() as u64);
@@ -209,7 +215,7 @@ impl Segment {
     }
 }
 
-/// Number of buckets that `len` members fill to at most [`ROOMY_SIXTEENTHS`].
-fn roomy_buckets(len: usize) -> usize {
-    (len * 16).div_ceil(WAYS * ROOMY_SIXTEENTHS).max(1)
+/// Number of buckets that `len` members fill to at most [`TARGET_SIXTEENTHS`].
+fn target_buckets(len: usize) -> usize {
+    (len * 16).div_ceil(WAYS * TARGET_SIXTEENTHS).max(1)
 }

@@ -26,13 +26,13 @@ impl fmt::Display for NotSorted {
 impl std::error::Error for NotSorted {}
 
 impl Ranking {
-    /// Creates a ranking from these members. The nodes keep some room for later members.
+    /// Creates a ranking from these members. The nodes keep some free space for later members.
     ///
     /// # Errors
     /// [`NotSorted`] for the first member that is out of order or occurs for the second time.
     ///
     /// # Panics
-    /// If there is no room, like [`Ranking::insert`].
+    /// If the ranking is full, like [`Ranking::insert`].
     pub fn from_sorted<'a>(
         seed: u64,
         items: impl IntoIterator<Item = (&'a [u8], Score)>,

@@ -13,7 +13,7 @@ impl Ranking {
     /// Before [`Ranking::put_in_order`], only [`Ranking::score`], [`Ranking::scores`] and this function may be called.
     ///
     /// # Panics
-    /// If the ranking has ordered members, or no room, like [`Ranking::insert`].
+    /// If the ranking has ordered members, or is full, like [`Ranking::insert`].
     pub fn gather(&mut self, items: &[(&[u8], Score)], mut each: impl FnMut(&[u8], Score)) {
         assert!(self.is_empty(), "members are gathered before there is an order");
         for items in items.chunks(TOGETHER) {

@@ -2,9 +2,9 @@
 //!
 //! A ranking on disk has one row for each member, and changes are written from time to time. Rows are written in
 //! generations: while a new generation starts, rows of the previous one are gradually written again, until it is no
-//! longer needed. Two marks in a member's entry, which a change reads anyway, describe the state of its row. A list
-//! contains the members to write, so that the cost of writing depends only on what changed. Before rows are written for
-//! the first time, nothing is tracked: then all members are written.
+//! longer needed. Two flag bits (*marks*) in a member's entry, which a change reads anyway, describe the state of its
+//! row. A list contains the members to write, so that the cost of writing depends only on what changed. Before rows are
+//! written for the first time, nothing is tracked: then all members are written.
 //!
 //! **Invariant:** once there are rows, a member whose row is missing or differs is marked and in the list, a row
 //! without a member is in `gone`, and `left` members have their row in the generation before the newest.
@@ -25,7 +25,7 @@ fn kept(generation: u64) -> u8 {
     if generation.is_multiple_of(2) { SAVED } else { 0 }
 }
 
-/// What is known of the rows.
+/// The state of the rows.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Rows {
     /// Whether there are any rows, so that changes are tracked.
@@ -155,8 +155,8 @@ impl Ranking {
         }
     }
 
-    /// Lets [`Ranking::save`] also write members whose row is in the previous generation: about `room` of them. Reduces
-    /// `room` by their number.
+    /// Lets [`Ranking::save`] also write about `capacity` members whose row is in the previous generation. Reduces
+    /// `capacity` by their number.
     pub fn carry(&mut self, generation: u64, capacity: &mut usize) {
         if !self.rows.exist {
             return;

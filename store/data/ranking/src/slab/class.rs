@@ -30,7 +30,7 @@ pub fn class_of(len_bytes: usize) -> u8 {
     (FINE_CLASSES + doubling as usize * STEPS + step) as u8
 }
 
-/// The room for each entry of the class.
+/// The size of each entry of the class.
 pub fn cell_bytes(class: u8) -> usize {
     let class = usize::from(class);
     match class.checked_sub(FINE_CLASSES) {
@@ -50,7 +50,7 @@ pub fn cells_of(class: u8) -> usize {
 /// The state of a class.
 #[derive(Clone, Default, Debug)]
 pub struct Class {
-    /// Chunks with room; the last one is filled next.
+    /// Chunks with free entries; the last one is filled next.
     pub open: Vec<u32>,
     /// Number of all its chunks.
     pub chunk_count: usize,

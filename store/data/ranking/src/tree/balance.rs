@@ -15,7 +15,7 @@ enum Edge {
 }
 
 impl Tree {
-    /// Makes room at position `at` of the path's full leaf, or takes one step toward that. The path is invalid then.
+    /// Makes space at position `at` of the path's full leaf, or takes one step toward that. This invalidates the path.
     pub(super) fn make_space(&mut self, slab: &Slab, path: &Path, at: usize, fill: usize) {
         let is_last =
             |(inner, child): &(u32, u8)| usize::from(*child) + 1 == self.inners.get(*inner).keys.len();
@@ -60,7 +60,9 @@ impl Tree {
             let (parent, child) = path.steps[level];
             if self.keys(path.node(level), level).len() == 0 {
                 self.unlink(slab, path, level);
-            } else if !self.is_too_empty(path, level) || !self.mend(slab, parent, usize::from(child), level) {
+            } else if !self.is_too_empty(path, level)
+                || !self.rebalance(slab, parent, usize::from(child), level)
+            {
                 break;
             }
         }
@@ -100,7 +102,7 @@ impl Tree {
 
     /// Merges a child with a neighbor, or moves members between them. Returns whether the parent has fewer children
     /// now.
-    pub(super) fn mend(&mut self, slab: &Slab, parent: u32, child: usize, level: usize) -> bool {
+    pub(super) fn rebalance(&mut self, slab: &Slab, parent: u32, child: usize, level: usize) -> bool {
         let mut node = *self.inners.get(parent);
         if node.keys.len() < 2 {
             return false;
@@ -161,7 +163,8 @@ fn make_space_below(
     share_or_split(leaves, inners.get_mut(step.0), slab, usize::from(step.1), edge);
 }
 
-/// Moves some members of a full child to a neighbor with room, or splits it. The parent has room for one more child.
+/// Moves some members of a full child to a neighbor with free space, or splits it. The parent must have space for one
+/// more child.
 fn share_or_split<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, child: usize, edge: Edge) {
     if edge == Edge::None {
         let has_capacity = |at: usize| arena.get(parent.children[at]).keys().len() <= SHARE_MAX;

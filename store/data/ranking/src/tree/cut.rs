@@ -14,15 +14,15 @@ impl Tree {
         }
         let seam = ranks.start;
         self.len -= ranks.len();
-        self.cut(slab, self.root, self.height, ranks, gone);
+        self.remove_below(slab, self.root, self.height, ranks, gone);
         self.lower_root();
-        while self.mend_seam(slab, seam) {
+        while self.rebalance_edge(slab, seam) {
             self.lower_root();
         }
     }
 
     /// Removes `ranks`, counted from the first member of the node, from the node.
-    fn cut(&mut self, slab: &Slab, id: u32, level: usize, ranks: Range<usize>, gone: &mut Vec<u32>) {
+    fn remove_below(&mut self, slab: &Slab, id: u32, level: usize, ranks: Range<usize>, gone: &mut Vec<u32>) {
         if level == 0 {
             let leaf = self.leaves.get_mut(id);
             gone.extend_from_slice(&leaf.slots()[ranks.clone()]);
@@ -38,7 +38,7 @@ impl Tree {
                 whole = if whole.is_empty() { at..at + 1 } else { whole.start..at + 1 };
                 self.drop_below(child, level - 1, gone);
             } else if part.start < part.end {
-                self.cut(slab, child, level - 1, part.start - passed..part.end - passed, gone);
+                self.remove_below(slab, child, level - 1, part.start - passed..part.end - passed, gone);
                 let first = self.keys(child, level - 1).first();
                 let inner = self.inners.get_mut(id);
                 inner.set_count(at, count - part.len());
@@ -61,7 +61,7 @@ impl Tree {
     }
 
     /// Fills one node beside the removed range, if one is below the minimum.
-    fn mend_seam(&mut self, slab: &Slab, seam: usize) -> bool {
+    fn rebalance_edge(&mut self, slab: &Slab, seam: usize) -> bool {
         for rank in [seam.wrapping_sub(1), seam] {
             if rank >= self.len {
                 continue;
@@ -70,7 +70,7 @@ impl Tree {
             for level in 0..self.height {
                 let (parent, child) = path.steps[level];
                 if self.inners.get(parent).keys.len() > 1 && self.is_too_empty(&path, level) {
-                    self.mend(slab, parent, usize::from(child), level);
+                    self.rebalance(slab, parent, usize::from(child), level);
                     return true;
                 }
             }

@@ -20,7 +20,7 @@ use crate::slab::{Slab, Slot};
 pub const CAPACITY: usize = 62;
 /// Digests within a smaller range than this are made finer at the next opportunity.
 const NARROW_SPAN: u32 = 1 << 16;
-/// New digests use at most this range, so that there is room on both sides.
+/// New digests use at most this range, so that there is slack on both sides.
 const WIDE_SPAN: u64 = 1 << 31;
 /// Digests that are compared at once; four windows cover a node, and the last one overlaps the third.
 const WINDOW: usize = 16;
@@ -68,15 +68,15 @@ struct Scale {
 }
 
 impl Scale {
-    /// A scale for keys whose bits above `shift` are `low` to `high`, with room on both sides, as fine as possible.
+    /// The finest scale for keys whose bits above `shift` are `low` to `high`, with slack on both sides.
     fn spanning(shift: u8, low: u64, high: u64) -> Scale {
         let mut coarser = 0;
         while (high >> coarser) - (low >> coarser) >= WIDE_SPAN {
             coarser += 1;
         }
         let (low, high) = (low >> coarser, high >> coarser);
-        let capacity = u64::from(u32::MAX) - (high - low);
-        Scale { shift: shift + coarser, base: low.saturating_sub(capacity / 2) }
+        let slack = u64::from(u32::MAX) - (high - low);
+        Scale { shift: shift + coarser, base: low.saturating_sub(slack / 2) }
     }
 }
 
@@ -88,7 +88,7 @@ impl Keys {
 
     #[inline]
     pub fn slot(&self, at: usize) -> Slot {
-        assert!(at < self.len(), "only a member's slot is asked for");
+        assert!(at < self.len(), "the position is that of a member");
         Slot(self.slots[at])
     }
 
@@ -194,7 +194,7 @@ impl Keys {
     /// Inserts a member at a position.
     pub fn insert(&mut self, at: usize, key: u64, slot: Slot) {
         let len = self.len();
-        assert!(at <= len && len < CAPACITY, "a member is put into a node with room");
+        assert!(at <= len && len < CAPACITY, "a member is put into a node that is not full");
         let digest = self.digest_of(key);
         self.digests.copy_within(at..len, at + 1);
         self.slots.copy_within(at..len, at + 1);

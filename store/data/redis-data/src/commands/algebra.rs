@@ -17,7 +17,7 @@ fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<&'a Set>>, Fai
     keys.iter().map(|key| view.set(key)).collect()
 }
 
-/// The members that are in all sets, as far as the request has steps.
+/// The members that are in all sets. Stops early if the request runs out of steps.
 fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
     let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
     sets.sort_by_key(|set| set.len());

@@ -24,7 +24,7 @@ pub(crate) fn offset(text: &[u8], width: u32) -> Result<usize, Failure> {
     offset.filter(|offset| *offset < BITS_MAX).ok_or(BAD_OFFSET)
 }
 
-/// What happens to a number that does not fit.
+/// How to handle a number that does not fit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -62,25 +62,25 @@ fn parse_type(text: &[u8]) -> Result<(bool, u32), Failure> {
 }
 
 impl Field {
-    pub(crate) fn parse_all(mut words: &[Bytes]) -> Result<Vec<Field>, Failure> {
+    pub(crate) fn parse_all(mut args: &[Bytes]) -> Result<Vec<Field>, Failure> {
         let (mut fields, mut overflow) = (Vec::new(), Overflow::Wrap);
-        while let Some(name) = words.first() {
+        while let Some(name) = args.first() {
             let field = |kind: &Bytes, at: &Bytes| -> Result<Field, Failure> {
                 let (is_signed, width) = parse_type(kind)?;
                 let first = offset(at, width)?;
                 Ok(Field { is_signed, width, first, operation: Operation::Get, overflow })
             };
-            match words {
+            match args {
                 [_, kind, at, rest @ ..] if is(name, "get") => {
                     fields.push(field(kind, at)?);
-                    words = rest;
+                    args = rest;
                 }
                 [_, kind, at, number, rest @ ..] if is(name, "set") || is(name, "incrby") => {
                     let (field, number) = (field(kind, at)?, integer(number)?);
                     let operation =
                         if is(name, "set") { Operation::Set(number) } else { Operation::IncrementBy(number) };
                     fields.push(Field { operation, ..field });
-                    words = rest;
+                    args = rest;
                 }
                 [_, mode, rest @ ..] if is(name, "overflow") => {
                     overflow = match mode {
@@ -89,7 +89,7 @@ impl Field {
                         mode if is(mode, "fail") => Overflow::Fail,
                         _ => return Err(Failure::fixed("ERR Invalid OVERFLOW type specified")),
                     };
-                    words = rest;
+                    args = rest;
                 }
                 _ => return Err(Failure::SYNTAX),
             }
@@ -118,7 +118,7 @@ impl Field {
         (1 << self.width) - 1
     }
 
-    /// The reply, and the bytes that change, with their place.
+    /// The reply, and the bytes that change, with their offset.
     pub(crate) fn apply(&self, bytes: &[u8]) -> (Reply, Option<(usize, Vec<u8>)>) {
         let (window, shift) = self.window(bytes);
         let bits = (window >> shift & self.mask()) as i128;

@@ -19,9 +19,9 @@ use quorate_resp::Reply;
 use std::collections::BTreeMap;
 
 /// About how much memory an element needs beside its content until the value is complete.
-const CHUNK_LEN_BYTES: usize = 200;
+const ITEM_LEN_BYTES: usize = 200;
 /// The work to read, sort and add an element.
-const CHUNK_STEPS: usize = 50;
+const ITEM_STEPS: usize = 50;
 const TOO_LARGE: Failure = Failure::fixed(
     "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate snapshot load`",
 );
@@ -55,7 +55,7 @@ impl Options {
         let mut options = Options::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            // How the key was used there does not matter here.
+            // The key's usage statistics from the source server are ignored.
             let (limits, refusal) = match () {
                 () if is(arg, "replace") => {
                     options.replaces = true;
@@ -139,10 +139,10 @@ fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
             return Err(Failure::TOO_LONG);
         }
         edit.reserve(match &item {
-            Item::Command(args) => args.iter().map(|arg| CHUNK_LEN_BYTES / 2 + arg.len()).sum(),
-            _ => CHUNK_LEN_BYTES + len_bytes,
+            Item::Command(args) => args.iter().map(|arg| ITEM_LEN_BYTES / 2 + arg.len()).sum(),
+            _ => ITEM_LEN_BYTES + len_bytes,
         })?;
-        edit.budget().spend(CHUNK_STEPS)?;
+        edit.budget().spend(ITEM_STEPS)?;
         items.push(item);
     }
 }

@@ -43,7 +43,7 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// Whether the condition allows to change the expiry from `current_ms` to `at_ms`. No expiry counts as the latest.
+    /// Whether the condition allows changing the expiry from `current_ms` to `at_ms`. No expiry counts as the latest.
     fn allow(&self, current_ms: Option<i64>, at_ms: i64) -> bool {
         let is_later = current_ms.is_some_and(|current_ms| at_ms > current_ms);
         let is_earlier = current_ms.is_none_or(|current_ms| at_ms < current_ms);

@@ -19,8 +19,8 @@ fn steps_to(index: i64, len: usize) -> usize {
     index.min(len.saturating_sub(index)) / SKIPPED_PER_STEP
 }
 
-/// The distances from `end` of the elements that are equal to `value`, among the first `count`, as far as the request
-/// has steps.
+/// The distances from `end` of the elements that are equal to `value`, among the first `count`. Stops early if the
+/// request runs out of steps.
 fn find<'a>(
     view: &View<'a>,
     list: &'a List,

@@ -46,7 +46,7 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// What `GET` returns for an element.
+/// The value that `GET` returns for an element.
 enum Get<'a> {
     Element,
     Key(Pattern<'a>),
@@ -143,7 +143,7 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
     let (mut all, has_order) = elements(view)?;
     // Each element gets a key, and sorting needs a buffer.
     view.budget().allocate_elements(2 * all.len())?;
-    // What is stored must not depend on the order of a hash table.
+    // The stored result must not depend on the order of a hash table.
     let is_unsorted = options.is_unsorted && (has_order || options.store.is_none());
     let order = |ordering: Ordering| if options.is_descending { ordering.reverse() } else { ordering };
     let value = |element: &Bytes| match &options.by {

@@ -31,7 +31,7 @@ impl When<'_> {
     }
 }
 
-/// Parses the option `word` with its argument, if it is about expiry.
+/// Parses the option `arg` with its argument, if it is about expiry.
 fn when<'a>(arg: &Bytes, amount: Option<&'a Bytes>) -> Option<When<'a>> {
     let amount = amount?;
     Some(match () {

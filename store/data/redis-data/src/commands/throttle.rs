@@ -24,7 +24,7 @@ fn number(edit: &Edit<'_>, place: usize, least: i64) -> Result<i128, Failure> {
     if value < least { Err(Failure::OUT_OF_RANGE) } else { Ok(value.into()) }
 }
 
-/// Seconds, rounded up, so that a client that waits so long is not too early.
+/// Seconds, rounded up, so that a client that waits this long is not too early.
 fn seconds(ns: i128) -> Reply {
     Reply::Integer(i64::try_from((ns + NS_PER_S - 1).div_euclid(NS_PER_S)).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,4 @@
-//! Writes a stream to a Redis dump file. `rdb/stream.rs` draws the format.
+//! Writes a stream to a Redis dump file. `rdb/stream.rs` describes the format.
 
 use crate::rdb::{Pack, Writer};
 use crate::value::{Stream, StreamEntry, StreamGroup, StreamId};
@@ -21,7 +21,7 @@ fn put_id<W: Write>(writer: &mut Writer<W>, id: StreamId) -> io::Result<()> {
 fn pack(entries: &[StreamEntry<'_>]) -> io::Result<Vec<u8>> {
     let (first, mut pack) = (entries[0], Pack::new());
     let names: Vec<&[u8]> = first.pairs().map(|(name, _)| name).collect();
-    // None is removed.
+    // The count of deleted entries is 0.
     [entries.len() as i64, 0, names.len() as i64].into_iter().for_each(|number| pack.integer(number));
     names.iter().for_each(|name| pack.string(name));
     pack.integer(0);

@@ -2,21 +2,20 @@
 //!
 //! **Problem.** A script can loop forever in Lua, but also inside a single function that is written in Rust, and in a
 //! coroutine that ends before its instructions are counted. **Idea.** All of them spend the steps of one [`Budget`]. A
-//! step is about one instruction. Whatever spends steps also asks the [`Supervisor`] now and then whether the script
-//! may continue.
+//! step is about one instruction. Spending steps also polls the [`Supervisor`] periodically, which decides whether the
+//! script may continue.
 //!
 //! Some instructions take a time that is proportional to the heap, such as the comparison of two long strings. So the
-//! supervisor is asked more often if the heap is large, and it has a limit on time for them.
+//! supervisor is polled more often if the heap is large, and it has a time limit for them.
 
 use mlua::{HookTriggers, Lua, VmState};
 use quorate_resp::Reply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-/// The number of steps between two questions to the supervisor, and of instructions that a coroutine can execute
-/// without being seen.
+/// The number of steps between two polls of the supervisor, and of instructions that a coroutine can execute uncounted.
 pub(crate) const CHECK_INTERVAL: u64 = 256;
-/// Each time the heap doubles from this size, half as many instructions are executed between two questions.
+/// Each time the heap doubles from this size, half as many instructions are executed between two polls.
 const LARGE_HEAP_LEN_BYTES: usize = 4 << 20;
 /// How many steps a script may take unless a supervisor says otherwise: about ten seconds.
 pub const STEPS_MAX: u64 = 1_000_000_000;
@@ -89,11 +88,11 @@ impl From<Stopped> for Reply {
     }
 }
 
-/// What is left for the current script.
+/// The remaining budget of the current script.
 pub(crate) struct Budget {
     steps: AtomicU64,
     supervisor: Option<Arc<dyn Supervisor>>,
-    /// Whether a script has begun. Nobody stops the preparation of an interpreter.
+    /// Whether a script has begun. The setup of an interpreter is never stopped.
     has_begun: AtomicBool,
     /// Whether the supervisor or the host has stopped the script.
     is_killed: AtomicBool,
@@ -170,7 +169,7 @@ impl Budget {
         self.is_too_large.store(false, Ordering::Relaxed);
     }
 
-    /// See [`Supervisor::memory_max_bytes`].
+    /// The memory limit for the next script, from [`Supervisor::memory_max_bytes`].
     pub(crate) fn memory_max_bytes(&self) -> usize {
         self.supervisor.as_ref().map_or(usize::MAX, |supervisor| supervisor.memory_max_bytes())
     }
@@ -200,7 +199,7 @@ impl Budget {
         self.spend((len / STEP_LEN_BYTES) as u64)
     }
 
-    /// Asks the supervisor, before work whose length is unknown.
+    /// Polls the supervisor. Call it before work of unknown length.
     ///
     /// # Errors
     /// [`Spent`] if the script must end, or no steps are left.

@@ -22,16 +22,16 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
 /// If this much more is in use after a script than after the last collection, the garbage collector runs.
 const COLLECT_LEN_BYTES: usize = 4 << 20;
-/// After a new library has loaded, the interpreter may always hold this much,
+/// After a new library has loaded, the interpreter may always hold this much.
 const LIBRARIES_LEN_BYTES: usize = 2 << 20;
-/// and this many more bytes for each byte of its text.
+/// The interpreter may hold this many more bytes for each byte of a new library's text.
 const LIBRARY_FACTOR: usize = 32;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
 /// How many calls are searched for the position of an error. Each tail call counts, and there can be millions.
 const LEVELS_MAX: usize = 100;
 
-/// What the table `redis` contains while a library is loaded, besides `register_function`.
+/// The content of the table `redis` while a library is loaded, besides `register_function`.
 const WHILE_LOADING: [&str; 7] =
     ["log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM"];
 
@@ -63,7 +63,7 @@ pub(crate) struct Interpreter {
     used_len_bytes: AtomicUsize,
     /// The settings of `cjson`.
     json: json::Shared,
-    /// What `sandbox.lua` has for this type, mostly for libraries.
+    /// The helpers that `sandbox.lua` provides to this type, mostly for libraries.
     libraries: Table,
     /// Compiled scripts by number. Each value that Rust holds takes the place of an argument of `redis.call`, so Rust
     /// holds only their table.
@@ -124,7 +124,7 @@ impl Interpreter {
         self.kept.raw_get(number)
     }
 
-    /// Whether what scripts have left takes half of the memory.
+    /// Whether data left by scripts takes half of the memory.
     pub(crate) fn is_crowded(&self) -> bool {
         self.used_len_bytes.load(Ordering::Relaxed) > MEMORY_MAX_LEN_BYTES / 2
     }
@@ -155,7 +155,7 @@ impl Interpreter {
         Ok(compiled)
     }
 
-    /// Ends what has spent the budget.
+    /// Ends a compilation or run that has spent steps of the budget.
     ///
     /// # Errors
     /// If it was stopped.
@@ -462,7 +462,7 @@ mod tests {
             }
         }
 
-        /// What a sealed table shows.
+        /// Visits the content of a sealed table.
         fn content(&mut self, prefix: &str, sealed: &Table) {
             let content: Table = sealed.metatable().unwrap().raw_get("__index").unwrap();
             if self.seen.insert(content.to_pointer() as usize) {

@@ -13,7 +13,7 @@ pub(crate) fn item<'a>(lua: &Lua, text: &'a [u8]) -> mlua::Result<Item<'a>> {
     }
 }
 
-/// A table with these items at the places from 1 on. A nil leaves a gap.
+/// A table with these items at the indices from 1 on. A nil leaves a gap.
 pub(crate) fn sequence<'a>(
     lua: &Lua,
     items: impl Iterator<Item = mlua::Result<Item<'a>>>,

@@ -82,7 +82,7 @@ impl Clone for Libraries {
 }
 
 impl Libraries {
-    /// Sets who can stop functions, as for scripts.
+    /// Sets the supervisor that can stop functions, as for scripts.
     pub fn set_supervisor(&mut self, supervisor: Option<Arc<dyn Supervisor>>) {
         *self = Libraries { supervisor, ..Libraries::default() };
     }
@@ -100,7 +100,7 @@ impl Libraries {
         header(code).map(|(name, _)| name)
     }
 
-    /// Loads exactly these libraries. Those that cannot be loaded, which were loaded before, are left out.
+    /// Loads exactly these libraries. Skips any that loaded before, but fail to load now.
     pub fn keep<'a>(&mut self, codes: impl Iterator<Item = &'a Bytes>) {
         let mut before = std::mem::take(&mut self.loaded);
         for code in codes {
@@ -109,7 +109,7 @@ impl Libraries {
                 Some(library) => drop(self.loaded.insert(name, library)),
                 None => drop(self.install(code, false)),
             }
-            // A library that was stopped takes the functions of all others along.
+            // Stopping a library also drops the functions of all others.
             if self.interpreter.is_none() {
                 before.clear();
             }
@@ -127,7 +127,7 @@ impl Libraries {
     /// Only a new library has a limit on the memory that it keeps: the others were accepted, in another order.
     fn install(&mut self, code: &Bytes, is_new: bool) -> Result<&Library, Reply> {
         let (name, body) = header(code)?;
-        // One command can load thousands of libraries, each too short to ask.
+        // One command can load thousands of libraries, each too short to poll the supervisor.
         if self.supervisor.as_ref().is_some_and(|supervisor| !supervisor.may_continue()) {
             return Err(Stopped::KILLED.into());
         }

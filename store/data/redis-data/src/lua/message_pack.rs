@@ -146,7 +146,7 @@ fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize, budget: &Budget) ->
     Ok(())
 }
 
-/// Reads up to `limit` values, or all. With a limit, the position behind them comes first, or -1 at the end.
+/// Reads up to `limit` values, or all. With a limit, the position after them comes first, or -1 at the end.
 fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: Number) -> Results {
     let data = arguments.text(lua, 1)?;
     let (offset, limit) = (offset as i64, limit.map(|limit| limit as i64));

@@ -18,7 +18,7 @@ const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
 pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
 /// Enough for the arguments of most commands.
 const BUFFER_LEN_BYTES: usize = 256;
-/// As many results as the stack of the interpreter has room for.
+/// The maximum number of results that fit on the interpreter's stack.
 const RESULTS_MAX: usize = 8000;
 /// The size of an element of a Lua table.
 const ELEMENT_LEN_BYTES: usize = 16;
@@ -122,7 +122,7 @@ impl FromLua for Ignored {
 pub(crate) struct Arguments<'a> {
     pub(crate) function: &'static str,
     pub(crate) all: &'a [Argument],
-    /// What the function spends if it can take long.
+    /// The budget that the function spends if it can take long.
     pub(crate) budget: &'a Budget,
 }
 

@@ -35,7 +35,7 @@ impl FunctionInfo {
         self.flags.contains(&"no-writes")
     }
 
-    /// Whether it declares that it may add data even if there is no room.
+    /// Whether it declares that it may add data even if the node is full.
     #[must_use]
     pub fn allows_growth(&self) -> bool {
         self.flags.contains(&"allow-oom")

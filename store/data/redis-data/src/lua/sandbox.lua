@@ -48,7 +48,7 @@ local function visible(failure)
     return value
 end
 
--- Lua's `pcall` and `xpcall` have no room for many results, so they get a single table.
+-- Lua's `pcall` and `xpcall` cannot return many results, so they get a single table.
 local function pack(...)
     return { count = select("#", ...), ... }
 end
@@ -142,9 +142,9 @@ end
 
 local insert, remove, sort, foreach, foreachi = table.insert, table.remove, table.sort, table.foreach, table.foreachi
 local MANY, LONG = 256, 1024
--- As many values as Lua's stack has room for.
+-- The maximum number of values on Lua's stack.
 local RESULTS_MAX = 8000
--- More elements than the heap has room for. Only a table with gaps has positions that are further apart.
+-- More elements than fit into the heap. Only a table with gaps has positions that are further apart.
 local MOVED_MAX = 2 ^ 23
 -- C adds 1 to a position, and subtracts 1 from it.
 local POSITION_MAX = 2 ^ 31 - 2
@@ -266,8 +266,8 @@ function table.sort(list, compare)
     sort(list, compare)
 end
 
--- Compiles a long text in pieces, so that the budget can stop the compiler.
-local function compile_in_pieces(text, name)
+-- Compiles a long text in chunks, so that the budget can stop the compiler.
+local function compile_in_chunks(text, name)
     -- The compiler reads the name up to a zero byte. The collector would free that string if nothing here referred to
     -- it (CVE-2025-49844).
     name = sub(name, 1, (find(name, "\0", 1, true) or 0) - 1)
@@ -297,7 +297,7 @@ local function compile(text, name)
     if #text <= native.SHORT_SOURCE_LEN_BYTES then
         return settle_compiled(loadstring(text, name))
     end
-    return settle_compiled(compile_in_pieces(text, name or text))
+    return settle_compiled(compile_in_chunks(text, name or text))
 end
 
 function globals.loadstring(text, name)
@@ -311,12 +311,12 @@ end
 local load_text = globals.loadstring
 
 function globals.load(read, name)
-    local pieces = {}
+    local chunks = {}
     repeat
-        local piece = read()
-        pieces[#pieces + 1] = piece
-    until piece == nil or piece == ""
-    return load_text(concat(pieces), name or "=(load)")
+        local chunk = read()
+        chunks[#chunks + 1] = chunk
+    until chunk == nil or chunk == ""
+    return load_text(concat(chunks), name or "=(load)")
 end
 
 -- Turning the collector off would concern all scripts. A collection takes about a step for every 32 bytes.
@@ -412,25 +412,25 @@ function string.gsub(text, pattern, replacement, max)
     end
     text, pattern = patterns.gmatch(text, pattern)
     local is_anchored = byte(pattern, 1) == 94
-    local pieces, position, count = {}, 1, 0
+    local chunks, position, count = {}, 1, 0
     local function step(first, last, ...)
         if first == nil then
             return false
         end
         count = count + 1
-        pieces[#pieces + 1] = sub(text, position, first - 1)
-        pieces[#pieces + 1] = replace(replacement, sub(text, first, last), ...)
+        chunks[#chunks + 1] = sub(text, position, first - 1)
+        chunks[#chunks + 1] = replace(replacement, sub(text, first, last), ...)
         position = last + 1
         if last < first then
-            pieces[#pieces + 1] = sub(text, first, first)
+            chunks[#chunks + 1] = sub(text, first, first)
             position = first + 1
         end
         return position <= #text + 1 and not is_anchored
     end
     while count < (max or #text + 1) and step(search(text, pattern, position, true)) do
     end
-    pieces[#pieces + 1] = sub(text, position)
-    return concat(pieces), count
+    chunks[#chunks + 1] = sub(text, position)
+    return concat(chunks), count
 end
 
 getmetatable("").__metatable = seal { __index = seal(string) }

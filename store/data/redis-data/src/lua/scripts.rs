@@ -44,19 +44,20 @@ impl Script {
         self.declared.only_reads
     }
 
-    /// Whether it declares that it may add data even if there is no room.
+    /// Whether it declares that it may add data even if the node is full.
     #[must_use]
     pub fn allows_growth(&self) -> bool {
         self.declared.allows_growth
     }
 
-    /// Whether it may start if there is no room for more data. Without a declaration, it is up to what it does.
+    /// Whether it may start if the node is full. Without a declaration, that depends on the commands that it calls.
     #[must_use]
-    pub fn may_start_without_room(&self) -> bool {
+    pub fn may_start_when_full(&self) -> bool {
         !self.declared.is_there || self.declared.only_reads || self.declared.allows_growth
     }
 
-    /// Whether it may be run by a command that only reads. Without a declaration, it is up to what it does.
+    /// Whether it may be run by a command that only reads. Without a declaration, that depends on the commands that it
+    /// calls.
     #[must_use]
     pub fn may_only_read(&self) -> bool {
         self.declared.only_reads || !self.declared.is_there
@@ -88,7 +89,7 @@ impl fmt::Debug for Scripts {
     }
 }
 
-/// A copy starts without scripts. They are no part of the data.
+/// A copy starts without scripts. They are not part of the data.
 impl Clone for Scripts {
     fn clone(&self) -> Scripts {
         Scripts::default()
@@ -96,7 +97,7 @@ impl Clone for Scripts {
 }
 
 impl Scripts {
-    /// Sets who can stop scripts. Without a supervisor, only their instructions are limited.
+    /// Sets the supervisor that can stop scripts. Without one, only their instructions are limited.
     pub fn set_supervisor(&mut self, supervisor: Option<Arc<dyn Supervisor>>) {
         self.supervisor = supervisor;
         self.flush();
@@ -238,7 +239,7 @@ mod tests {
     use quorate_resp::Reply;
     use std::sync::Arc;
 
-    /// Knows no command, and stops a script at its first question.
+    /// Knows no command, and stops a script at the first poll.
     struct Strict;
 
     impl Host for Strict {

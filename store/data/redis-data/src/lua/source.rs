@@ -1,9 +1,9 @@
 //! Refuses texts whose compilation would take seconds.
 //!
-//! The budget can stop Lua's compiler only between the pieces of a text. Two of its steps can take a time that grows
+//! The budget can stop Lua's compiler only between the chunks of a text. Two of its steps can take a time that grows
 //! with the square of the text:
 //! - It links the jumps of an expression or a loop, and walks through all of them for each further one.
-//! - It looks up each name and string in a table. Those with equal hashes are in one list, and everybody can find such
+//! - It looks up each name and string in a table. Names with equal hashes share one list, and anyone can find such
 //!   names.
 
 use std::collections::BTreeSet;
@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 /// A text up to this size is compiled at once, without a check.
 pub(crate) const SHORT_LEN_BYTES: usize = 20_000;
 /// The maximum number of names, numbers and strings. It limits the time of the check itself.
-const WORDS_MAX: usize = 1 << 22;
-/// The maximum number of words that jump: they take up to two seconds.
+const TOKENS_MAX: usize = 1 << 22;
+/// The maximum number of tokens that compile to jumps: they take up to two seconds.
 const JUMPS_MAX: usize = 20_000;
 const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 /// The maximum number of different names and strings: as many as a function of Lua can have.
@@ -28,7 +28,7 @@ pub(crate) fn check(text: &[u8]) -> Result<(), &'static str> {
     if text.len() <= SHORT_LEN_BYTES {
         return Ok(());
     }
-    if (Tokens { rest: text }).nth(WORDS_MAX).is_some() {
+    if (Tokens { rest: text }).nth(TOKENS_MAX).is_some() {
         return Err("too many names, numbers and strings: pass the values as arguments");
     }
     if (Tokens { rest: text }).filter(|token| JUMPS.contains(token)).count() > JUMPS_MAX {
@@ -126,7 +126,7 @@ mod tests {
     use super::{Tokens, check, hash};
 
     #[test]
-    fn words_are_those_of_the_compiler() {
+    fn tokens_are_those_of_the_compiler() {
         let text = b"a=b1--[==[ no ]] ]==]..'c\\'d'-- no\n[[e\n]]--\rand\"\" f[1]-[=[]]]=]--";
         let tokens: Vec<&str> =
             Tokens { rest: text }.map(|token| std::str::from_utf8(token).unwrap()).collect();

@@ -4,7 +4,7 @@
 use quorate_ranking::Score;
 use quorate_resp::{Double, parse_double, parse_integer};
 
-/// Bits of a double behind its first one.
+/// Bits of a double after its leading one.
 const FRACTION_BITS: i64 = 52;
 /// The weight of the lowest bit that a double can have.
 const LOWEST_BIT: i64 = -1074;

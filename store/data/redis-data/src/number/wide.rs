@@ -14,7 +14,7 @@ const TEXT_LEN_MAX_BYTES: usize = 5 * 1024;
 const DECIMALS: usize = 17;
 /// Ten to the power of [`DECIMALS`].
 const TEN_TO_DECIMALS: u128 = 100_000_000_000_000_000;
-/// What the exponent in the bits of a number is more than that of its lowest bit.
+/// The difference between the stored exponent of a number and the exponent of its lowest bit.
 const EXPONENT_BIAS: i32 = 16_383 + 63;
 
 /// A number, or infinity.

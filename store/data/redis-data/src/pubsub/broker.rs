@@ -27,7 +27,7 @@ impl<'a> Delivery<'a> {
         Delivery { message, pattern, encoded: [const { OnceCell::new() }; 2] }
     }
 
-    /// What a client receives. There are two formats, and each is encoded only once for all subscribers.
+    /// The bytes that a client receives. There are two formats, and each is encoded only once for all subscribers.
     pub fn encoded(&self, is_second: bool, encode: impl FnOnce(&Delivery<'a>) -> Vec<u8>) -> &Bytes {
         self.encoded[usize::from(is_second)].get_or_init(|| encode(self).into())
     }
@@ -57,7 +57,7 @@ impl TopicSubscribers {
     }
 }
 
-/// The state of a node: see the [module](super).
+/// The publish/subscribe state of one node. The [module](super) describes the protocol.
 pub struct Broker {
     /// By [`Kind`].
     topics: [BTreeMap<Bytes, TopicSubscribers>; 3],
@@ -76,13 +76,13 @@ impl Broker {
         Broker { topics, changes, exchange: Exchange::new(incarnation), script_monitors, tracked_keys }
     }
 
-    /// Who sees the commands of scripts on this node.
+    /// The clients that monitor the commands of scripts on this node.
     #[must_use]
     pub fn script_monitors(&self) -> &Arc<ScriptMonitors> {
         &self.script_monitors
     }
 
-    /// What the clients of this node cache.
+    /// The keys that the clients of this node cache.
     #[must_use]
     pub fn tracked_keys(&self) -> &Arc<TrackedKeys> {
         &self.tracked_keys
@@ -239,7 +239,7 @@ impl Broker {
             }
             PeerMessage::Subscribers(news) => {
                 if self.exchange.merge_settings(now, &news) {
-                    // The others may hear it only from this node.
+                    // The other nodes may learn of it only from this node.
                     self.changes.record_other();
                 }
                 let accepted = self.exchange.accept(now, from, &news);
@@ -277,7 +277,7 @@ impl Broker {
         }
     }
 
-    /// Sends what changed to the others, and repeats what got lost. Call it after each change and every 100 ms.
+    /// Sends changes to the other nodes, and resends lost ones. Call it after each change and every 100 ms.
     pub fn tick(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
         for node in self.exchange.forget_silent(now) {
             self.forget(node);

@@ -28,7 +28,7 @@ impl Changes {
         self.last
     }
 
-    /// Something else changed that all messages contain.
+    /// Records a change of a setting that all messages contain.
     pub(crate) fn record_other(&mut self) {
         self.last += 1;
     }

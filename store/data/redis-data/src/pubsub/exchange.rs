@@ -1,8 +1,8 @@
-//! Tells the other nodes how many subscribers this node has, and hears it from them.
+//! Exchanges subscriber counts with the other nodes.
 //!
-//! Each node sends its changes to each peer, one message at a time. The answer says how far the peer's knowledge
-//! reaches now, and the next message continues there. So a lost message is repeated, and a peer that was restarted gets
-//! everything. Once all is said, a short message per second shows that the node still runs.
+//! Each node sends its changes to each peer, one message at a time. The response says which changes the peer now has,
+//! and the next message continues there. So a lost message is repeated, and a peer that was restarted gets everything.
+//! Once a peer is up to date, one short heartbeat per second shows that the node still runs.
 //!
 //! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer knows.
 
@@ -24,7 +24,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// Longer lists of changes are sent in several messages.
 const CHANGES_LEN_MAX_BYTES: usize = 128 << 10;
 
-/// What nodes send to each other.
+/// A message between nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerMessage {
     /// Deliver this to your clients.
@@ -55,7 +55,7 @@ impl<T> Setting<T> {
         *self = Setting { version: count << 32 | incarnation & u64::from(u32::MAX), value };
     }
 
-    /// Takes what another node has, if it is newer. Returns whether it is.
+    /// Adopts another node's value if it is newer. Returns whether it is.
     fn merge(&mut self, other: Setting<T>) -> bool {
         let is_newer = other.version > self.version;
         if is_newer {
@@ -91,13 +91,13 @@ pub struct Subscribers {
     pub counts: Vec<(Topic, u64)>,
 }
 
-/// What is known about another node's knowledge.
+/// How many of this node's changes a peer has acknowledged.
 #[derive(Debug, Default)]
 struct Peer {
     /// It knows all changes up to this number.
     known: u64,
     /// The round that waits for a response, and when it was sent.
-    unanswered: Option<(u64, Time)>,
+    in_flight: Option<(u64, Time)>,
     sent_at: Time,
     /// When it should have responded, if it has not since.
     silent_since: Option<Time>,
@@ -106,7 +106,7 @@ struct Peer {
 
 /// How far this node knows the subscribers of another one.
 #[derive(Debug)]
-struct Heard {
+struct Inbound {
     incarnation: u64,
     round: u64,
     until: u64,
@@ -119,7 +119,7 @@ pub(crate) struct Accepted {
     pub(crate) starts_again: bool,
     /// Whether its changes apply.
     pub(crate) is_next: bool,
-    /// What this node knows now.
+    /// This node now has all changes up to this number.
     pub(crate) until: u64,
 }
 
@@ -130,14 +130,14 @@ pub(crate) struct Exchange {
     pause: Setting<Pause>,
     paused_until: Time,
     peers: BTreeMap<NodeId, Peer>,
-    heard: BTreeMap<NodeId, Heard>,
+    inbound: BTreeMap<NodeId, Inbound>,
 }
 
 impl Exchange {
     pub(crate) fn new(incarnation: u64) -> Exchange {
         let (notifications, pause) = Default::default();
-        let (peers, heard) = (BTreeMap::new(), BTreeMap::new());
-        Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, heard }
+        let (peers, inbound) = (BTreeMap::new(), BTreeMap::new());
+        Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, inbound }
     }
 
     pub(crate) fn notifications(&self) -> Notifications {
@@ -197,40 +197,42 @@ impl Exchange {
         let Some(peer) = self.peers.get_mut(&from).filter(|_| incarnation == self.incarnation) else {
             return;
         };
-        if peer.unanswered.is_some_and(|(unanswered, _)| unanswered == round) {
+        if peer.in_flight.is_some_and(|(in_flight, _)| in_flight == round) {
             *peer = Peer { known: until, sent_at: peer.sent_at, ..Peer::default() };
         }
     }
 
     pub(crate) fn accept(&mut self, now: Time, from: NodeId, news: &Subscribers) -> Accepted {
-        let heard = self.heard.entry(from).or_insert(Heard { incarnation: 0, round: 0, until: 0, at: now });
-        heard.at = now;
-        let is_new = heard.incarnation != news.incarnation;
-        if !is_new && news.round <= heard.round {
-            return Accepted { starts_again: false, is_next: false, until: heard.until };
+        let inbound =
+            self.inbound.entry(from).or_insert(Inbound { incarnation: 0, round: 0, until: 0, at: now });
+        inbound.at = now;
+        let is_new = inbound.incarnation != news.incarnation;
+        if !is_new && news.round <= inbound.round {
+            return Accepted { starts_again: false, is_next: false, until: inbound.until };
         }
         if is_new {
-            *heard = Heard { incarnation: news.incarnation, round: news.round, until: 0, at: now };
+            *inbound = Inbound { incarnation: news.incarnation, round: news.round, until: 0, at: now };
         }
-        heard.round = news.round;
-        let is_next = news.after == 0 || news.after == heard.until;
+        inbound.round = news.round;
+        let is_next = news.after == 0 || news.after == inbound.until;
         if is_next {
-            heard.until = news.until;
+            inbound.until = news.until;
         }
-        Accepted { starts_again: is_new || news.after == 0, is_next, until: heard.until }
+        Accepted { starts_again: is_new || news.after == 0, is_next, until: inbound.until }
     }
 
-    /// Nodes that have said nothing for too long.
+    /// Forgets the nodes that were silent for too long, and returns them.
     pub(crate) fn forget_silent(&mut self, now: Time) -> Vec<NodeId> {
-        let silent = |heard: &Heard| now.since(heard.at) > SILENCE;
-        let ids: Vec<_> = self.heard.iter().filter(|(_, heard)| silent(heard)).map(|(id, _)| *id).collect();
+        let silent = |inbound: &Inbound| now.since(inbound.at) > SILENCE;
+        let ids: Vec<_> =
+            self.inbound.iter().filter(|(_, inbound)| silent(inbound)).map(|(id, _)| *id).collect();
         for id in &ids {
-            self.heard.remove(id);
+            self.inbound.remove(id);
         }
         ids
     }
 
-    /// Sends to each peer what it does not know, or a sign of life if it is time.
+    /// Sends each peer the changes that it lacks, or a heartbeat if one is due.
     pub(crate) fn send(
         &mut self,
         now: Time,
@@ -245,7 +247,7 @@ impl Exchange {
             if let Some(since) = peer.silent_since {
                 peer.is_late |= now.since(since) > LATE;
             }
-            let is_due = match peer.unanswered {
+            let is_due = match peer.in_flight {
                 Some((_, sent_at)) => now.since(sent_at) > REPEAT,
                 None => peer.known != changes.last() || now.since(peer.sent_at) > HEARTBEAT,
             };
@@ -260,7 +262,7 @@ impl Exchange {
             let (incarnation, round) = (self.incarnation, self.round);
             let news = Subscribers { incarnation, round, after, until, notifications, pause, counts };
             out.push((*id, PeerMessage::Subscribers(news)));
-            peer.unanswered = Some((round, now));
+            peer.in_flight = Some((round, now));
             peer.silent_since.get_or_insert(now);
             peer.sent_at = now;
         }

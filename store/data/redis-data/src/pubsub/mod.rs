@@ -1,7 +1,7 @@
 //! Publish/subscribe: which clients get a message, on all nodes of a cluster.
 //!
 //! **Problem.** A client subscribes on one node, and another client publishes on a different one. Sending each message
-//! to all nodes wastes their time. **Idea.** Each node tells the others how many subscribers its topics have. So the
+//! to all nodes wastes their time. **Idea.** Each node sends the others the subscriber counts of its topics. So the
 //! publisher's node sends a message only to nodes with subscribers, once to each, and knows how many clients get it.
 //!
 //! A [`Broker`] is the state of one node. It delivers messages to its clients, says which nodes need them too, and

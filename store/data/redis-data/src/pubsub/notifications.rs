@@ -1,4 +1,4 @@
-//! Messages about changed keys, and who decides whether they are sent.
+//! Keyspace notifications, and the setting that decides whether they are sent.
 
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::Message;
@@ -33,13 +33,13 @@ impl Notifications {
         LETTERS.iter().position(|known| *known == letter).is_some_and(|at| self.0 >> at & 1 == 1)
     }
 
-    /// The setting as a number, and back.
+    /// The setting as a number.
     #[must_use]
     pub fn bits(self) -> u16 {
         self.0
     }
 
-    /// See [`Notifications::bits`].
+    /// The inverse of [`Notifications::bits`].
     #[must_use]
     pub fn from_bits(bits: u16) -> Notifications {
         Notifications(bits & ((1 << LETTERS.len()) - 1))
@@ -59,7 +59,7 @@ impl fmt::Display for Notifications {
     }
 }
 
-/// What the data must know to publish messages itself.
+/// The information about subscribers that a dataset needs to publish messages itself.
 pub trait SubscriberInterest: fmt::Debug + Send + Sync {
     /// How many clients get this message.
     fn count(&self, message: &Message) -> usize;
@@ -67,12 +67,12 @@ pub trait SubscriberInterest: fmt::Debug + Send + Sync {
     /// Which changes are published.
     fn notifications(&self) -> Notifications;
 
-    /// Who sees the commands of scripts; by default nobody.
+    /// The clients that monitor the commands of scripts; none by default.
     fn script_monitors(&self) -> Option<&ScriptMonitors> {
         None
     }
 
-    /// What clients of this node cache; by default nothing.
+    /// The keys that clients of this node cache; none by default.
     fn tracked_keys(&self) -> Option<&TrackedKeys> {
         None
     }

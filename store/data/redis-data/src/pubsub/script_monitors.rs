@@ -1,6 +1,6 @@
 //! Clients that see the commands of scripts (`MONITOR`).
 //!
-//! A script runs where the data is, which knows no clients. So it shows its commands to everybody who is registered
+//! A script runs in the dataset, which knows no clients. So it shows its commands to all monitors that are registered
 //! here.
 
 use quorate_types::{Bytes, Lock};
@@ -14,7 +14,7 @@ pub trait ScriptMonitor: Send + Sync {
     fn show(&self, database: u16, arguments: &[Bytes]) -> bool;
 }
 
-/// See the module. Without clients, a command costs one look at a flag.
+/// The registered monitors. Without clients, a command only checks a flag.
 #[derive(Default)]
 pub struct ScriptMonitors {
     are_there: AtomicBool,

@@ -15,7 +15,7 @@ use std::sync::{Mutex, Weak};
 
 /// The memory for all keys. Beyond it, some are reported as changed.
 const LEN_MAX_BYTES: usize = 64 << 20;
-/// What a key needs besides its name.
+/// The memory that a key needs besides its name.
 const KEY_LEN_BYTES: usize = 100;
 
 /// A client that caches values.
@@ -24,7 +24,7 @@ pub trait CachingClient: Send + Sync {
     fn invalidate(&self, key: Option<&Bytes>);
 }
 
-/// See the module. Without clients, a change costs one look at a flag.
+/// The keys that each caching client has read. Without clients, a change only checks a flag.
 #[derive(Default)]
 pub struct TrackedKeys {
     are_there: AtomicBool,
@@ -152,7 +152,7 @@ mod tests {
         tracked.read(1, [&a].into_iter());
         tracked.changed([None, Some(&a)].into_iter());
         check([&["all"], &["all"]]);
-        // There is no room for both.
+        // The two keys do not fit together.
         let long = Bytes::from(vec![b'c'; LEN_MAX_BYTES - 150]);
         tracked.read(1, [&a, &long].into_iter());
         check([&[], &["a"]]);

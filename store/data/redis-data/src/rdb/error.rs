@@ -15,7 +15,7 @@ pub enum ReadError {
     },
     /// It is truncated.
     #[error("the file ends too early: it was cut short")]
-    Cut,
+    Truncated,
     #[error("the file is damaged at byte {offset}: {what}")]
     Damaged {
         /// Where the damage was found.

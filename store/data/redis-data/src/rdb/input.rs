@@ -122,7 +122,7 @@ impl<R: Read> Input<R> {
         let mut bytes = Vec::with_capacity(length.min(RESERVED_LEN_MAX_BYTES) as usize);
         self.source.by_ref().take(length).read_to_end(&mut bytes).map_err(failed)?;
         if (bytes.len() as u64) < length {
-            return Err(ReadError::Cut);
+            return Err(ReadError::Truncated);
         }
         self.take(&bytes);
         Ok(bytes)
@@ -130,7 +130,7 @@ impl<R: Read> Input<R> {
 }
 
 fn failed(error: io::Error) -> ReadError {
-    if error.kind() == io::ErrorKind::UnexpectedEof { ReadError::Cut } else { ReadError::Io(error) }
+    if error.kind() == io::ErrorKind::UnexpectedEof { ReadError::Truncated } else { ReadError::Io(error) }
 }
 
 pub fn digits(integer: i64) -> Bytes {

@@ -47,14 +47,14 @@ pub enum Part<B = Bytes> {
     Scored(B, Double),
 }
 
-/// The next piece of a file.
+/// The next item of a file.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Item {
     /// Another key.
     Key(Key),
     /// A part of the last key.
     Part(Part),
-    /// The words of a Redis command that restores a part of the last key, which is a stream, or loads a library of
+    /// The arguments of a Redis command that restores a part of the last key, which is a stream, or loads a library of
     /// functions.
     Command(Vec<Bytes>),
 }

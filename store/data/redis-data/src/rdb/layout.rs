@@ -8,16 +8,16 @@
 //! string   length | bytes;  0xc0 i8, 0xc1 i16, 0xc2 i32 in digits;  0xc3 length, length after expansion | LZF
 //! ```
 
-/// What a file begins with.
+/// The first bytes of a file.
 pub const MAGIC: &[u8; 5] = b"REDIS";
 /// The version that Redis 7.4 writes.
 pub const VERSION_KNOWN: u32 = 12;
 /// The written data needs only the version of Redis 4.0.
 pub const VERSION_WRITTEN: u32 = 8;
-/// Files end with a checksum since then.
+/// From this version on, files end with a checksum.
 pub const VERSION_WITH_SUM: u32 = 5;
 
-/// Records that are no keys.
+/// Records other than keys.
 pub mod record {
     pub const SLOT: u8 = 0xf4;
     pub const FUNCTION: u8 = 0xf5;

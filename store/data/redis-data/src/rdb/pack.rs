@@ -1,8 +1,8 @@
-//! Writes a listpack. `packed.rs` draws it.
+//! Writes a listpack. `packed.rs` describes the format.
 
-/// Strings below this length have it in their first byte,
+/// Strings below this length store it in their first byte.
 const SHORT_LEN_BYTES: usize = 64;
-/// and those below this one in the first two.
+/// Longer strings below this length store it in their first two bytes.
 const MIDDLE_LEN_BYTES: usize = 4096;
 /// The length and the number of elements at the start.
 const HEAD_LEN_BYTES: usize = 6;
@@ -55,8 +55,7 @@ impl Pack {
         self.end(start);
     }
 
-    /// Puts the length of an element behind it, seven bits in a byte. All but the first byte have their highest bit
-    /// set.
+    /// Appends the length of an element, seven bits in a byte. All but the first byte have their highest bit set.
     fn end(&mut self, start: usize) {
         let len = self.bytes.len() - start;
         let more = super::packed::LISTPACK_BACKWARDS.iter().filter(|more| len >= **more).count();

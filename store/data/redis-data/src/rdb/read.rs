@@ -1,4 +1,4 @@
-//! Reads a file as pieces.
+//! Reads a file as a sequence of items.
 
 use crate::rdb::error::ReadError;
 use crate::rdb::input::{Input, SUM};
@@ -13,7 +13,7 @@ use std::io::Read;
 /// In lists of listpacks, marks a node with a single element.
 const PLAIN: u64 = 1;
 
-/// The version and the checksum behind a value of `DUMP`.
+/// The version and the checksum after a value of `DUMP`.
 const FOOTER_LEN_BYTES: usize = 2 + 8;
 
 /// Reads a file from its start. The source should be buffered.
@@ -26,7 +26,7 @@ pub struct Reader<R> {
     left: u64,
     /// The name of a stream.
     key: Bytes,
-    /// Pieces from the same pack.
+    /// Items from the same pack.
     parts: VecDeque<Item>,
     is_over: bool,
     /// Whether this is a single value.
@@ -35,7 +35,7 @@ pub struct Reader<R> {
 
 /// Checks what `DUMP` or `FUNCTION DUMP` returned. Returns its content, and the version of the format.
 fn content(dumped: &[u8]) -> Result<(&[u8], u32), ReadError> {
-    let at = dumped.len().checked_sub(FOOTER_LEN_BYTES).ok_or(ReadError::Cut)?;
+    let at = dumped.len().checked_sub(FOOTER_LEN_BYTES).ok_or(ReadError::Truncated)?;
     let (content, footer) = dumped.split_at(at);
     let found = u32::from(u16::from_le_bytes([footer[0], footer[1]]));
     if found > VERSION_KNOWN {
@@ -56,7 +56,7 @@ pub fn functions(dumped: &[u8], len_max_bytes: usize) -> Result<Vec<Bytes>, Read
         match input.u8() {
             Ok(record::FUNCTION) => libraries.push(input.string()?),
             Ok(_) => return Err(input.damaged("a library of functions")),
-            Err(ReadError::Cut) => return Ok(libraries),
+            Err(ReadError::Truncated) => return Ok(libraries),
             Err(error) => return Err(error),
         }
     }
@@ -92,7 +92,7 @@ impl<R: Read> Reader<R> {
     pub fn new(source: R) -> Result<Reader<R>, ReadError> {
         let mut input = Input::new(source);
         let begin: [u8; 9] = input.array().map_err(|error| match error {
-            ReadError::Cut => ReadError::Foreign,
+            ReadError::Truncated => ReadError::Foreign,
             other => other,
         })?;
         let digits = begin.strip_prefix(MAGIC).and_then(|digits| str::from_utf8(digits).ok());
@@ -117,7 +117,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// The next piece; `None` after the last one, if the checksum is correct or missing.
+    /// The next item; `None` after the last one, if the checksum is correct or missing.
     ///
     /// # Errors
     /// [`ReadError`]; do not continue.
@@ -148,10 +148,10 @@ impl<R: Read> Reader<R> {
                 record::SELECT => self.database = self.input.length()?,
                 record::SIZES => self.input.pass_lengths(2)?,
                 record::FUNCTION => {
-                    let words =
+                    let args =
                         ["FUNCTION", "LOAD", "REPLACE"].map(|word| Bytes::from_static(word.as_bytes()));
-                    let words = words.into_iter().chain([self.input.string()?]).collect();
-                    return Ok(Some(Item::Command(words)));
+                    let args = args.into_iter().chain([self.input.string()?]).collect();
+                    return Ok(Some(Item::Command(args)));
                 }
                 record::EXPIRY_MS => expires_at_ms = Some(i64::from_le_bytes(self.input.array()?)),
                 record::EXPIRY_S => {

@@ -1,4 +1,4 @@
-//! Streams in a file: lists of entries, then what the stream remembers, then its groups.
+//! Streams in a file: lists of entries, then the stream's counters, then its groups.
 //!
 //! A stream has more parts than other values, and Redis has a command for each. So it is read as the commands that
 //! create it, as in Redis' own log.
@@ -24,7 +24,7 @@ const REMOVED: u64 = 1;
 /// The entry has the names that are in front of all entries.
 const SHARES_NAMES: u64 = 2;
 
-/// A command, as its words.
+/// A command, as its arguments.
 pub type Args = Vec<Bytes>;
 
 fn arg(text: &'static str) -> Bytes {

@@ -1,4 +1,4 @@
-//! Writes pieces to a file.
+//! Writes items to a file.
 
 use crate::rdb::input::SUM;
 use crate::rdb::item::{Kind, Part};
@@ -21,7 +21,7 @@ impl<W: Write> Writer<W> {
     /// Starts a file with the name and version of the tool.
     ///
     /// # Errors
-    /// If the output fails; the same for all other methods.
+    /// If the output fails.
     pub fn new(out: W, tool: &str, version: &str) -> io::Result<Writer<W>> {
         let mut writer = Writer { is_value: false, ..Writer::of_value(out) };
         writer.put(MAGIC)?;
@@ -41,7 +41,7 @@ impl<W: Write> Writer<W> {
     /// expire.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     pub fn database(&mut self, number: u64, keys: u64, expiring: u64) -> io::Result<()> {
         self.put(&[record::SELECT])?;
         self.length(number)?;
@@ -53,7 +53,7 @@ impl<W: Write> Writer<W> {
     /// Starts a key with this number of parts.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     ///
     /// # Panics
     /// If parts of the last key are missing, or the kind is not supported.
@@ -87,7 +87,7 @@ impl<W: Write> Writer<W> {
     /// Writes a library of functions.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     pub fn function(&mut self, code: &[u8]) -> io::Result<()> {
         self.put(&[record::FUNCTION])?;
         self.string(code)
@@ -96,7 +96,7 @@ impl<W: Write> Writer<W> {
     /// Starts a key with a stream. The caller writes the stream with the methods below.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     ///
     /// # Panics
     /// If parts of the last key are missing.
@@ -107,7 +107,7 @@ impl<W: Write> Writer<W> {
     /// Writes a part of the last key.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     ///
     /// # Panics
     /// If the key already has all its parts.
@@ -129,7 +129,7 @@ impl<W: Write> Writer<W> {
     /// Completes the file. Returns the output and the length.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     ///
     /// # Panics
     /// If parts of the last key are missing.
@@ -149,7 +149,7 @@ impl<W: Write> Writer<W> {
     /// Writes these bytes.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)?;
         self.sum.update(bytes);
@@ -160,7 +160,7 @@ impl<W: Write> Writer<W> {
     /// Writes a number.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     pub fn length(&mut self, length: u64) -> io::Result<()> {
         match length {
             0..=0x3f => self.put(&[length as u8]),
@@ -181,7 +181,7 @@ impl<W: Write> Writer<W> {
     /// Writes a string with its length.
     ///
     /// # Errors
-    /// As above.
+    /// If the output fails.
     pub fn string(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.length(bytes.len() as u64)?;
         self.put(bytes)

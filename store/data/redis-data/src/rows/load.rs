@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest valid incarnation.
 const INCARNATIONS_MAX: u64 = 1 << 62;
-/// [`pieces`] makes pieces of about this size, but not more than [`CHUNKS_MAX`], because all rows are read for
-/// each of them.
+/// [`chunks`] makes chunks of about this size, but not more than [`CHUNKS_MAX`], because all rows are read for each of
+/// them.
 const CHUNK_LEN_BYTES: u64 = 128 << 20;
 const CHUNKS_MAX: u64 = 16;
 
@@ -60,7 +60,7 @@ enum Owner {
     Value(usize, usize),
 }
 
-/// The keys whose names have this remainder in their hash, divided by the number of pieces.
+/// Selects the keys whose name hash has this remainder, modulo the number of chunks.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyFilter {
     pub(crate) number: u64,
@@ -186,7 +186,7 @@ fn read_entry(row: Bytes) -> Result<Entry, DecodeError> {
     Ok(Entry { value: Value::read_row(input)?, expires_at_ms, version: 0, usage: Usage::default() })
 }
 
-/// How many pieces the state should be loaded in.
+/// How many chunks the state should be loaded in.
 pub(crate) fn chunks(tables: &dyn Read) -> Result<u64, TableError> {
     let stored = Head::load(tables)?.map_or(0, |head| head.pages.len_bytes());
     Ok(stored.div_ceil(CHUNK_LEN_BYTES).clamp(1, CHUNKS_MAX))

@@ -61,10 +61,10 @@ use quorate_types::coverage_point::CoveragePoint;
 
 /// The format, the incarnations of the databases, and the existing pages.
 const DATASET: TableId = TableId(20);
-/// The tables of the Redis data. 21 to 23 were used in the past.
+/// The tables of the Redis data.
 pub const TABLES: [TableId; 3] = [DATASET, pages::TABLES[0], pages::TABLES[1]];
 
-/// The marks of this crate.
+/// The coverage points of this crate.
 pub const COVERAGE_POINTS: &[CoveragePoint] = &[pages::GENERATION_COMPLETE];
 
 const FORMAT: u8 = 2;

@@ -1,4 +1,4 @@
-//! Frees old pages on a disk that has no room for a whole new generation.
+//! Frees old pages on a disk that has no space for a whole new generation.
 //!
 //! **Problem:** rows are usually written again in the order of memory, so no old page is free before the last row is
 //! written. **Idea:** read the oldest pages, write again what they name, and remove them in the same commit.
@@ -12,7 +12,7 @@ use crate::pages::{self, Kind, Pages, Row, Sizes};
 use quorate_table::{Read, TableError};
 use std::collections::BTreeMap;
 
-/// One call reads this many bytes of pages, but at most the spare room divided by [`SPARE_SHARE`].
+/// One call reads this many bytes of pages, but at most the free space divided by [`SPARE_SHARE`].
 const READ_LEN_BYTES: u64 = 4 << 20;
 const SPARE_SHARE: u64 = 4;
 /// One call writes this many parts of large collections.
@@ -31,12 +31,12 @@ struct Sweep<'a> {
     collections: Option<BTreeMap<Incarnation, KeyPosition>>,
 }
 
-/// What has become of a page.
+/// The result of sweeping a page.
 enum Swept {
     Free,
     /// The next call continues with its collection.
     Unfinished,
-    /// The disk has no room for its collection.
+    /// The disk has no space for its collection.
     Blocked,
 }
 

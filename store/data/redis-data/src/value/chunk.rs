@@ -15,7 +15,7 @@ const LEN_MAX_BYTES: usize = 16 * 1024;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Chunk {
     elements: VecDeque<Bytes>,
-    /// Of all elements together.
+    /// The total size of all elements.
     len_bytes: usize,
     sequence: Sequence,
 }
@@ -25,7 +25,7 @@ impl Chunk {
         self.elements.len()
     }
 
-    /// Of all elements together.
+    /// The total size of all elements.
     pub(crate) fn len_bytes(&self) -> usize {
         self.len_bytes
     }

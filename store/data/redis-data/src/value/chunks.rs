@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 
 /// The number of the first chunk, in the middle of the range.
 const FIRST: u64 = 1 << 63;
-/// The distance between chunks that are added at an end. There is room for 2^43 of them.
+/// The distance between chunks that are added at an end. This allows 2^43 of them.
 const STEP: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Chunks {
     incarnation: Incarnation,
     all: VecDeque<Numbered>,
     len: usize,
-    /// Of all elements together.
+    /// The total size of all elements.
     len_bytes: usize,
     /// The digest of all elements.
     sequence: Sequence,
@@ -70,7 +70,7 @@ impl Chunks {
         self.len
     }
 
-    /// Of all elements together.
+    /// The total size of all elements.
     pub(crate) fn len_bytes(&self) -> usize {
         self.len_bytes
     }
@@ -150,7 +150,7 @@ impl Chunks {
         self.gone.extend(empty.is_stored.then_some(empty.number));
     }
 
-    /// Puts another element at `index`, which is there; gives the old one.
+    /// Replaces the element at `index`, which must exist. Returns the old one.
     pub(crate) fn replace(&mut self, index: usize, element: Bytes) -> Bytes {
         let (at, offset) = self.find(index);
         self.all[at].is_changed = true;
@@ -162,7 +162,7 @@ impl Chunks {
         old
     }
 
-    /// Inserts elements at the places that they are to have, which ascend.
+    /// Inserts elements at their final positions, in ascending order.
     pub(crate) fn insert(&mut self, elements: impl IntoIterator<Item = (usize, Bytes)>) {
         let (mut at, mut start) = (0, 0);
         for (index, element) in elements {
@@ -195,7 +195,7 @@ impl Chunks {
         self.sequence
     }
 
-    /// Cuts a chunk in two.
+    /// Splits a chunk in two.
     fn split(&mut self, at: usize) {
         let number = self.all[at].number;
         let next = self.all.get(at + 1).map_or(number + 2 * STEP, |next| next.number);
@@ -215,7 +215,7 @@ impl Chunks {
         }
     }
 
-    /// Removes the elements at `indices`, which ascend; gives them with their places.
+    /// Removes the elements at `indices`, in ascending order. Returns them with their positions.
     pub(crate) fn remove(&mut self, indices: &[usize]) -> Vec<(usize, Bytes)> {
         let mut gone = Vec::with_capacity(indices.len());
         let mut next = indices.iter().copied().peekable();
@@ -331,7 +331,7 @@ mod tests {
         Bytes::from(vec![b'0' + (number % 10) as u8; if number.is_multiple_of(50) { 6000 } else { number }])
     }
 
-    /// Rows as a table has them.
+    /// Saves the rows as a table would.
     fn save(chunks: &mut Chunks, rows: &mut std::collections::BTreeMap<Vec<u8>, Bytes>) {
         chunks.save(0, &mut |name, row| match row {
             Some(row) => drop(rows.insert(name.to_vec(), Bytes::copy_from_slice(row))),

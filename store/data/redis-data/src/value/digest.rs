@@ -7,17 +7,17 @@
 use super::End;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Of some bytes.
+/// The digest of some bytes.
 pub(crate) fn of(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
 }
 
-/// Of some bytes that stand under `name`, or at it.
+/// The digest of some bytes, combined with their name or position.
 pub(crate) fn under(name: u64, bytes: &[u8]) -> u64 {
     xxh3_64_with_seed(bytes, name)
 }
 
-/// Of two digests in order.
+/// The digest of two digests in order.
 pub(crate) fn link(one: u64, next: u64) -> u64 {
     let product = u128::from(one | 1) * u128::from(next.rotate_left(32) | 1);
     (product >> 64) as u64 ^ product as u64
@@ -94,7 +94,7 @@ impl Sequence {
         self.power = times(self.power, BASE);
     }
 
-    /// Takes off what stands at this end.
+    /// Removes the element at this end.
     pub(crate) fn pop(&mut self, end: End, Share(share): Share) {
         self.power = times(self.power, BASE_INVERSE);
         match end {
@@ -103,13 +103,13 @@ impl Sequence {
         }
     }
 
-    /// Puts `new` in the place of `old`, which stands at `index`.
+    /// Replaces `old`, which is at `index`, with `new`.
     pub(crate) fn replace(&mut self, index: usize, Share(old): Share, Share(new): Share) {
         let change = minus(new, old);
         self.sum = plus(self.sum, times(change, power(BASE, index as u64)));
     }
 
-    /// Puts another sequence behind this one.
+    /// Appends another sequence.
     pub(crate) fn append(&mut self, next: Sequence) {
         self.sum = plus(self.sum, times(next.sum, self.power));
         self.power = times(self.power, next.power);

@@ -19,7 +19,7 @@ use rustc_hash::FxBuildHasher;
 const FEW_MAX: usize = 64;
 /// A longer name or value also leads to the large form, so that it is not written again when other elements change.
 const FEW_LEN_MAX_BYTES: usize = 1024;
-/// What an element needs in the index.
+/// The memory that an element needs in the index.
 const INDEX_LEN_BYTES: usize = 8;
 
 /// Names with values.
@@ -29,13 +29,13 @@ pub struct Elements<V> {
     keeps_order: bool,
     /// The sum over all elements, and over all neighbors if the order is kept.
     digest: u64,
-    /// Of all names and values together.
+    /// The total size of all names and values.
     len_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
 enum Table<V> {
-    /// In a box, because every string would have to have room for it.
+    /// Boxed, because otherwise every string value would be as large.
     Few(Box<IndexMap<Bytes, V, FxBuildHasher>>),
     Many(Box<Many<V>>),
 }
@@ -170,7 +170,7 @@ impl<V: Beside> Elements<V> {
         }
     }
 
-    /// What the element at `place` adds to the digest, including the order of its neighbors.
+    /// The share of the element at `place` in the digest, including the order of its neighbors.
     fn share(&self, place: usize) -> u64 {
         self.element(place).1.wrapping_add(self.link(place)).wrapping_add(self.link(place + 1))
     }

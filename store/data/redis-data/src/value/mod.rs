@@ -23,7 +23,7 @@ pub use list::{End, List};
 pub(crate) use parts::{Parts, PutRow};
 pub use set::Set;
 pub use sorted_set::SortedSet;
-pub(crate) use sorted_set::{Before as SortedSetBefore, Cut, RankQuery};
+pub(crate) use sorted_set::{Before as SortedSetBefore, LexBound, RankQuery};
 pub use stream::{
     GroupChange, GroupPosition, PendingEntry, Stream, StreamChange, StreamConsumer, StreamCounters,
     StreamEntry, StreamGroup, StreamId,

@@ -21,8 +21,8 @@ pub(crate) trait Parts {
     /// How many parts [`Parts::carry`] still has to include.
     fn left(&self) -> usize;
 
-    /// Includes parts whose row is in the previous generation in the next [`Parts::save`], as long as there is `room`,
-    /// which they reduce.
+    /// Includes parts whose row is in the previous generation in the next [`Parts::save`], as long as `capacity` lasts.
+    /// They reduce it.
     fn carry(&mut self, generation: u64, capacity: &mut usize);
 
     /// Calls `row` with the name and content of each part that differs from its row, deleted ones first. They count as

@@ -1,4 +1,4 @@
-//! The encoding of a value in its key's row. The module `rows` draws it.
+//! The encoding of a value in its key's row. The module `rows` describes the format.
 
 use super::{Hash, List, Parts, Set, SortedSet, Stream, StringValue, Value};
 use crate::incarnation::Incarnation;

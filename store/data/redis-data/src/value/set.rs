@@ -192,7 +192,7 @@ impl Set {
         if let Members::Integers(integers) = &self.members { Some(&integers.all) } else { None }
     }
 
-    /// Adds a member; nothing changes if it is in.
+    /// Adds a member; nothing changes if it exists.
     pub(crate) fn add(&mut self, member: &Bytes) -> Option<Before> {
         match &mut self.members {
             Members::Integers(integers) => {
@@ -201,7 +201,7 @@ impl Set {
                 integers.insert(place, integer);
                 Some(Before::NoInteger(place))
             }
-            // Putting again what is there changes nothing.
+            // Adding an existing member changes nothing.
             Members::Any(all) => match all.put(member, ()) {
                 elements::Before::Value(..) => None,
                 before => Some(Before::Any(before)),
@@ -220,7 +220,7 @@ impl Set {
         }
     }
 
-    /// Takes members of any kind from now on, if `next` is no integer or there are too many.
+    /// Converts to the form for any members, if `next` is not an integer or there are too many.
     pub(crate) fn mix_for(&mut self, next: Option<&Bytes>) -> Option<Before> {
         let Members::Integers(integers) = &mut self.members else { return None };
         let is_other = next.is_some_and(|member| parse_integer(member).is_none());
@@ -257,7 +257,7 @@ impl Set {
         all.parts_mut()
     }
 
-    /// What the content comes to.
+    /// The digest of the content.
     pub(crate) fn digest(&self) -> u64 {
         match &self.members {
             Members::Integers(integers) => integers.digest,
@@ -273,7 +273,7 @@ impl Set {
         }
     }
 
-    /// Takes the last change back.
+    /// Undoes the last change.
     pub(crate) fn restore(&mut self, before: Before) {
         match (before, &mut self.members) {
             (Before::NoInteger(place), Members::Integers(integers)) => drop(integers.remove(place)),

@@ -13,7 +13,7 @@ mod rows;
 mod top;
 
 pub(crate) use change::Before;
-pub(crate) use lexical::Cut;
+pub(crate) use lexical::LexBound;
 pub(crate) use top::RankQuery;
 
 use super::digest;
@@ -130,7 +130,7 @@ impl SortedSet {
         if self.is_packed() { "listpack" } else { "skiplist" }
     }
 
-    /// Whether there is room for new members of these lengths.
+    /// Whether new members of these lengths fit.
     pub(crate) fn has_capacity_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
         match &self.members {
             Members::Packed(_) => Ranking::new().has_capacity_for(member_lens_bytes),

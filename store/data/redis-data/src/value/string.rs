@@ -29,7 +29,7 @@ impl Form {
     }
 }
 
-/// A string with the form it has.
+/// A string and its form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StringValue {
     bytes: Bytes,

@@ -1,4 +1,4 @@
-//! Commands over collections that grow beyond every small form and shrink again.
+//! Commands that grow collections beyond every small form, and shrink them again.
 
 use bytes::Bytes;
 use quorate_redis_data::Command;

@@ -6,8 +6,8 @@ use quorate_redis_oracle::{Connection, Server, Step, sequence};
 use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser, split_inline};
 
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// What shows a value of any type. Wrong types are errors on both sides.
-const LOOKS: [&str; 9] = [
+/// Commands that read a value of any type. Wrong types are errors on both sides.
+const READS: [&str; 9] = [
     "TYPE K",
     "GET K",
     "HGETALL K",
@@ -23,18 +23,18 @@ fn args(line: &str) -> Vec<Bytes> {
     split_inline(line.as_bytes()).unwrap()
 }
 
-/// All looks at a key, without the order of hash tables.
-fn looks(key: &str, mut send_request: impl FnMut(&[Bytes]) -> Reply) -> Vec<String> {
-    let look = |look: &str| {
-        let reply = send_request(&args(&look.replace('K', key)));
-        let Reply::Array(all) = &reply else { return format!("{look}: {reply:?}") };
-        let together = if look.starts_with("HGETALL") { 2 } else { all.len().max(1) };
-        let together = if look.starts_with("SMEMBERS") { 1 } else { together };
+/// The replies to all [`READS`] of a key, without the order of hash tables.
+fn read_all(key: &str, mut send_request: impl FnMut(&[Bytes]) -> Reply) -> Vec<String> {
+    let read = |read: &str| {
+        let reply = send_request(&args(&read.replace('K', key)));
+        let Reply::Array(all) = &reply else { return format!("{read}: {reply:?}") };
+        let together = if read.starts_with("HGETALL") { 2 } else { all.len().max(1) };
+        let together = if read.starts_with("SMEMBERS") { 1 } else { together };
         let mut all: Vec<String> = all.chunks(together).map(|part| format!("{part:?}")).collect();
         all.sort();
-        format!("{look}: {all:?}")
+        format!("{read}: {all:?}")
     };
-    LOOKS.map(look).to_vec()
+    READS.map(read).to_vec()
 }
 
 fn evaluate(dataset: &mut Dataset, args: &[Bytes]) -> Reply {
@@ -73,14 +73,14 @@ pub fn check(server: &Server, seeds: u64) -> usize {
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), theirs];
             assert_eq!(evaluate(&mut dataset, &restore), Reply::OK, "seed {seed}, key {key}");
             dataset.check_invariants();
-            let expect = looks(key, |args| redis.send_request(args));
-            assert_eq!(looks(key, |args| evaluate(&mut dataset, args)), expect, "seed {seed}, from Redis");
+            let expect = read_all(key, |args| redis.send_request(args));
+            assert_eq!(read_all(key, |args| evaluate(&mut dataset, args)), expect, "seed {seed}, from Redis");
             let Reply::Bulk(ours) = evaluate(&mut dataset, &args(&format!("DUMP {key}"))) else {
                 panic!("there is a value")
             };
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), ours, bytes("REPLACE")];
             assert_eq!(redis.send_request(&restore), Reply::OK, "seed {seed}, key {key}");
-            assert_eq!(looks(key, |args| redis.send_request(args)), expect, "seed {seed}, to Redis");
+            assert_eq!(read_all(key, |args| redis.send_request(args)), expect, "seed {seed}, to Redis");
             compared += 1;
         }
     }

@@ -1,8 +1,8 @@
-//! The same commands to a Redis 7.0 and to a dataset: the answers are the same, byte for byte.
+//! Sends the same commands to Redis 7.0 and to a dataset: the replies are the same, byte for byte.
 //!
-//! Runs only where a `redis-server` is installed, and says so otherwise. Sequences of commands are drawn from a seed;
-//! each is sent to Redis in one piece, over both versions of the protocol, and evaluated on a dataset beside it. Every
-//! change that the dataset makes goes through the log's form onto a second dataset, which must come out equal.
+//! Runs only where a `redis-server` is installed, and says so otherwise. Sequences of commands are drawn from a seed.
+//! Each is sent to Redis as one batch, over both versions of the protocol, and also evaluated on a dataset. Every
+//! effect is encoded as in the log and applied to a second dataset, which must end up equal.
 
 #![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
 
@@ -36,7 +36,7 @@ fn server() -> Option<Server> {
 }
 
 #[test]
-fn answers_are_those_of_redis() {
+fn replies_are_those_of_redis() {
     let Some(server) = server() else { return };
     let first = setting("REDIS_DIFF_SEED", 1);
     let count = setting("REDIS_DIFF_SEQUENCES", SEQUENCES);
@@ -54,7 +54,7 @@ fn answers_are_those_of_redis() {
             }
         }
     }
-    println!("compared {compared} answers");
+    println!("compared {compared} replies");
 }
 
 /// The commands of a file, one per line.
@@ -72,15 +72,14 @@ fn check(server: &Server, name: &str, steps: &[Step]) {
     }
 }
 
-/// Errors that drawn commands meet too seldom, or never.
+/// Errors that random commands rarely or never cause.
 #[test]
 fn refusals_are_those_of_redis() {
     let Some(server) = server() else { return };
     check(&server, "refusals", &steps(include_str!("refusals.txt")));
 }
 
-/// What the scenarios say comes out of Redis, too: of all that need no clock of their own. Waiting would hold the
-/// connection.
+/// Redis gives the same replies as the scenarios, for all that do not set the time. Blocking would hold the connection.
 #[test]
 fn scenarios_are_those_of_redis() {
     let Some(server) = server() else { return };
@@ -119,7 +118,7 @@ fn dumped_values_are_those_of_redis() {
     assert!(compared > 100, "too few values are there: {compared}");
 }
 
-/// What a watched key's changes are, by Redis' own `WATCH`.
+/// Checks with Redis' own `WATCH` what counts as a change of a watched key.
 #[test]
 fn transactions_are_stopped_as_by_redis() {
     let Some(server) = server() else { return };
@@ -152,7 +151,7 @@ fn the_table_is_that_of_redis() {
         .filter(|spec| !matches!(spec.group, Group::Leaderboard | Group::Limiter | Group::Cache))
     {
         let request = ["COMMAND", "INFO", spec.name].map(|arg| arg.as_bytes().to_vec().into());
-        let Reply::Array(rows) = connection.send_request(&request) else { panic!("no answer") };
+        let Reply::Array(rows) = connection.send_request(&request) else { panic!("no reply") };
         let Reply::Array(row) = &rows[0] else { panic!("{} is unknown", spec.name) };
         let Reply::Array(flags) = &row[2] else { panic!("no flags") };
         let mut flags: Vec<String> = flags

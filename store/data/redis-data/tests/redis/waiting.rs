@@ -1,4 +1,4 @@
-//! Clients that wait for lists and sorted sets: who is served first, and with what, in Redis and here.
+//! Clients that block on lists and sorted sets are served in the same order, and with the same elements, as in Redis.
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs, Waiting};
@@ -7,8 +7,8 @@ use quorate_resp::{Protocol, Reply};
 use quorate_types::Rng;
 
 const CLIENTS: u64 = 4;
-/// How often Redis is asked whether all have begun to wait before the test gives up.
-const ASKED_MAX: u32 = 100_000;
+/// How often the test polls Redis for all clients to be blocked before it gives up.
+const POLLS_MAX: u32 = 100_000;
 
 const WAITS: [&str; 20] = [
     "BLPOP a 0",
@@ -64,7 +64,7 @@ fn command(line: &str) -> Command {
     Command::parse(args(line), 0).unwrap()
 }
 
-/// What a client gets, as text.
+/// The reply that a client gets, as text.
 fn sent(reply: &Reply) -> String {
     let mut out = Vec::new();
     reply.write(Protocol::Resp2, &mut out);
@@ -74,7 +74,7 @@ fn sent(reply: &Reply) -> String {
 /// How many clients wait in Redis.
 fn blocked(control: &mut Connection) -> usize {
     let Reply::Bulk(text) = control.send_request(&args("INFO clients")) else {
-        panic!("INFO tells a string")
+        panic!("INFO returns a string")
     };
     let text = String::from_utf8(text.to_vec()).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("blocked_clients:")).unwrap();
@@ -86,7 +86,7 @@ struct Scene {
     clients: Vec<Connection>,
     dataset: Dataset,
     waiting: Waiting,
-    told: Vec<String>,
+    history: Vec<String>,
 }
 
 impl Scene {
@@ -99,36 +99,36 @@ impl Scene {
             clients,
             dataset: Dataset::new(16),
             waiting: Waiting::new(CLIENTS as usize),
-            told: Vec::new(),
+            history: Vec::new(),
         }
     }
 
-    /// The control connection does something; those whom it serves get the same answer on both sides.
+    /// Runs a command on the control connection. The clients that it unblocks get the same reply on both sides.
     fn act(&mut self, line: &str) {
-        self.told.push(line.to_owned());
+        self.history.push(line.to_owned());
         let theirs = self.control.send_request(&args(line));
         let evaluated = self.dataset.evaluate(UnixMs(0), 0, &command(line));
         let Outcome::Reply(ours) = &evaluated.outcome else { panic!("{line} waits") };
-        assert_eq!(sent(&theirs), sent(ours), "{:?}", self.told);
+        assert_eq!(sent(&theirs), sent(ours), "{:?}", self.history);
         for served in self.waiting.serve(&mut self.dataset, UnixMs(0), 0, &evaluated.effects) {
             let Outcome::Reply(ours) = served.evaluated.outcome else {
-                panic!("a served client is answered")
+                panic!("a served client has its reply")
             };
             let theirs = self.clients[served.client as usize].receive();
-            assert_eq!(sent(&theirs), sent(&ours), "client {} after {:?}", served.client, self.told);
+            assert_eq!(sent(&theirs), sent(&ours), "client {} after {:?}", served.client, self.history);
         }
-        assert_eq!(blocked(&mut self.control), self.waiting.len(), "{:?}", self.told);
+        assert_eq!(blocked(&mut self.control), self.waiting.len(), "{:?}", self.history);
     }
 
-    /// A client asks for what may make it wait.
+    /// A client sends a command that may block.
     fn send_request(&mut self, client: u64, line: &str) {
-        self.told.push(format!("{client}: {line}"));
+        self.history.push(format!("{client}: {line}"));
         let connection = &mut self.clients[client as usize];
         connection.send(&[&args(line)]);
         let evaluated = self.dataset.evaluate(UnixMs(0), 0, &command(line));
         match evaluated.outcome {
             Outcome::Reply(ours) => {
-                assert_eq!(sent(&connection.receive()), sent(&ours), "{:?}", self.told);
+                assert_eq!(sent(&connection.receive()), sent(&ours), "{:?}", self.history);
                 assert!(self.waiting.serve(&mut self.dataset, UnixMs(0), 0, &evaluated.effects).iter().all(
                     |served| {
                         let Outcome::Reply(ours) = &served.evaluated.outcome else { return false };
@@ -139,13 +139,13 @@ impl Scene {
             Outcome::WouldBlock { .. } => {
                 assert!(self.waiting.wait(&self.dataset, client, command(line)));
                 let all = self.waiting.len();
-                let is_waiting = (0..ASKED_MAX).any(|_| blocked(&mut self.control) == all);
-                assert!(is_waiting, "{:?}", self.told);
+                let is_waiting = (0..POLLS_MAX).any(|_| blocked(&mut self.control) == all);
+                assert!(is_waiting, "{:?}", self.history);
             }
         }
     }
 
-    /// Everybody is served, so that the next scene begins with nobody.
+    /// Serves all clients, so that the next scene begins without blocked ones.
     fn end(mut self) {
         for key in ["a", "b", "c"] {
             self.act(&format!("DEL {key}"));
@@ -155,7 +155,7 @@ impl Scene {
         }
         self.act("DEL x");
         self.act("XADD x 99-0 field 4");
-        assert!(self.waiting.is_empty(), "{:?}", self.told);
+        assert!(self.waiting.is_empty(), "{:?}", self.history);
     }
 }
 
@@ -165,14 +165,14 @@ pub fn check(server: &Server, seed: u64) {
     scene.act("SADD s 1");
     scene.act("ZADD z 1 x 2 y");
     scene.act("XGROUP CREATE x g 0 MKSTREAM");
-    let mut is_asking = [false; CLIENTS as usize];
+    let mut is_blocked = [false; CLIENTS as usize];
     for _ in 0..12 {
         if rng.chance(1, 2) {
             let client = rng.below(CLIENTS);
             let waits = scene.waiting.len();
-            if !is_asking[client as usize] || waits == 0 {
+            if !is_blocked[client as usize] || waits == 0 {
                 scene.send_request(client, WAITS[rng.below(WAITS.len() as u64) as usize]);
-                is_asking[client as usize] = scene.waiting.len() > waits;
+                is_blocked[client as usize] = scene.waiting.len() > waits;
             }
         } else {
             let line = PUSHES[rng.below(PUSHES.len() as u64) as usize];
@@ -181,12 +181,12 @@ pub fn check(server: &Server, seed: u64) {
                 scene.act("RPUSH other x y");
             }
             if line.contains("STORE") {
-                // Redis overlooks who waits for a sorted set that takes another kind's place.
+                // Redis misses clients that wait for a sorted set if that replaces a value of another type.
                 scene.act(&format!("DEL {}", line.split(' ').nth(1).unwrap()));
             }
             scene.act(line);
             if scene.waiting.is_empty() {
-                is_asking = [false; CLIENTS as usize];
+                is_blocked = [false; CLIENTS as usize];
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Bytes that are requests, nearly requests, or none: Redis and the parser understand the same, and end at the same
-//! place with the same words.
+//! Valid, nearly valid and invalid requests: Redis and the parser read them alike, and stop at the same byte with the
+//! same error.
 
 use quorate_redis_data::Command;
 use quorate_redis_oracle::Server;
@@ -35,8 +35,8 @@ const CHUNKS: [&str; 26] = [
     "\r",
 ];
 
-/// What a client gets for `input`, if that ends in an error: only then does Redis end the connection, so that all has
-/// been seen.
+/// The bytes that a client gets for `input`, if that ends in an error. Only then does Redis close the connection, so
+/// that the test has seen all output.
 fn expected(input: &[u8]) -> Option<Vec<u8>> {
     let mut parser = RequestParser::new(RequestLimits::default());
     parser.feed(input);
@@ -61,7 +61,7 @@ fn expected(input: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Compares as many inputs as end in an error, of `count` drawn ones; gives their number.
+/// Draws `count` inputs, and compares those that end in an error. Returns their number.
 pub fn check(server: &Server, count: u64) -> usize {
     let mut compared = 0;
     for seed in 0..count {

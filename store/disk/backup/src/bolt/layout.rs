@@ -52,12 +52,12 @@ pub(crate) fn u16_at(from: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes(from, at))
 }
 
-/// See [`u16_at`].
+/// Like [`u16_at`].
 pub(crate) fn u32_at(from: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes(from, at))
 }
 
-/// See [`u16_at`].
+/// Like [`u16_at`].
 pub(crate) fn u64_at(from: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes(from, at))
 }

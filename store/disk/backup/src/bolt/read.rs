@@ -12,16 +12,16 @@ use crate::bolt::layout::{
 use std::io;
 use std::rc::Rc;
 
-/// The page length is searched from this value, doubling,
+/// The search for the page length starts at this value and doubles it.
 const PAGE_LEN_MIN_BYTES: u64 = 1 << 10;
-/// to this one.
+/// The search for the page length ends at this value.
 const PAGE_LEN_MAX_BYTES: u64 = 1 << 16;
 /// A higher tree is invalid: with two children in each page, it would have more pages than any file.
 const DEPTH_MAX: usize = 64;
 
 /// A file or memory that can be read at an offset.
 pub trait Source {
-    /// How long it is.
+    /// Its length in bytes.
     fn len_bytes(&self) -> u64;
 
     /// Fills `buffer` with the bytes from `offset` on.
@@ -48,7 +48,7 @@ fn damaged(page: u64, what: &'static str) -> ReadError {
     ReadError::Damaged { page, what }
 }
 
-/// A bbolt file, as of its newest transaction. See the crate.
+/// A bbolt file, as of its newest transaction.
 pub struct Database<S> {
     source: S,
     meta: Meta,
@@ -176,7 +176,7 @@ impl Page {
         };
         let count = usize::from(header.count);
         if PAGE_HEADER_LEN_BYTES + count * ELEMENT_LEN_BYTES > bytes.len() {
-            return Err(damaged(id, "it has more elements than room"));
+            return Err(damaged(id, "it has more elements than fit into it"));
         }
         if !is_leaf && count == 0 {
             return Err(damaged(id, "it is a branch without children"));
@@ -184,7 +184,7 @@ impl Page {
         Ok(Page { id, is_leaf, count, bytes })
     }
 
-    /// A bucket's root page inside of its value.
+    /// A bucket's root page that is inlined in its value.
     fn inline(bytes: Vec<u8>) -> Result<Self, ReadError> {
         let header = bytes.first_chunk().ok_or_else(|| damaged(0, "an inline bucket is cut off"))?;
         let header = PageHeader::decode(header);
@@ -228,7 +228,7 @@ pub struct Bucket<'a, S> {
 }
 
 impl<'a, S: Source> Bucket<'a, S> {
-    /// A bucket as it stands in a leaf's value.
+    /// Decodes a bucket from a leaf's value.
     fn decode(database: &'a Database<S>, page: u64, value: &[u8]) -> Result<Self, ReadError> {
         let (head, inline) =
             value.split_at_checked(BUCKET_LEN_BYTES).ok_or_else(|| damaged(page, "a bucket is cut off"))?;
@@ -280,26 +280,25 @@ impl<'a, S: Source> Bucket<'a, S> {
 /// One entry of a bucket.
 pub struct Entry<'a, S> {
     pub key: Vec<u8>,
-    /// What stands under it.
     pub value: Value<'a, S>,
 }
 
-/// What stands under a key.
+/// The value of a key.
 pub enum Value<'a, S> {
     Bytes(Vec<u8>),
     /// Another bucket.
     Bucket(Bucket<'a, S>),
 }
 
-/// The entries of a bucket in key order; after an error there are no more. Holds the pages from the root to where it
-/// stands.
+/// The entries of a bucket in key order; after an error there are no more. Holds the pages from the root to the current
+/// position.
 pub struct Entries<'a, S> {
     database: &'a Database<S>,
     /// From the root down, each with the position of its next element.
     path: Vec<(Rc<Page>, usize)>,
-    /// A page that is to be entered.
+    /// The next page to enter.
     next_page: Option<u64>,
-    /// So many pages can still be met if none is met twice.
+    /// The maximum number of pages that can follow if none is visited twice.
     pages_left: u64,
     last_key: Option<Vec<u8>>,
     is_over: bool,

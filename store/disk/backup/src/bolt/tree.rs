@@ -1,8 +1,8 @@
 //! A B+ tree that grows from sorted pairs, page by page from its leaves up.
 //!
-//! **Idea:** each level fills one page; one that is full is written and never touched again, and its first key with its
-//! number becomes an element of the level above. **Invariant:** a page is written only after all pages below it, and a
-//! branch has two children or more unless it is the last of its level.
+//! **Idea:** each level fills one page. A full page is written and never changed again. Its first key and its number
+//! become an element of the level above. **Invariant:** a page is written only after all pages below it, and a branch
+//! has two children or more unless it is the last of its level.
 
 use crate::bolt::layout::{BRANCH, ELEMENT_LEN_BYTES, LEAF, PAGE_HEADER_LEN_BYTES, PageHeader};
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ impl<W: Write> Pages<W> {
         Pages { out, next, page_len_bytes }
     }
 
-    /// Writes a page, which may take the room of several, and returns its number.
+    /// Writes a page, which may span several, and returns its number.
     fn write(&mut self, flags: u16, count: usize, content: &[u8]) -> io::Result<u64> {
         let len_bytes = PAGE_HEADER_LEN_BYTES + content.len();
         let pages = len_bytes.div_ceil(self.page_len_bytes);
@@ -42,11 +42,11 @@ fn header(id: u64, flags: u16, count: usize, pages: usize) -> PageHeader {
     PageHeader { id, flags, count, overflow }
 }
 
-/// One page that is being filled: what stands in its elements, and keys and values behind them.
+/// One page that is being filled: its elements, and the keys and values after them.
 #[derive(Default)]
 struct Filling {
     first_key: Vec<u8>,
-    /// Of each element: the fields that do not depend on its position, and where its key begins in `data`.
+    /// For each element: the fields that do not depend on its position, and where its key begins in `data`.
     elements: Vec<(Element, usize)>,
     data: Vec<u8>,
 }
@@ -71,7 +71,7 @@ impl Filling {
         self.data.extend_from_slice(value);
     }
 
-    /// The page behind its header.
+    /// The page without its header.
     fn content(&self) -> Vec<u8> {
         let elements_len = self.elements.len() * ELEMENT_LEN_BYTES;
         let mut out = Vec::with_capacity(elements_len + self.data.len());
@@ -162,8 +162,8 @@ impl Tree {
         }
     }
 
-    /// The only leaf with its header, if there is only one and it has at most `max_len_bytes`: it can stand inside of a
-    /// bucket's value.
+    /// The only leaf with its header, if there is only one and it has at most `max_len_bytes`. It can then be inlined
+    /// in a bucket's value.
     pub(crate) fn inline(&self, max_len_bytes: usize) -> Option<Vec<u8>> {
         if !self.branches.is_empty() || self.leaf.len_bytes() > max_len_bytes {
             return None;

@@ -1,7 +1,7 @@
 //! Writing a whole new file from sorted buckets and pairs.
 //!
-//! The pages of the trees are written first, in the order in which they fill. Only then the metas are known, so `out`
-//! is wound back to its start once. Memory holds one page for each level of a tree.
+//! The pages of the trees are written first, in the order in which they fill. The meta pages are known only then, so
+//! the writer seeks back to the start of `out` once. Memory holds one page for each level of a tree.
 
 use crate::bolt::WriteError;
 use crate::bolt::layout::{
@@ -12,17 +12,17 @@ use std::io::{Seek, SeekFrom, Write};
 
 /// The length of a page in files written here.
 pub const PAGE_LEN_BYTES: usize = 4096;
-/// bbolt takes no longer key.
+/// The maximum key length in bbolt.
 pub const KEY_LEN_MAX_BYTES: usize = 1 << 15;
-/// Far more than etcd writes, and little enough that a page's positions fit.
+/// Far more than etcd writes, and small enough that the positions in a page do not overflow.
 pub const VALUE_LEN_MAX_BYTES: usize = 1 << 30;
 
-/// As in bbolt: a bucket with one leaf of at most this stands inside of the root bucket's leaf.
+/// As in bbolt: a bucket with one leaf of at most this size is inlined in the root bucket's leaf.
 const INLINE_LEN_MAX_BYTES: usize = PAGE_LEN_BYTES / 4;
 const FREE_LIST_PAGE: u64 = 2;
 const FIRST_TREE_PAGE: u64 = 3;
 
-/// Writes one file. See the module.
+/// Writes one bbolt file.
 pub struct Writer<W> {
     pages: Pages<W>,
     root: Tree,
@@ -40,7 +40,7 @@ impl<W: Write + Seek> Writer<W> {
         Ok(Writer { pages, root: Tree::default(), bucket: None })
     }
 
-    /// Begins the bucket `name`, which follows the one before it; that one is complete.
+    /// Completes the previous bucket and begins the bucket `name`, which must sort after it.
     ///
     /// # Errors
     /// [`WriteError`].
@@ -54,7 +54,7 @@ impl<W: Write + Seek> Writer<W> {
         Ok(())
     }
 
-    /// Appends a pair to the bucket that was begun last; its key follows the one before it.
+    /// Appends a pair to the current bucket. Its key must sort after the previous one.
     ///
     /// # Errors
     /// [`WriteError`].

@@ -114,7 +114,7 @@ impl Directory {
             TableFile::open(&path, &self.caches)
         });
         if changed.is_err() {
-            // What cannot be removed now is removed at the next start.
+            // Files that cannot be removed now are removed at the next start.
             (first..self.next_number).for_each(|number| _ = RealDisk.remove(&file_path(&self.path, number)));
         }
         if !changed? {

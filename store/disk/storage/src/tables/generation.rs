@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-/// A cleanup leaves room for this many buffers.
-const UNSPARED_BUFFERS: u64 = 3;
+/// A cleanup leaves free space for this many buffers.
+const RESERVED_BUFFERS: u64 = 3;
 
 /// Open rows. Once retired, the files are removed when nothing reads them anymore.
 pub(super) struct Generation {
@@ -58,7 +58,7 @@ impl Generation {
     pub(super) fn spare_len_bytes(&self) -> u64 {
         let (free, buffer) = (FreeSpace::of(&self.dir, None), self.options.memtable_bytes);
         free.map_or(u64::MAX, |free| {
-            free.len_bytes.saturating_sub(UNSPARED_BUFFERS * buffer).max(buffer / 16)
+            free.len_bytes.saturating_sub(RESERVED_BUFFERS * buffer).max(buffer / 16)
         })
     }
 
@@ -78,7 +78,7 @@ impl Drop for Generation {
             // This also closes them. An open file would keep its space.
             self.store().newest().versions.newest().files.files().for_each(TableFile::retire);
             drop(self.store.take());
-            // What cannot be removed now is removed when the space is opened again.
+            // Files that cannot be removed now are removed when the space is opened again.
             let _ = fs::remove_dir_all(&self.dir);
         }
     }

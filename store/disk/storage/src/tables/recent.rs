@@ -11,9 +11,9 @@ use std::collections::HashMap;
 use std::ops::{Bound, Range};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// About the memory of a row besides its key and value.
+/// The approximate memory of a row besides its key and value.
 const OVERHEAD_LEN_BYTES: usize = 128;
-/// Rows are kept in pieces of this length, which never move.
+/// Rows are kept in chunks of this length, which never move.
 const CHUNK_ROWS: usize = 1 << 10;
 
 /// `None` for a deleted row.
@@ -101,7 +101,7 @@ impl Rows {
         let mut run = self.order(self.sorted);
         while let Some(before) = self.runs.pop_if(|before| before.len() < 2 * run.len()) {
             run = [&before[..], &run].concat();
-            // It notices that both parts are sorted.
+            // The sort detects that both parts are already sorted.
             run.sort_by(|left, right| self.compare(*left, *right));
         }
         self.runs.push(Arc::new(run));
@@ -131,12 +131,12 @@ impl RecentRows {
         self.write().push(Row { key: change.key, value: change.value, number, previous: None });
     }
 
-    /// About the memory of all rows; 0 if there are none.
+    /// The approximate memory of all rows; 0 if there are none.
     pub(super) fn len_bytes(&self) -> u64 {
         self.read().len_bytes
     }
 
-    /// What the state after `commit` has for the key. `None` if these rows do not say.
+    /// The value of the key in the state after `commit`. `None` if these rows do not contain it.
     pub(super) fn get(&self, key: &[u8], commit: u64) -> Option<Value> {
         let mut rows = self.read();
         if rows.indexed < rows.len {
@@ -154,7 +154,7 @@ impl RecentRows {
         None
     }
 
-    /// What the state after `commit` has between the bounds, deleted rows included. Of equal keys in several parts,
+    /// The rows between the bounds in the state after `commit`, deleted rows included. Of equal keys in several parts,
     /// the row in the last part counts.
     pub(super) fn range(
         self: &Arc<Self>,
@@ -214,7 +214,7 @@ impl RecentRows {
 pub(super) struct RecentRange {
     rows: Arc<RecentRows>,
     run: Arc<Vec<u32>>,
-    /// What is left of `run`.
+    /// The remaining positions in `run`.
     rest: Range<usize>,
     direction: Direction,
     commit: u64,

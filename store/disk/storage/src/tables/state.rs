@@ -36,7 +36,7 @@ impl Buffer {
         self.tables.iter().zip(0..=u8::MAX).filter_map(|(rows, table)| Some((TableId(table), rows.as_ref()?)))
     }
 
-    /// About the memory of the rows; 0 if there are none.
+    /// The approximate memory of the rows; 0 if there are none.
     pub(super) fn len_bytes(&self) -> u64 {
         self.iter().map(|(_, rows)| rows.len_bytes()).sum()
     }

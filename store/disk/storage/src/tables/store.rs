@@ -33,7 +33,7 @@ pub(super) struct Store {
     changed: Condvar,
 }
 
-/// What the worker has to do.
+/// The worker's pending jobs.
 #[derive(Default)]
 struct Work {
     /// Full buffers with the number of their last commit, oldest first.

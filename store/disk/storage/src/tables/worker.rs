@@ -101,7 +101,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Executes one merge step. Returns false if there is nothing to merge, or no room for it.
+    /// Executes one merge step. Returns false if there is nothing to merge, or no space for it.
     fn merge(&mut self) -> Result<bool, TableError> {
         let free = FreeSpace::of(&self.path, self.reserve_bytes);
         let is_low = free.is_some_and(FreeSpace::is_low);

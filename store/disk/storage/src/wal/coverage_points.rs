@@ -5,7 +5,7 @@ quorate_types::coverage_points! {
     RETIRED, "wal: a segment that nobody needs was given back";
     IDLE_MOVED, "wal: entries of an idle group were moved";
     RESET, "wal: a group's log was restarted";
-    TAIL_CUT, "wal: recovery cut off a torn tail";
+    TAIL_TRUNCATED, "wal: recovery cut off a torn tail";
     LAST_BATCH_REWRITTEN, "wal: recovery wrote the last batch again";
     DAMAGE_REFUSED, "wal: recovery refused damage";
     STOPPED_FULL, "wal: the log stopped because the disk was full";

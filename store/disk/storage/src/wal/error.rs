@@ -29,7 +29,7 @@ pub enum WalError {
         file: PathBuf,
         found: u32,
     },
-    /// A write is larger than a batch may be, or than the room left in the current one.
+    /// A write is larger than a batch may be, or than the space left in the current one.
     #[error("a write of {len_bytes} bytes does not fit into a batch of {MAX_BATCH_BYTES}")]
     BatchTooLarge { len_bytes: usize },
     /// An earlier write or sync failed.

@@ -54,7 +54,7 @@ impl Extent {
         replace_file(disk, &Extent::path(dir), &content)
     }
 
-    /// What is missing in a log that ends at `found`.
+    /// Describes the data that is missing in a log that ends at `found`.
     pub(super) fn missing_in(&self, found: Extent) -> Option<&'static str> {
         if found.sequence < self.sequence {
             Some("the newest segments are missing")

@@ -95,7 +95,7 @@ pub struct Wal {
     buffer: Vec<u8>,
     groups: BTreeMap<GroupId, GroupLog>,
     usage: Usage,
-    /// What other members need of each group, and how much space that may take.
+    /// The entries of each group that other members need, and how much space they may take.
     retentions: BTreeMap<GroupId, Retention>,
     limits: RetentionLimits,
     /// The size of the batches since the start, with their padding.

@@ -281,7 +281,7 @@ impl Scanned {
                 }
                 if offset == self.end && claim.id == self.next_batch {
                     let file = self.reader.path.clone();
-                    coverage_points::TAIL_CUT.reach();
+                    coverage_points::TAIL_TRUNCATED.reach();
                     tail = Some(TruncatedTail { file, offset, len_bytes: format::padded(claim.len_bytes) });
                 }
             }

@@ -1,5 +1,5 @@
-//! The log on a disk that fails: whatever happens, and after whichever operation, everything acknowledged is there
-//! again, nothing is invented, and the log goes on.
+//! The log on a failing disk. After any fault at any operation, all acknowledged writes are recovered, no others are
+//! invented, and the log accepts new writes.
 
 use super::script::{Groups, Run, Step, draw, open, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
@@ -9,26 +9,26 @@ use quorate_types::{Bytes, GroupId, LogIndex, Rng, Term};
 
 const SCRIPT_LEN: usize = 110;
 
-/// What happens to the disk's unsynced writes, and to the processes.
+/// A fault that affects the disk's unsynced writes and the processes.
 #[derive(Clone, Copy, Debug)]
-enum Blow {
+enum Fault {
     PowerFails(Survivors),
     ProcessIsKilled,
 }
 
-const BLOWS: [Blow; 6] = [
-    Blow::PowerFails(Survivors::Nothing),
-    Blow::PowerFails(Survivors::Everything),
-    Blow::PowerFails(Survivors::Random),
-    Blow::PowerFails(Survivors::Random),
-    Blow::PowerFails(Survivors::Random),
-    Blow::ProcessIsKilled,
+const FAULTS: [Fault; 6] = [
+    Fault::PowerFails(Survivors::Nothing),
+    Fault::PowerFails(Survivors::Everything),
+    Fault::PowerFails(Survivors::Random),
+    Fault::PowerFails(Survivors::Random),
+    Fault::PowerFails(Survivors::Random),
+    Fault::ProcessIsKilled,
 ];
 
-fn strike(disk: &FaultyDisk, blow: Blow) {
-    match blow {
-        Blow::PowerFails(survivors) => disk.power_cycle(survivors),
-        Blow::ProcessIsKilled => disk.kill_processes(),
+fn inject(disk: &FaultyDisk, fault: Fault) {
+    match fault {
+        Fault::PowerFails(survivors) => disk.power_cycle(survivors),
+        Fault::ProcessIsKilled => disk.kill_processes(),
     }
 }
 
@@ -40,7 +40,8 @@ fn run_from_nothing(disk: &FaultyDisk, script: &[Step]) -> Run {
     }
 }
 
-/// Opens after a blow, and checks what is there; then that it is durable, and that the log goes on.
+/// Opens the log after a fault and checks its content. Then checks that it is durable, and that the log accepts new
+/// writes.
 fn assert_recovers(disk: &FaultyDisk, before: &Run, context: &str) {
     let (wal, found) = open(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
     assert!(
@@ -63,24 +64,24 @@ fn assert_recovers(disk: &FaultyDisk, before: &Run, context: &str) {
     assert!(last == after.acknowledged, "{context}: what was written after recovery is there");
 }
 
-fn every_cut(script_seed: u64) {
+fn every_crash_point(script_seed: u64) {
     let script = draw(&mut Rng::new(script_seed), &Groups::new(), SCRIPT_LEN);
     let whole = FaultyDisk::new(0);
     run_from_nothing(&whole, &script).outcome.expect("nothing fails");
     assert!(whole.operations() > 70, "the script does something: {}", whole.operations());
-    for cut in 1..=whole.operations() {
-        for (number, blow) in BLOWS.into_iter().enumerate() {
-            let context = format!("script {script_seed}, cut at {cut}, blow {number} {blow:?}");
-            let disk = FaultyDisk::new(cut * 10 + number as u64);
-            match blow {
-                Blow::PowerFails(_) => disk.crash_at(cut),
-                Blow::ProcessIsKilled => disk.fail_sync_at(cut),
+    for point in 1..=whole.operations() {
+        for (number, fault) in FAULTS.into_iter().enumerate() {
+            let context = format!("script {script_seed}, crash at {point}, fault {number} {fault:?}");
+            let disk = FaultyDisk::new(point * 10 + number as u64);
+            match fault {
+                Fault::PowerFails(_) => disk.crash_at(point),
+                Fault::ProcessIsKilled => disk.fail_sync_at(point),
             }
             let before = run_from_nothing(&disk, &script);
-            strike(&disk, blow);
+            inject(&disk, fault);
             if number == 2 {
-                // Recovery itself is cut short too.
-                disk.crash_at(disk.operations() + 1 + cut % 3);
+                // Recovery itself is interrupted too.
+                disk.crash_at(disk.operations() + 1 + point % 3);
                 let _ = open(&disk);
                 disk.power_cycle(Survivors::Random);
             }
@@ -90,17 +91,17 @@ fn every_cut(script_seed: u64) {
 }
 
 #[test]
-fn every_cut_of_the_first_script() {
-    every_cut(1);
+fn every_crash_point_of_the_first_script() {
+    every_crash_point(1);
 }
 
 #[test]
-fn every_cut_of_the_second_script() {
-    every_cut(2);
+fn every_crash_point_of_the_second_script() {
+    every_crash_point(2);
 }
 
 #[test]
-fn random_scripts_and_cuts() {
+fn random_scripts_and_crash_points() {
     for seed in 0..400 {
         let mut rng = Rng::new(1000 + seed);
         let disk = FaultyDisk::new(seed);
@@ -136,7 +137,7 @@ fn a_failed_sync_stops_the_log_and_nothing_acknowledged_is_lost() {
     let whole = FaultyDisk::new(0);
     run_from_nothing(&whole, &script).outcome.expect("nothing fails");
     for operation in (1..=whole.operations()).step_by(3) {
-        for blow in BLOWS {
+        for fault in FAULTS {
             let disk = FaultyDisk::new(operation);
             disk.fail_sync_at(operation);
             let before = run_from_nothing(&disk, &script);
@@ -148,14 +149,14 @@ fn a_failed_sync_stops_the_log_and_nothing_acknowledged_is_lost() {
                 );
                 assert!(failed_sync, "{error}");
             }
-            strike(&disk, blow);
-            assert_recovers(&disk, &before, &format!("failed sync at {operation}, {blow:?}"));
+            inject(&disk, fault);
+            assert_recovers(&disk, &before, &format!("failed sync at {operation}, {fault:?}"));
         }
     }
 }
 
 #[test]
-fn a_full_disk_stops_the_log_until_there_is_room() {
+fn a_full_disk_stops_the_log_until_there_is_space() {
     let script = draw(&mut Rng::new(4), &Groups::new(), SCRIPT_LEN);
     let mut stopped = 0;
     for capacity in (2_000..400_000).step_by(3_700) {
@@ -175,7 +176,7 @@ fn a_full_disk_stops_the_log_until_there_is_room() {
     assert!(stopped > 10, "the limit was met {stopped} times");
 }
 
-/// Only the note of how far the log reaches needs room, and it can wait.
+/// Only the record of the log's extent needs space, and it can wait.
 #[test]
 fn a_log_can_be_opened_on_a_full_disk() {
     let disk = FaultyDisk::new(1);
@@ -185,19 +186,19 @@ fn a_log_can_be_opened_on_a_full_disk() {
         let payload = Payload::Command(Bytes::from(vec![1; 40_000]));
         let entry = Entry { term: Term(1), index: LogIndex(index), payload };
         wal.append(GroupId(1), &LogWrite { entries: vec![entry], ..LogWrite::default() }).expect("it runs");
-        wal.sync().expect("there is room");
+        wal.sync().expect("there is space");
     }
     assert_eq!(wal.position().0, 2, "the newest segment");
-    assert!(wal.maintain().expect("there is room"), "the new segment gets its length");
+    assert!(wal.maintain().expect("there is space"), "the new segment gets its length");
     drop(wal);
     disk.kill_processes();
     disk.set_capacity_bytes(Some(0));
-    let (mut wal, found) = open(&disk).expect("nothing of the log needs room");
+    let (mut wal, found) = open(&disk).expect("nothing of the log needs space");
     assert_eq!(found[&GroupId(1)].entries.len(), 2);
     assert!(!wal.maintain().expect("the note can wait"), "trying again at once is no use");
     disk.set_capacity_bytes(None);
-    assert!(wal.maintain().expect("there is room"), "the note is written");
-    assert!(!wal.maintain().expect("there is room"), "nothing is left to do");
+    assert!(wal.maintain().expect("there is space"), "the note is written");
+    assert!(!wal.maintain().expect("there is space"), "nothing is left to do");
 }
 
 #[test]

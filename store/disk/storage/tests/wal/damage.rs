@@ -1,4 +1,4 @@
-//! A damaged log is never opened as if it were whole.
+//! A damaged log is never opened as if it were intact.
 
 use super::script::{DIR, Groups, draw, open, options, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
@@ -8,7 +8,7 @@ use quorate_types::{ClusterId, GroupId, LogIndex, NodeId, Rng, Term};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A log of several segments, closed in order.
+/// A log of several segments, closed cleanly.
 fn closed_log(disk: &FaultyDisk, seed: u64) -> Groups {
     let (wal, groups) = open(disk).expect("an empty disk");
     let script = draw(&mut Rng::new(seed), &groups, 90);
@@ -98,7 +98,7 @@ fn a_segment_cut_short_is_found() {
     }
 }
 
-/// The newest file, cut anywhere, after a shutdown or a crash.
+/// The newest file, truncated anywhere, after a shutdown or a crash.
 #[test]
 fn a_newest_segment_cut_short_is_refused() {
     for (is_closed, percent) in [(true, 20), (true, 60), (true, 99), (false, 20), (false, 60), (false, 99)] {

@@ -1,6 +1,6 @@
 //! Compares the bytes on disk with golden files, so that no format changes by accident.
 //!
-//! `UPDATE=1` writes them anew, which is right only together with a new format version.
+//! `UPDATE=1` rewrites them, which is right only together with a new format version.
 
 use super::script::Groups;
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
@@ -36,7 +36,7 @@ fn hard_state(term: u64, vote: Option<u64>) -> Option<HardState> {
     Some(HardState { term: Term(term), vote: vote.map(NodeId) })
 }
 
-/// Writes every kind of record, into two segments, and says what they mean.
+/// Writes every kind of record into two segments, and returns the expected content.
 fn write_log(disk: &FaultyDisk) -> Groups {
     let (mut wal, _) =
         Wal::open(Arc::new(disk.clone()), Path::new(LOG_DIR), options()).expect("an empty disk");
@@ -125,13 +125,13 @@ fn log_files() {
     let disk = FaultyDisk::new(1);
     let expect = write_log(&disk);
     let mut whole = files(&disk, LOG_DIR);
-    // Without the file `extent`, so that the end of the log can be cut below.
+    // Without the file `extent`, so that the end of the log can be truncated below.
     whole.retain(|(name, _)| name.ends_with(".wal"));
     assert_eq!(whole.len(), 2, "two segments");
     check_golden("log-1", &whole);
     assert!(open_golden("log-1").expect("it is whole").groups == expect, "every kind of record is read");
 
-    // The head batch is two blocks long, the last batch follows it, then comes the mark.
+    // The head batch is two blocks long. The last batch follows it, and then the empty batch that marks it as synced.
     let torn = changed(&whole, |newest| {
         newest[3 * BLOCK + 28] ^= 1;
         newest.truncate(4 * BLOCK);

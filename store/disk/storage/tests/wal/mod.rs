@@ -1,4 +1,4 @@
-//! The write-ahead log against a disk that fails, a disk that lies, and its own golden files.
+//! Tests of the write-ahead log with a failing disk, silent corruption, and golden files.
 
 mod crash;
 mod damage;

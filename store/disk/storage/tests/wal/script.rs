@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where the log lies.
+/// The directory of the log.
 pub const DIR: &str = "/data/log";
 const GROUPS: u64 = 3;
 
@@ -22,7 +22,7 @@ pub fn open(disk: &FaultyDisk) -> Result<(Wal, Groups), WalError> {
     Ok((wal, recovered.groups))
 }
 
-/// What a log holds, by group.
+/// The content of a log, by group.
 pub type Groups = BTreeMap<GroupId, RecoveredGroup>;
 
 /// One use of the log.
@@ -34,7 +34,7 @@ pub enum Step {
     Maintain,
 }
 
-/// What a step means.
+/// Applies a step to the model.
 pub fn apply(groups: &mut Groups, step: &Step) {
     match step {
         Step::Append(id, write) => {
@@ -63,7 +63,7 @@ pub fn apply(groups: &mut Groups, step: &Step) {
     }
 }
 
-/// Draws a script that goes on from `groups`.
+/// Draws a script that continues from `groups`.
 pub fn draw(rng: &mut Rng, groups: &Groups, len: usize) -> Vec<Step> {
     let mut groups = groups.clone();
     let mut script = Vec::new();
@@ -129,10 +129,10 @@ fn draw_entries(rng: &mut Rng, first: u64, term: Term) -> Vec<Entry> {
         .collect()
 }
 
-/// How far a script came.
+/// The result of a script.
 pub struct Run {
     pub acknowledged: Groups,
-    /// That, and what was appended since.
+    /// The acknowledged content, and everything that was appended since.
     pub written: Groups,
     /// The log, if nothing failed.
     pub outcome: Result<Wal, WalError>,
@@ -164,7 +164,7 @@ pub fn run(mut wal: Wal, groups: &Groups, script: &[Step]) -> Run {
     Run { acknowledged, written, outcome: Ok(wal) }
 }
 
-/// A log that failed says so again, whatever it is asked.
+/// A log that has failed returns an error for every later call.
 fn assert_stopped(wal: &mut Wal, error: &WalError) {
     let write = LogWrite { hard_state: Some(HardState::default()), ..LogWrite::default() };
     let group = GroupId(1);

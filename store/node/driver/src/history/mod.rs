@@ -1,9 +1,9 @@
-//! What happened on all members in the last hour, for people who look at the cluster.
+//! The last hour of samples of all members, for operators.
 //!
-//! **Problem:** when somebody looks at a cluster, the interesting moment is usually over.
+//! **Problem:** when an operator inspects a cluster, the interesting moment is usually over.
 //!
-//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer. It sends nothing. Only while somebody
-//! looks, the node that serves them requests the samples of the other members.
+//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer. It sends nothing. Only while a client
+//! reads the history does its node request the samples of the other members.
 //!
 //! **Invariant:** the buffers never exceed [`OWN_LEN_MAX_BYTES`] and [`OTHERS_LEN_MAX_BYTES`].
 
@@ -27,7 +27,7 @@ const OWN_LEN_MAX_BYTES: usize = 4 << 20;
 const OTHERS_LEN_MAX_BYTES: usize = 32 << 20;
 /// Approximate maximum size of a message with samples. The next request gets the rest.
 const MESSAGE_LEN_MAX_BYTES: usize = 256 << 10;
-/// The samples of other members are requested and kept for this long after somebody has looked.
+/// The samples of other members are requested and kept for this long after the last read of the history.
 const WANTED_FOR: Duration = Duration::from_secs(30);
 /// If the clocks were set back by more than this, the older samples are dropped.
 const SET_BACK_MAX_S: u64 = 5;
@@ -48,7 +48,7 @@ struct Samples {
 #[derive(Default)]
 struct Others {
     samples: BTreeMap<NodeId, Samples>,
-    /// `None` if nobody looks.
+    /// `None` if the history is not being read.
     wanted_until: Option<Time>,
 }
 
@@ -111,7 +111,7 @@ impl History {
         samples.into()
     }
 
-    /// The `members` to ask for their samples, and the time of the last known sample of each one. Must be called once
+    /// The `members` to request samples from, and the time of the last known sample of each one. Must be called once
     /// per second.
     pub(crate) fn requests(&self, now: Time, members: &[NodeId]) -> Vec<(NodeId, u64)> {
         let mut others = self.others.hold();
@@ -171,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn members_exchange_samples_only_while_somebody_looks() {
+    fn members_exchange_samples_only_while_the_history_is_read() {
         let (here, there) = (History::default(), History::default());
         (10..13).for_each(|unix_s| there.record(&sample(unix_s)));
         let (members, polled_at) = ([NodeId(2)], Time::from_millis(1));
         assert!(here.requests(polled_at, &members).is_empty());
         here.on_response(NodeId(2), &there.response(0));
-        assert!(times(&here, polled_at, 2).is_empty(), "nobody had looked");
+        assert!(times(&here, polled_at, 2).is_empty(), "nobody had read the history");
         assert_eq!(here.requests(polled_at, &members), [(NodeId(2), 0)]);
         here.on_response(NodeId(2), &there.response(0));
         assert_eq!(times(&here, polled_at, 2), [10, 11, 12]);

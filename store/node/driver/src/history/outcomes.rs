@@ -1,11 +1,11 @@
-//! Counts what the clients of this node got from a keyspace.
+//! Counts the outcomes and latencies of this node's client requests in a keyspace.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// There are this many ranges of latencies up to each power of two, so a latency is exact to 25 %.
+/// The number of latency ranges per power of two. So a latency is exact to 25%.
 const RANGES_PER_POWER: u32 = 4;
-/// The last range is for everything from 33 s on.
+/// The last range holds all latencies of 33 s or more.
 const POWERS: u32 = 25;
 const RANGES: usize = (RANGES_PER_POWER * POWERS) as usize;
 

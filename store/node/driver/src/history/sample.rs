@@ -1,4 +1,4 @@
-//! What a node records each second, and its encoding.
+//! The sample that a node records each second, and its encoding.
 
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::{Bytes, NodeId, layout};
@@ -30,9 +30,9 @@ pub struct KeyspaceSample {
     pub leads: u64,
     /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is not known.
     pub staleness: Option<Duration>,
-    /// The number of requests that this node's clients got an answer for.
+    /// The number of requests of this node's clients that got a response.
     pub answered: u64,
-    /// Those that failed, because the node could not execute them.
+    /// The number of requests that failed, because the node could not execute them.
     pub refused: u64,
     pub median: Duration,
     pub p99: Duration,
@@ -43,7 +43,7 @@ pub struct KeyspaceSample {
     pub len_bytes: u64,
 }
 
-/// What a node can do for the clients of a keyspace.
+/// Which requests a node can serve in a keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Availability {
     #[default]

@@ -11,7 +11,7 @@ use quorate_types::{LogIndex, RequestFailure};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the shards are paused, and how often the rows of one are read from the start.
+/// The maximum number of attempts to pause the shards, and to read the rows of one shard from the start.
 const ATTEMPTS_MAX: u32 = 5;
 /// The maximum time between two attempts. It is random, so that two backups do not disturb each other again.
 const RETRY_MAX_MS: u64 = 2_000;
@@ -31,7 +31,7 @@ pub enum BarrierError {
 pub struct ShardBarrier {
     shard: Keyspace,
     backup: u64,
-    /// The log index of the cut. Until the leader has confirmed it, it can be a later one.
+    /// The log index of the barrier. Until the leader has confirmed it, it can be a later one.
     index: LogIndex,
 }
 
@@ -68,7 +68,7 @@ impl Keyspace {
 
 impl ShardBarrier {
     async fn begin(shard: Keyspace, backup: u64) -> Option<ShardBarrier> {
-        // The cut may be logged even if there is no response.
+        // The barrier may be logged even if there is no response.
         let mut barrier = ShardBarrier { shard, backup, index: LogIndex(0) };
         barrier.index = barrier.shard.execute_step(BarrierRequest::Begin { backup }).await.ok()?.seen;
         Some(barrier)

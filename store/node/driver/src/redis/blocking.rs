@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// How often to try to put an element back,
+/// The maximum number of attempts to put an element back.
 const PUT_BACK_MAX: u32 = 300;
-/// and the pause between attempts.
+/// The pause between attempts to put an element back.
 const PUT_BACK_PAUSE: Duration = Duration::from_millis(100);
 
-/// A blocking command that waits. If its client disconnects, this is dropped: it then cancels the request, and puts
-/// back what was taken already.
+/// A waiting blocking command. If its client disconnects, this is dropped: it then cancels the request, and puts back
+/// any element that was already popped.
 pub struct BlockingRequest<'a> {
     pub keyspace: &'a Keyspace,
     pub command: Command,
@@ -46,7 +46,7 @@ impl BlockingRequest<'_> {
         let completed = tokio::select! {
             biased;
             completed = &mut *completion => completed,
-            // Without a match, this branch is over: nobody can unblock it anymore.
+            // If the pattern does not match, this branch is disabled: nothing can unblock the command any more.
             true = unblocked => {
                 is_unblocked = true;
                 cancel(self.keyspace, waiting.sequence, self.via_group);
@@ -56,7 +56,7 @@ impl BlockingRequest<'_> {
         self.request = None;
         let completion = completed.map_err(|_| RequestFailure::Stopped)?;
         let took_nothing = match &completion {
-            // A number says that the leader has put back what it had taken.
+            // An integer reply means that the leader has put back the popped elements.
             Completion::Redis(RedisResponse { body: Response::Replies(replies), .. }) => {
                 matches!(replies[..], [Reply::Integer(_)])
             }

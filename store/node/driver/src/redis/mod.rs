@@ -39,12 +39,12 @@ pub struct RedisOptions<'a> {
     /// older.
     pub seen: LogIndex,
     /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces that are
-    /// [divided](Keyspace::is_sharded) or have no leader.
+    /// [sharded](Keyspace::is_sharded) or have no leader.
     pub max_staleness: Option<Duration>,
-    /// What a session that moves between nodes has seen, in a keyspace without a leader. The node first waits for these
-    /// updates, and adds those that the response shows.
+    /// The updates that a session has seen, if it moves between nodes of a keyspace without a leader. The node first
+    /// waits for these updates, and adds those that the response shows.
     pub updates: Option<&'a mut SeenUpdates>,
-    /// How many nodes the client demands, in a keyspace without a leader.
+    /// The quorum that the client requires, in a keyspace without a leader.
     pub quorum: Quorum,
     /// Unblocks a [blocking command](quorate_redis_data::Spec::may_wait). Then its response is empty, unless it was
     /// served at that moment.
@@ -65,7 +65,7 @@ impl Keyspace {
     ) -> Result<RedisResponse, RequestFailure> {
         let (can_repeat, begun_at) = (request.can_repeat(), self.node.clock.now());
         let count = match &request {
-            // The latency of a command that waits for data says nothing.
+            // The latency of a blocking command is not meaningful.
             _ if request.waiting().is_some() => 0,
             // `execute_each` counts them.
             Request::Commands(_) if self.is_sharded() => 0,
@@ -87,8 +87,7 @@ impl Keyspace {
         })
     }
 
-    /// A blocking command that reads streams from their last entries on names these entries. It can be sent again, and
-    /// still misses nothing.
+    /// Replaces `$` in a blocking stream read with the last ID, so that a retry misses nothing.
     async fn read_from_now(&self, request: &mut Request) -> Result<(), RequestFailure> {
         let reads = request.waiting().map(Command::last_entries).unwrap_or_default();
         if !reads.is_empty() {
@@ -168,7 +167,7 @@ impl Keyspace {
 
     /// Waits until `copies` other nodes have everything that a session wrote here, but no longer than a request may
     /// take. `written` is [`RedisResponse::seen`] of its last write. Returns how many have it. With a leader, a
-    /// majority has every acknowledged write. In a divided keyspace, as many nodes as declared have it.
+    /// majority has every acknowledged write. In a sharded keyspace, the declared number of nodes has it.
     ///
     /// # Errors
     /// [`RequestFailure::Overloaded`] or [`RequestFailure::Stopped`].
@@ -231,14 +230,14 @@ impl Keyspace {
         shards.map(|status| ShardUsage { len_bytes: status.memory_bytes, cache: status.cache })
     }
 
-    /// The size of the tables on this node. The shards of a divided keyspace share them.
+    /// The size of the tables on this node. The shards of a keyspace share them.
     #[must_use]
     pub fn tables_len_bytes(&self) -> u64 {
         self.shard().group.persist_handle().len_bytes()
     }
 
-    /// The state of the replica, if the keyspace has no leader. If it is divided, this is about all shards that this
-    /// node keeps.
+    /// The state of the replica, if the keyspace has no leader. If it is sharded, this covers all shards that this node
+    /// stores.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
         let shards = self.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());

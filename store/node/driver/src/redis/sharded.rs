@@ -15,11 +15,12 @@ use std::sync::Once;
 /// The memory for the replies to commands that arrived together, if the node has enough.
 const REPLIES_MAX_BYTES: usize = 768 << 20;
 
-/// What a session has seen of a keyspace without a leader: for each shard, the updates that other nodes may lack.
+/// A session's position in a keyspace without a leader: for each shard, the updates that it has seen and that other
+/// nodes may lack.
 pub type SeenUpdates = BTreeMap<usize, VersionVector>;
 
 impl Keyspace {
-    /// Whether the data is divided into shards.
+    /// Whether the keyspace is sharded.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
         self.declaration().is_sharded()
@@ -47,11 +48,11 @@ impl Keyspace {
         let (mut outcomes, mut apart) = (Vec::with_capacity(commands.len()), Vec::new());
         let reply_budget = &self.reply_budget();
         for command in commands {
-            if !shards.are_flushed(&command) && !shards.are_spanned(&command) {
+            if !shards.flushes_all_shards(&command) && !shards.spans_shards(&command) {
                 apart.push(command);
                 continue;
             }
-            // Those before and after it may use the same keys.
+            // The commands before and after it may use the same keys.
             let before = std::mem::take(&mut apart);
             outcomes.extend(self.execute_apart(before, quorum, reply_budget, session.as_deref_mut()).await);
             let mut outcome = match reply_budget.refusal() {
@@ -70,7 +71,7 @@ impl Keyspace {
 
     /// Executes a command whose keys are in several shards.
     async fn execute_cross_shard(&self, command: Command) -> Result<Reply, RequestFailure> {
-        if self.shard_map().are_flushed(&command) {
+        if self.shard_map().flushes_all_shards(&command) {
             // If a shard did not respond, the others would stay locked until the deadline.
             let count = Command::parse(vec![Bytes::from_static(b"DBSIZE")], command.database());
             let count = vec![count.expect("the command exists")];
@@ -213,7 +214,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// A piece of the data of one of [`Keyspace::shards`], and whether it is the last one. All pieces of a backup are
+    /// A chunk of the data of one of [`Keyspace::shards`], and whether it is the last one. All chunks of a backup are
     /// from one state.
     ///
     /// # Errors
@@ -365,7 +366,7 @@ fn only_reply(response: Response) -> Reply {
     }
 }
 
-/// What the session has seen of one shard, if there is a session.
+/// The updates of one shard that the session has seen, if there is a session.
 fn seen_in(session: Option<&SeenUpdates>, position: usize) -> Option<VersionVector> {
     session.map(|session| session.get(&position).cloned().unwrap_or_default())
 }

@@ -48,8 +48,8 @@ pub struct Discovery {
     pub members: Vec<Member>,
 }
 
-/// Asks the members at `addresses` until one of them lists a member with the address `own`. Blocks the calling thread
-/// for up to half a minute.
+/// Queries the members at `addresses` until one of them lists a member with the address `own`. Blocks the calling
+/// thread for up to half a minute.
 ///
 /// # Errors
 /// [`DiscoveryError`].
@@ -60,15 +60,15 @@ pub fn discover(
 ) -> Result<Discovery, DiscoveryError> {
     // This needs its own thread, because the caller may be in a runtime, where no other one can run.
     std::thread::scope(|scope| {
-        let asking = || {
+        let query = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.map_err(DiscoveryError::System)?.block_on(ask_until_listed(addresses, own, security))
+            runtime.map_err(DiscoveryError::System)?.block_on(query_until_listed(addresses, own, security))
         };
-        scope.spawn(asking).join().expect("discovery does not panic")
+        scope.spawn(query).join().expect("discovery does not panic")
     })
 }
 
-async fn ask_until_listed(
+async fn query_until_listed(
     addresses: &[String],
     own: &str,
     security: &PeerSecurity,
@@ -77,7 +77,7 @@ async fn ask_until_listed(
     loop {
         let mut failure = DiscoveryError::NotListed { address: own.to_owned() };
         for address in addresses {
-            match send_request(address, own, security).await {
+            match request_members(address, own, security).await {
                 Ok(Found { cluster, members }) => {
                     let me = members.iter().find(|member| member.is_at(own));
                     let Some(me) = me.cloned() else { continue };
@@ -102,7 +102,7 @@ async fn ask_until_listed(
     }
 }
 
-async fn send_request(address: &str, own: &str, security: &PeerSecurity) -> Result<Found, HandshakeError> {
+async fn request_members(address: &str, own: &str, security: &PeerSecurity) -> Result<Found, HandshakeError> {
     let attempt = async {
         let (mut stream, proof) = security.connect(address).await?;
         find(&mut stream, own, proof).await

@@ -14,7 +14,7 @@ pub const LONG_LEN_BYTES: usize = 1 << 20;
 pub const MAX_DATA_LEN_BYTES: usize = MAX_MESSAGE_LEN_BYTES - (1 << 20);
 const HEADER_LEN_BYTES: usize = 8;
 /// Usually enough for everything except the data.
-const ROOM_LEN_BYTES: usize = 64 << 10;
+const OVERHEAD_LEN_BYTES: usize = 64 << 10;
 /// Messages start with the number of their group, which is never 0.
 const NO_GROUP: u8 = 0;
 /// After each message: 8 B LE sender's time, 8 B LE receiver's time.
@@ -23,7 +23,7 @@ const SENT_LEN_BYTES: usize = 16;
 /// Why the data of a connection is invalid. The connection is closed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum FrameError {
-    /// See [`MAX_MESSAGE_LEN_BYTES`].
+    /// The message exceeds [`MAX_MESSAGE_LEN_BYTES`].
     #[error("a frame of {len_bytes} bytes exceeds the limit of {MAX_MESSAGE_LEN_BYTES}")]
     TooLong {
         /// The size in the frame.
@@ -60,7 +60,7 @@ pub fn message(mut body: Bytes) -> Result<(GroupId, PeerMessage, Sent), DecodeEr
 /// The frame of a message with less data than [`MAX_DATA_LEN_BYTES`].
 pub fn encode(group: GroupId, message: &PeerMessage, sent: Sent) -> Vec<u8> {
     // Without this capacity, the buffer would grow and copy its content.
-    let mut frame = Vec::with_capacity(message.data_len_bytes() + ROOM_LEN_BYTES);
+    let mut frame = Vec::with_capacity(message.data_len_bytes() + OVERHEAD_LEN_BYTES);
     let is_short_enough = append(group, message, sent, &mut frame);
     assert!(is_short_enough, "the data leaves room for the rest of the message");
     frame
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_can_arrive_in_any_pieces() {
+    fn frames_can_arrive_in_any_chunks() {
         let mut bytes = Vec::new();
         assert!([1, 2].iter().all(|group| append(GroupId(*group), &message(), SENT, &mut bytes)));
         let mut buffer = BytesMut::new();

@@ -20,7 +20,7 @@ pub fn peer_messages(bytes: &[u8]) -> Vec<PeerMessage> {
 /// Reads the bytes as the other side of a handshake: once as the accepting node, and once as a joining node.
 pub fn handshake(bytes: &[u8]) {
     let stream = || tokio::io::join(bytes, tokio::io::sink());
-    drop(handshake::welcome(&mut stream(), ClusterId(0), NodeId(0), &AdmitAll, None).now_or_never());
+    drop(handshake::accept_handshake(&mut stream(), ClusterId(0), NodeId(0), &AdmitAll, None).now_or_never());
     drop(handshake::find(&mut stream(), "", None).now_or_never());
 }
 

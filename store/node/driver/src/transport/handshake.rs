@@ -85,9 +85,9 @@ pub struct Hello {
     pub from: NodeId,
     /// The node that it wants to reach.
     pub to: NodeId,
-    /// See [`quorate_membership::Members::bootstrap_id`]; 0 if unknown.
+    /// The cluster's [`quorate_membership::Members::bootstrap_id`]; 0 if unknown.
     pub bootstrap_id: u64,
-    /// The version in force, as far as the dialler knows. It may send messages that older releases cannot decode.
+    /// The active cluster version, as far as the dialler knows. It may send messages that older releases cannot decode.
     pub cluster_version: ClusterVersion,
     /// The kind of messages on this connection: 0 urgent, 1 bulk. See also [`REPLICAS_LANE`].
     pub lane: u8,
@@ -138,7 +138,7 @@ pub enum Refused {
          --peer-cert-allowed-cn"
     )]
     Certificate,
-    /// The accepter does not support the version in force.
+    /// The accepter does not support the active cluster version.
     #[error("the other node runs a release that is too old for this cluster: upgrade it")]
     TooOld,
     /// The other side uses a different protocol.
@@ -201,13 +201,13 @@ pub enum HandshakeError {
 }
 
 /// A handshake in progress. The proof covers everything that either side sends.
-struct Conversation<'a, S> {
+struct Exchange<'a, S> {
     stream: &'a mut S,
     proof: Option<Proof>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<'_, S> {
-    async fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
+    async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes).await?;
         self.stream.flush().await?;
         if let Some(proof) = &mut self.proof {
@@ -216,7 +216,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<'_, S> {
         Ok(())
     }
 
-    async fn hear(&mut self, len_bytes: usize) -> io::Result<Vec<u8>> {
+    async fn receive(&mut self, len_bytes: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; len_bytes];
         self.stream.read_exact(&mut bytes).await?;
         if let Some(proof) = &mut self.proof {
@@ -228,7 +228,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<'_, S> {
     /// Sends the proof of this side, if members share a secret.
     async fn prove(&mut self, side: Side) -> io::Result<()> {
         match self.proof.as_ref().map(|proof| proof.of(side)) {
-            Some(proof) => self.say(&proof).await,
+            Some(proof) => self.send(&proof).await,
             None => Ok(()),
         }
     }
@@ -250,8 +250,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<'_, S> {
         purpose: Purpose,
         hello: &Hello,
     ) -> Result<Result<(), Refused>, HandshakeError> {
-        self.say(&encode(purpose, hello)?).await?;
-        let code = self.hear(1).await?[0];
+        self.send(&encode(purpose, hello)?).await?;
+        let code = self.receive(1).await?[0];
         if self.proof.is_none() {
             return Ok(Refused::check(code));
         }
@@ -262,9 +262,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<'_, S> {
             let is_early = |refused: &Refused| matches!(refused, Refused::Version | Refused::Protocol);
             return Err(early.filter(is_early).unwrap_or(Refused::Secret).into());
         }
-        self.hear(PROOF_LEN_BYTES).await?;
+        self.receive(PROOF_LEN_BYTES).await?;
         self.prove(Side::Dialler).await?;
-        match Refused::check(self.hear(1).await?[0]) {
+        match Refused::check(self.receive(1).await?[0]) {
             Err(Refused::Secret) => Err(Refused::Secret.into()),
             verdict => Ok(verdict),
         }
@@ -322,9 +322,9 @@ async fn introduce(
     hello: &Hello,
     proof: Option<Proof>,
 ) -> Result<(), HandshakeError> {
-    let mut conversation = Conversation { stream, proof };
-    let verdict = conversation.introduce(purpose, hello).await?;
-    conversation.demand_proof(Side::Accepter).await?;
+    let mut exchange = Exchange { stream, proof };
+    let verdict = exchange.introduce(purpose, hello).await?;
+    exchange.demand_proof(Side::Accepter).await?;
     Ok(verdict?)
 }
 
@@ -354,18 +354,18 @@ pub async fn find(
         peer_address: own.to_owned(),
         client_urls: String::new(),
     };
-    let mut conversation = Conversation { stream, proof };
-    if let Err(refused) = conversation.introduce(Purpose::Discovery, &hello).await? {
-        conversation.demand_proof(Side::Accepter).await?;
+    let mut exchange = Exchange { stream, proof };
+    if let Err(refused) = exchange.introduce(Purpose::Discovery, &hello).await? {
+        exchange.demand_proof(Side::Accepter).await?;
         return Err(refused.into());
     }
-    let head = conversation.hear(8 + 4).await?;
+    let head = exchange.receive(8 + 4).await?;
     let len_bytes = number(&head[8..]) as usize;
     if len_bytes > MAX_MEMBERS_LEN_BYTES {
         return Err(Refused::Protocol.into());
     }
-    let list = conversation.hear(len_bytes).await?;
-    conversation.demand_proof(Side::Accepter).await?;
+    let list = exchange.receive(len_bytes).await?;
+    exchange.demand_proof(Side::Accepter).await?;
     let members = decode_whole(list.into()).map_err(|_| Refused::Protocol)?;
     Ok(Found { cluster: ClusterId(number(&head[..8])), members })
 }
@@ -412,25 +412,25 @@ pub trait Host {
 ///
 /// # Errors
 /// [`HandshakeError`]. The connection must not be used any more.
-pub async fn welcome(
+pub async fn accept_handshake(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     cluster: ClusterId,
     me: NodeId,
     host: &impl Host,
     proof: Option<Proof>,
 ) -> Result<Option<Hello>, HandshakeError> {
-    let mut conversation = Conversation { stream, proof };
-    let (purpose, hello) = match hear_hello(&mut conversation).await? {
-        Ok(heard) => heard,
+    let mut exchange = Exchange { stream, proof };
+    let (purpose, hello) = match read_hello(&mut exchange).await? {
+        Ok(received) => received,
         Err(refused) => {
-            conversation.say(&[refused.code()]).await?;
+            exchange.send(&[refused.code()]).await?;
             return Err(refused.into());
         }
     };
-    if conversation.proof.is_some() {
-        conversation.say(&[&[PROVE], &random()?[..]].concat()).await?;
-        if let Err(error) = conversation.demand_proof(Side::Dialler).await {
-            conversation.say(&[Refused::Secret.code()]).await?;
+    if exchange.proof.is_some() {
+        exchange.send(&[&[PROVE], &random()?[..]].concat()).await?;
+        if let Err(error) = exchange.demand_proof(Side::Dialler).await {
+            exchange.send(&[Refused::Secret.code()]).await?;
             return Err(error);
         }
     }
@@ -454,20 +454,20 @@ pub async fn welcome(
             Err(refused) => verdict = Err(refused),
         }
     }
-    conversation.say(&[verdict.map_or_else(Refused::code, |()| 0)]).await?;
+    exchange.send(&[verdict.map_or_else(Refused::code, |()| 0)]).await?;
     if let Some(members) = members {
-        conversation.say(&respond(cluster, &members.encoded())).await?;
+        exchange.send(&respond(cluster, &members.encoded())).await?;
     }
-    conversation.prove(Side::Accepter).await?;
+    exchange.prove(Side::Accepter).await?;
     verdict?;
     Ok(Some(hello).filter(|_| purpose == Purpose::Messages))
 }
 
 /// Reads the purpose of the connection and the introduction.
-async fn hear_hello<S: AsyncRead + AsyncWrite + Unpin>(
-    conversation: &mut Conversation<'_, S>,
+async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
+    exchange: &mut Exchange<'_, S>,
 ) -> io::Result<Result<(Purpose, Hello), Refused>> {
-    let head = conversation.hear(HEAD_LEN_BYTES).await?;
+    let head = exchange.receive(HEAD_LEN_BYTES).await?;
     let (magic, version) = head.split_at(MAGIC_LEN_BYTES);
     let Some(purpose) = Purpose::ALL.into_iter().find(|purpose| purpose.magic() == magic) else {
         return Ok(Err(Refused::Protocol));
@@ -476,12 +476,12 @@ async fn hear_hello<S: AsyncRead + AsyncWrite + Unpin>(
         // In another version, the following fields can have other positions.
         return Ok(Err(Refused::Version));
     }
-    let fixed = conversation.hear(FIXED_LEN_BYTES).await?;
+    let fixed = exchange.receive(FIXED_LEN_BYTES).await?;
     let urls_len_bytes = number(&fixed[FIXED_LEN_BYTES - 2..]) as usize;
     if urls_len_bytes > MAX_URLS_LEN_BYTES {
         return Ok(Err(Refused::Protocol));
     }
-    let urls = conversation.hear(urls_len_bytes).await?;
+    let urls = exchange.receive(urls_len_bytes).await?;
     let places = String::from_utf8_lossy(&urls);
     let (peer_address, client_urls) = places.split_once(',').unwrap_or((&places, ""));
     let hello = Hello {
@@ -501,8 +501,8 @@ async fn hear_hello<S: AsyncRead + AsyncWrite + Unpin>(
 #[cfg(test)]
 mod tests {
     use super::{
-        HandshakeError, Hello, Host, PROTOCOL_VERSION, Purpose, Refused, dial, dialer, encode, find,
-        register, welcome,
+        HandshakeError, Hello, Host, PROTOCOL_VERSION, Purpose, Refused, accept_handshake, dial, dialer,
+        encode, find, register,
     };
     use crate::proof::PeerSecret;
     use quorate_membership::{ClusterVersion, Member};
@@ -510,9 +510,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     /// Accepts node 1. Node 4 was removed, and node 5 has a certificate that is not its own.
-    struct Door;
+    struct TestHost;
 
-    impl Host for Door {
+    impl Host for TestHost {
         fn identify(&self, from: NodeId, _: &str) -> Result<(), Refused> {
             if from.0 == 5 { Err(Refused::Certificate) } else { Ok(()) }
         }
@@ -560,7 +560,7 @@ mod tests {
         let (mut one, mut other) = tokio::io::duplex(1024);
         let accept = async move {
             let proof = accepter.map(|secret| secret.begin(b""));
-            welcome(&mut other, ClusterId(7), NodeId(2), &Door, proof).await
+            accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof).await
         };
         let dial = async move { dial(&mut one, hello, dialler.map(|secret| secret.begin(b""))).await };
         tokio::join!(dial, accept)
@@ -586,10 +586,12 @@ mod tests {
         let secret = PeerSecret::draw().expect("random");
         let check = async |hello: Hello, expect: Option<Refused>| {
             for secret in [None, Some(&secret)] {
-                let (said, heard) = shake(&hello, [secret; 2]).await;
+                let (dialed, accepted) = shake(&hello, [secret; 2]).await;
                 match expect {
-                    None => assert!(said.is_ok() && heard.is_ok_and(|heard| heard.as_ref() == Some(&hello))),
-                    expect => assert_eq!((refused(&said), refused(&heard)), (expect, expect)),
+                    None => assert!(
+                        dialed.is_ok() && accepted.is_ok_and(|accepted| accepted.as_ref() == Some(&hello))
+                    ),
+                    expect => assert_eq!((refused(&dialed), refused(&accepted)), (expect, expect)),
                 }
             }
         };
@@ -611,11 +613,11 @@ mod tests {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let (hello, proof) =
                 (Hello { cluster: ClusterId(cluster), ..hello() }, || Some(secret.begin(b"")));
-            let (response, heard) = tokio::join!(
+            let (response, accepted) = tokio::join!(
                 register(&mut one, &hello, DirectoryId(directory), proof()),
-                welcome(&mut other, ClusterId(7), NodeId(2), &Door, proof())
+                accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof())
             );
-            assert_eq!((refused(&response), matches!(heard, Ok(None))), (expect, expect.is_none()));
+            assert_eq!((refused(&response), matches!(accepted, Ok(None))), (expect, expect.is_none()));
         };
         check(7, 9, None).await;
         check(7, 8, Some(Refused::StartedBefore)).await;
@@ -628,13 +630,13 @@ mod tests {
     async fn both_sides_must_have_the_same_secret() {
         let [ours, theirs] = [PeerSecret::draw(), PeerSecret::draw()].map(|secret| secret.expect("random"));
         for secrets in [[None, Some(&ours)], [Some(&theirs), Some(&ours)]] {
-            let (said, heard) = shake(&hello(), secrets).await;
-            assert_eq!(refused(&said), Some(Refused::Secret));
-            assert!(heard.is_err());
+            let (dialed, accepted) = shake(&hello(), secrets).await;
+            assert_eq!(refused(&dialed), Some(Refused::Secret));
+            assert!(accepted.is_err());
         }
-        let (said, _) = shake(&hello(), [Some(&ours), None]).await;
+        let (dialed, _) = shake(&hello(), [Some(&ours), None]).await;
         assert_eq!(
-            refused(&said),
+            refused(&dialed),
             Some(Refused::Secret),
             "a node without the secret cannot send a valid rejection"
         );
@@ -644,7 +646,7 @@ mod tests {
     async fn a_recorded_handshake_cannot_be_replayed() {
         let secret = PeerSecret::draw().expect("random");
         let accept = async |mut stream: DuplexStream| {
-            welcome(&mut stream, ClusterId(7), NodeId(2), &Door, Some(secret.begin(b""))).await
+            accept_handshake(&mut stream, ClusterId(7), NodeId(2), &TestHost, Some(secret.begin(b""))).await
         };
         let (mut one, mut wire) = tokio::io::duplex(1024);
         let (mut far, other) = tokio::io::duplex(1024);
@@ -668,9 +670,9 @@ mod tests {
                 }
             }
         };
-        let (said, heard, ()) =
+        let (dialed, accepted, ()) =
             tokio::join!(async move { dial(&mut one, &hello, Some(proof)).await }, accept(other), listen);
-        assert!(said.is_ok() && heard.is_ok());
+        assert!(dialed.is_ok() && accepted.is_ok());
         let (mut replayer, other) = tokio::io::duplex(1024);
         replayer.write_all(&recorded).await.expect("room");
         assert_eq!(refused(&accept(other).await), Some(Refused::Secret));
@@ -679,17 +681,18 @@ mod tests {
     #[tokio::test]
     async fn only_nodes_with_the_secret_get_the_list_of_members() {
         let [ours, theirs] = [PeerSecret::draw(), PeerSecret::draw()].map(|secret| secret.expect("random"));
-        for (asks, is_reported) in [(&ours, true), (&theirs, false)] {
+        for (joiner_secret, is_reported) in [(&ours, true), (&theirs, false)] {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let accept = async {
                 let proof = Some(ours.begin(b""));
-                welcome(&mut other, ClusterId(7), NodeId(2), &Door, proof).await
+                accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof).await
             };
-            let (found, told) = tokio::join!(find(&mut one, "h:2", Some(asks.begin(b""))), accept);
-            assert_eq!(matches!(told, Ok(None)), is_reported);
+            let (found, accepted) =
+                tokio::join!(find(&mut one, "h:2", Some(joiner_secret.begin(b""))), accept);
+            assert_eq!(matches!(accepted, Ok(None)), is_reported);
             match found {
                 Ok(found) => {
-                    assert_eq!((found.cluster, Ok(found.members)), (ClusterId(7), Door.members().await));
+                    assert_eq!((found.cluster, Ok(found.members)), (ClusterId(7), TestHost.members().await));
                 }
                 found => assert_eq!((refused(&found), is_reported), (Some(Refused::Secret), false)),
             }

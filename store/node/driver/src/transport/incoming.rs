@@ -1,7 +1,7 @@
 //! Accepts connections of peers and decodes their frames.
 
 use super::frame;
-use super::handshake::{HandshakeError, Hello, Host, REDIS_SCHEME, REPLICAS_LANE, Refused, welcome};
+use super::handshake::{HandshakeError, Hello, Host, REDIS_SCHEME, REPLICAS_LANE, Refused, accept_handshake};
 use super::security::{PeerSecurity, host_of};
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
@@ -30,11 +30,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of open connections after the handshake: two per executor of each peer, and some for reconnects.
 const CONNECTIONS_MAX: usize = 1024;
-/// A connection that is silent for this long is probed, because the other node may have lost power or given it up,
+/// A connection that is silent for this long is probed, because the other node may have lost power or abandoned it.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
-/// at this interval,
+/// The interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// and closed after this many probes without a response.
+/// A connection is closed after this many probes without a response.
 const KEEPALIVE_PROBES: u32 = 3;
 /// There is at most one warning about connections in this time.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,7 +110,7 @@ where
     }
 }
 
-/// Whether another warning may be logged. This prevents that connections from outside fill the disk with warnings.
+/// Whether another warning may be logged. This keeps connections from outside from filling the disk with warnings.
 fn may_warn(warned_at: &Cell<Option<Instant>>) -> bool {
     let is_due = warned_at.get().is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
     if is_due {
@@ -120,14 +120,14 @@ fn may_warn(warned_at: &Cell<Option<Instant>>) -> bool {
 }
 
 /// Checks a single connection.
-struct Entrance<'a> {
+struct ConnectionCheck<'a> {
     roster: &'a Roster,
     default_keyspace: &'a Keyspace,
     /// This certificate must belong to a member, if there is no other proof for the dialler.
     certificate: Option<DiallerCertificate>,
 }
 
-impl Host for Entrance<'_> {
+impl Host for ConnectionCheck<'_> {
     fn identify(&self, from: NodeId, peer_address: &str) -> Result<(), Refused> {
         let Some(certificate) = &self.certificate else { return Ok(()) };
         let mut known = self.roster.known_addresses(from);
@@ -212,8 +212,10 @@ where
     let security = &accepted.security;
     let Some(tls) = security.tls() else {
         let mut stream = stream;
-        let greeting = greet(&mut stream, accepted, security.proof(), None);
-        let Some(hello) = handshakes.run(greeting).await.ok_or(ServeError::Evicted)?? else { return Ok(()) };
+        let pending_handshake = run_handshake(&mut stream, accepted, security.proof(), None);
+        let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)?? else {
+            return Ok(());
+        };
         if let Some(to_replicas) = accepted.to_replicas.as_ref().filter(|_| hello.lane >= REPLICAS_LANE) {
             let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
             // The channel is closed when the node is stopping.
@@ -226,7 +228,7 @@ where
         let mut stream = tls.acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?.stream;
         let proof = security.proof_inside(stream.get_ref().1)?;
         let certificate = security.certificate_to_judge(&stream).await;
-        let hello = greet(&mut stream, accepted, proof, certificate).await?;
+        let hello = run_handshake(&mut stream, accepted, proof, certificate).await?;
         Ok::<_, ServeError>((stream, hello))
     };
     match handshakes.run(handshake).await.ok_or(ServeError::Evicted)?? {
@@ -237,7 +239,7 @@ where
 
 /// Performs the handshake. `None` if the connection ends here, because the dialler only requested the list of members
 /// or connected too early.
-async fn greet<S, F>(
+async fn run_handshake<S, F>(
     stream: &mut S,
     accepted: &Accepted<F>,
     proof: Option<Proof>,
@@ -247,9 +249,9 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let Accepted { roster, default_keyspace, .. } = accepted;
-    let entrance = Entrance { roster, default_keyspace, certificate };
-    let greeting = welcome(stream, accepted.cluster, accepted.me, &entrance, proof);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await.map_err(|_| ServeError::Silent)? {
+    let connection_check = ConnectionCheck { roster, default_keyspace, certificate };
+    let pending_handshake = accept_handshake(stream, accepted.cluster, accepted.me, &connection_check, proof);
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, pending_handshake).await.map_err(|_| ServeError::Silent)? {
         // This is normal while the initial members start. The other node tries again.
         Err(HandshakeError::Refused(Refused::Pending)) => Ok(None),
         greeted => Ok(greeted?),

@@ -63,27 +63,27 @@ impl Link {
             if let Err(error) = self.socket().readable().await {
                 return error;
             }
-            match self.hear() {
+            match self.try_receive() {
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return error,
                 _ => {}
             }
         }
     }
 
-    fn hear(&self) -> io::Result<()> {
-        let (heard_len_bytes, said_len_bytes, is_closed) = match self {
+    fn try_receive(&self) -> io::Result<()> {
+        let (received_len_bytes, data_len_bytes, is_closed) = match self {
             Link::Plain(socket) => {
                 let len_bytes = socket.try_read(&mut [0])?;
                 (len_bytes, len_bytes, false)
             }
             Link::Tls { socket, session } => {
                 let mut session = session.hold();
-                let heard_len_bytes = session.read_tls(&mut NonBlocking(socket))?;
+                let received_len_bytes = session.read_tls(&mut NonBlocking(socket))?;
                 let state = session.process_new_packets().map_err(io::Error::other)?;
-                (heard_len_bytes, state.plaintext_bytes_to_read(), state.peer_has_closed())
+                (received_len_bytes, state.plaintext_bytes_to_read(), state.peer_has_closed())
             }
         };
-        match (heard_len_bytes, said_len_bytes) {
+        match (received_len_bytes, data_len_bytes) {
             _ if is_closed => Err(io::ErrorKind::UnexpectedEof.into()),
             (0, _) => Err(io::ErrorKind::UnexpectedEof.into()),
             // With TLS: a message between the two sessions, without data.

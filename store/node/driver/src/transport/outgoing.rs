@@ -166,10 +166,10 @@ impl Outgoing {
             queue.frames.len() + queue.earlier.iter().map(Earlier::len_bytes).sum::<usize>();
         let is_published = matches!(message, PeerMessage::PubSub(_));
         let max = if is_published { MAX_QUEUED_FOR_PUBSUB_LEN_BYTES } else { MAX_QUEUED_LEN_BYTES };
-        let capacity = queue.connection.is_some() && queued_len_bytes < max;
+        let has_capacity = queue.connection.is_some() && queued_len_bytes < max;
         let len_bytes = message.data_len_bytes();
         let sent = shared.traffic.clock.on_send(shared.clock.now());
-        let is_queued = if capacity && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
+        let is_queued = if has_capacity && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
             let frames = std::mem::take(&mut queue.frames);
             queue.earlier.push_back(Earlier::Encoded(frames));
             let message = message.clone();
@@ -179,7 +179,7 @@ impl Outgoing {
             shared.wake.notify_one();
             true
         } else {
-            capacity && frame::append(group, message, sent, &mut queue.frames)
+            has_capacity && frame::append(group, message, sent, &mut queue.frames)
         };
         if !is_queued {
             shared.traffic.dropped.fetch_add(1, Ordering::Relaxed);

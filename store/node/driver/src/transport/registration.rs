@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A missing member is reported after this time,
+/// A missing member is first reported after this time.
 const FIRST_REPORT: Duration = Duration::from_secs(1);
-/// and then at this interval.
+/// The interval between further reports of a missing member.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Sends the id of this node's data directory to the other initial members until the bootstrap is complete. Must run

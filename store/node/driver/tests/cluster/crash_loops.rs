@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS: &str = "level = \"linearizable\"";
 const REDIS: &str = "level = \"linearizable\"\ndata = \"redis\"";
 
-/// Three nodes with the keyspace `a`. Those in `buggy` die at entries with the key [`POISON`].
+/// Three nodes with the keyspace `a`. The nodes in `buggy` die at entries with the key [`POISON`].
 fn cluster(dir: &Path, declared: &str, buggy: &[usize]) -> Vec<NodeConfig> {
     let mut configs = configs(dir, 3);
     for (at, config) in configs.iter_mut().enumerate() {
@@ -65,7 +65,7 @@ async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Writes the key through each node, and waits until each has so many keys.
+/// Writes the key through each node, and waits until each node has `keys` keys.
 async fn works(nodes: &[Running], key: &'static str, keys: usize) {
     for node in nodes {
         until("a write", async || write(&keyspace(node), key).await.is_ok()).await;

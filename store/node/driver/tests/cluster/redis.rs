@@ -88,8 +88,7 @@ async fn each_node_leads_some_shards_and_serves_all_keys() {
     }
 }
 
-/// Waits until a command with keys in several shards succeeds. Before all members have said what they support, it is
-/// refused.
+/// Waits until a command with keys in several shards succeeds.
 async fn until_done(node: &Running, line: &str) {
     let done = async {
         while send_request(node, &[line]).await != Ok(vec![Reply::OK]) {
@@ -232,7 +231,7 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
     assert!(done > 20, "most scripts succeed: {done} of 40");
 }
 
-/// Three nodes whose keyspace has four shards, once they can use several of them in a transaction.
+/// Three nodes whose keyspace has four shards. Returns when a cross-shard transaction succeeds.
 async fn start_sharded(dir: &Path) -> Vec<Running> {
     let declarations = Declarations::parse(SHARDED).expect("a declaration");
     let declared = |config| NodeConfig { declarations: declarations.clone(), ..config };

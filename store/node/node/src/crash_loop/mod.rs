@@ -26,7 +26,7 @@ const WATCHED_COUNT: u64 = 8192;
 
 /// Keeps the entry that each shard is applying where it survives the process.
 pub trait EntryRecorder: Debug + Send + Sync {
-    /// The data directory is locked, and no entry was applied yet.
+    /// Called when the data directory is locked, before any entry is applied.
     fn start(&self);
     /// The node begins to work on this entry.
     fn enter(&self, id: EntryId, summary: &dyn Fn() -> EntrySummary);
@@ -34,7 +34,7 @@ pub trait EntryRecorder: Debug + Send + Sync {
     fn leave(&self, id: EntryId, is_applied: bool);
 }
 
-/// What a node does about entries at which it may die. The default is nothing.
+/// How a node handles entries at which it may die. By default, it does nothing.
 #[derive(Clone, Default, Debug)]
 pub struct CrashRecovery {
     pub recorder: Option<Arc<dyn EntryRecorder>>,
@@ -44,7 +44,7 @@ pub struct CrashRecovery {
     pub watches_whole_log: bool,
     /// Entries that change nothing here. They must be the same on all replicas.
     pub skipped: Vec<EntryId>,
-    /// Those of them that earlier runs did not skip. The tables must not contain them.
+    /// The skipped entries that earlier runs did not skip. The tables must not contain them.
     pub newly_skipped: Vec<EntryId>,
     /// Entries whose result the node gets with a snapshot of the leader, instead of applying them.
     pub fetched: Vec<EntryId>,
@@ -53,7 +53,7 @@ pub struct CrashRecovery {
 }
 
 impl CrashRecovery {
-    /// The guard of a shard whose log has so many entries to replay.
+    /// The guard of a shard that has `replayed` log entries to replay.
     #[must_use]
     pub fn guard(&self, group: GroupId, replayed: u64) -> EntryGuard {
         let unwatched = if self.watches_whole_log { 0 } else { replayed.saturating_sub(WATCHED_COUNT) };
@@ -73,9 +73,9 @@ impl CrashRecovery {
 pub struct EntryGuard {
     group: GroupId,
     recorder: Option<Arc<dyn EntryRecorder>>,
-    /// Watching begins after so many more entries,
+    /// The number of entries before watching begins.
     unwatched: u64,
-    /// and ends after so many.
+    /// The number of entries before watching ends.
     left: u64,
     skipped: Vec<EntryId>,
     injected_bug: Option<Bytes>,
@@ -115,7 +115,7 @@ impl EntryGuard {
         assert!(!self.injected_bug.as_ref().is_some_and(is_hit), "an injected bug");
     }
 
-    /// See [`EntryRecorder::leave`].
+    /// Records that the node has survived the work on an entry, with [`EntryRecorder::leave`].
     pub fn leave(&self, id: EntryId, is_applied: bool) {
         if let Some(recorder) = &self.recorder {
             recorder.leave(id, is_applied);

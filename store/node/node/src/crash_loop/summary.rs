@@ -1,4 +1,4 @@
-//! Says who sent a log entry, and what it changes. It contains names of keys, but no values.
+//! Describes the sender of a log entry and its changes. A summary contains names of keys, but no values.
 
 use crate::machine::redis::{RedisEntry, take_senders};
 use quorate_crdt::DecodedUpdate;
@@ -10,7 +10,7 @@ use quorate_types::{Bytes, NodeId};
 const KEYS_MAX: usize = 3;
 const KEY_LEN_MAX_BYTES: usize = 48;
 
-/// What an operator needs to know about an entry.
+/// A description of an entry for operators.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct EntrySummary {
     /// The nodes whose clients have sent it.

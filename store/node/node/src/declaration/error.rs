@@ -6,7 +6,7 @@ use super::{
     SELECT_END,
 };
 
-/// Why a declaration file was refused. Nothing of it is in force.
+/// Why a declaration file was refused. None of its declarations takes effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DeclarationError {
     /// The source names line and field.

@@ -62,9 +62,8 @@ pub const MAX_KEYSPACES: usize = 64;
 /// Maximum length of a keyspace name, which is also the name of a directory.
 pub const MAX_NAME_LEN_BYTES: usize = 63;
 
-/// The word for `shards` in the canonical line of a keyspace with a leader. Releases that cannot serve such shards do
-/// not know it, so they refuse the data directory.
-const GROUPS_WORD: &str = "groups";
+/// The keyword for `shards` in the canonical line of a keyspace with a leader.
+const GROUPS_KEYWORD: &str = "groups";
 
 quorate_types::named! {
     /// Where an acknowledged write is stored.
@@ -124,7 +123,7 @@ pub struct Keyspace {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// The number of shards. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`, the default is
-    /// [`GROUPS`], or [`SHARDS`] without a leader. Without both, the data is not divided.
+    /// [`GROUPS`], or [`SHARDS`] without a leader. Without both, the keyspace is not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
@@ -190,7 +189,7 @@ impl Keyspace {
             line += &format!(" replicas {nodes}");
         }
         if let Some(shards) = self.shards {
-            line += &format!(" {} {shards}", if self.level.has_leader() { GROUPS_WORD } else { "shards" });
+            line += &format!(" {} {shards}", if self.level.has_leader() { GROUPS_KEYWORD } else { "shards" });
         }
         if let Some(Policy(policy)) = self.eviction {
             line += &format!(" eviction {}", policy.name());
@@ -220,7 +219,7 @@ impl Keyspace {
                 "writes" => keyspace.writes = Some(words.next()?.parse().ok()?),
                 "reads" => keyspace.reads = Some(words.next()?.parse().ok()?),
                 "replicas" => keyspace.replicas = Some(words.next()?.parse().ok()?),
-                "shards" | GROUPS_WORD => keyspace.shards = Some(words.next()?.parse().ok()?),
+                "shards" | GROUPS_KEYWORD => keyspace.shards = Some(words.next()?.parse().ok()?),
                 "eviction" => keyspace.eviction = Some(Policy::parse(words.next()?)?),
                 "maxmemory" => keyspace.maxmemory = Some(MemorySize(words.next()?.parse().ok()?)),
                 "leader-region" => keyspace.leader_region = Some(words.next()?.to_owned()),

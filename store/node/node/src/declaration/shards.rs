@@ -1,7 +1,7 @@
-//! The shards that a keyspace is divided into.
+//! The shards of a keyspace.
 //!
-//! Each shard has its own members and replication. A keyspace has one, or one for each of its shards. A shard has a
-//! range of the slots of Redis Cluster.
+//! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
+//! range of Redis Cluster hash slots.
 
 use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, WRITE_COPIES};
 use quorate_redis_data::{SLOTS, slot};
@@ -24,14 +24,14 @@ pub(super) const VOTERS: u8 = 3;
 pub const MAX_ALL_GROUPS: usize = 512;
 
 impl Keyspace {
-    /// Whether the data is divided into shards, each with its own replication.
+    /// Whether the keyspace is sharded. Each shard has its own replication.
     #[must_use]
     pub fn is_sharded(&self) -> bool {
         self.replicas.is_some() || self.shards.is_some()
     }
 
-    /// The shards of the keyspace: one, or one per shard. Each shard has its own members and replication. The ids do
-    /// not depend on other declarations.
+    /// The group ids of the keyspace, one per shard. Each shard has its own members and replication. The ids do not
+    /// depend on other declarations.
     #[must_use]
     pub fn shards(&self) -> Vec<GroupId> {
         if self.name == DEFAULT_KEYSPACE {
@@ -45,7 +45,7 @@ impl Keyspace {
         let name = self.name.as_bytes();
         let shards = self.shards.unwrap_or(if self.level.has_leader() { GROUPS } else { SHARDS });
         let folded = match self.is_sharded() && self.level.has_leader() {
-            // Nodes that declare another number of shards divide the keys in another way. They never share a group.
+            // Nodes that declare a different number of shards route the keys differently. They never share a group.
             true => hash(&[name, &shards.to_le_bytes()]),
             false => hash(&[name]),
         };
@@ -74,7 +74,7 @@ pub fn slots(shard: usize, shards: usize) -> RangeInclusive<u16> {
     slot(first(shard))..=slot(first(shard + 1) - 1)
 }
 
-/// Checks that the data can be divided as declared.
+/// Checks that the keyspace can be sharded as declared.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let (name, level) = (keyspace.name.clone(), keyspace.level);
     if level.has_leader() {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_eventual_keyspace_can_be_divided() {
+    fn an_eventual_keyspace_can_be_sharded() {
         let carts = |more: &str| one("carts", "eventual") + "data = \"redis\"\n" + more;
         let sharded = Declarations::parse(&carts("replicas = 3\n")).unwrap();
         let keyspace = sharded.get("carts").unwrap();

@@ -39,13 +39,13 @@ use std::time::Duration;
 const REQUESTS_MAX: usize = 65_536;
 /// The size of a message with several requests.
 const BATCH_LEN_BYTES: usize = 1 << 20;
-/// How long a leader can still respond after another one has followed it.
+/// How long a leader can still respond after it was replaced.
 const LATE_RESPONSE: Duration = Duration::from_millis(300);
 /// How long a blocking command waits for the next leader after it should have been renewed.
 const OUTCOME_MAX: Duration = Duration::from_secs(30);
 /// How long a leader lets a client of another member wait for elements before the request must be renewed.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// How much later the response may arrive that there were no elements.
+/// How late the response may arrive that a blocking command found no elements.
 const LATE_EMPTY_RESPONSE: Duration = Duration::from_secs(2);
 /// How long the response to a script may take after the leader has confirmed that it runs. It waits for the commit, as
 /// any other one.
@@ -64,12 +64,12 @@ struct Sent {
     /// When to give up: at its deadline, sooner once another member leads and this is a read, or later while the leader
     /// runs this script.
     until: Time,
-    /// Whether the log cannot show what became of it. Only its leader can still respond.
+    /// Whether the log cannot show its outcome. Only its leader can still respond.
     is_untraceable: bool,
 }
 
 impl Sent {
-    /// Whether the log will show what became of it, although its leader is lost.
+    /// Whether the log will show its outcome, although its leader is lost.
     fn awaits_outcome(&self, now: Time) -> bool {
         !self.request.body.can_repeat()
             && !self.is_untraceable
@@ -294,7 +294,7 @@ impl Forwarding {
         }
     }
 
-    /// A piece of a snapshot has arrived. It was made before all later requests.
+    /// A chunk of a snapshot has arrived. It was made before all later requests.
     pub fn on_snapshot(&mut self) {
         self.last_in_snapshot = self.last;
     }
@@ -346,7 +346,7 @@ impl Forwarding {
         self.waiting.push(request);
     }
 
-    /// Leaves out the members whose clients do not wait here any more, and those that do not respond. Returns the
+    /// Removes the members whose clients have stopped waiting here, and the members that do not respond. Returns the
     /// latter.
     pub fn take_lost_members(&mut self, now: Time, responds: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         let mut lost = Vec::new();
@@ -486,8 +486,8 @@ mod tests {
         Request::Commands(vec![Command::parse(args, 0).unwrap()])
     }
 
-    /// A member forwards a read if it cannot prove that its data is recent enough. This leader may be cut off, and not
-    /// know that another one has followed it.
+    /// A member forwards a read if it cannot prove that its data is recent enough. This leader may be partitioned, and
+    /// not know that it was replaced.
     #[test]
     fn a_forwarded_read_needs_a_new_proof() {
         let (me, other, now) = (NodeId(1), NodeId(2), Time::from_millis(1));
@@ -661,7 +661,7 @@ mod tests {
         check(&[0], None, 5_000);
         check(&[0, 1_000, 4_000], None, 9_000);
         check(&[4_000, 8_000], None, 13_000);
-        // After 8 s, the log shows within two seconds what became of it.
+        // After 8 s, the log shows the outcome within two seconds.
         check(&[4_000, 7_500, 8_500], Some(8_000), 10_000);
         check(&[], Some(2_000), 5_000);
     }

@@ -125,12 +125,12 @@ mod tests {
         group
     }
 
-    fn hear(group: &mut Group, term: Term, body: Body) -> (Option<Impossible>, Vec<Effect>) {
-        hear_after(Duration::ZERO, group, term, body)
+    fn receive(group: &mut Group, term: Term, body: Body) -> (Option<Impossible>, Vec<Effect>) {
+        receive_after(Duration::ZERO, group, term, body)
     }
 
     /// Receives a message after this delay.
-    fn hear_after(
+    fn receive_after(
         held_up: Duration,
         group: &mut Group,
         term: Term,
@@ -153,10 +153,13 @@ mod tests {
         let mut group = group(&[ME, OTHER]);
         let heartbeat = || Body::Heartbeat { commit: LogIndex(0), round: 1 };
         let term = Term(TERM_STEP_MAX + 1);
-        assert_eq!(hear(&mut group, term, heartbeat()).0, Some(Impossible::Term(term)));
-        assert_eq!(hear(&mut group, Term(u64::MAX), heartbeat()).0, Some(Impossible::Term(Term(u64::MAX))));
+        assert_eq!(receive(&mut group, term, heartbeat()).0, Some(Impossible::Term(term)));
+        assert_eq!(
+            receive(&mut group, Term(u64::MAX), heartbeat()).0,
+            Some(Impossible::Term(Term(u64::MAX)))
+        );
         assert_eq!(group.raft().term(), Term(0));
-        assert_eq!(hear(&mut group, Term(TERM_STEP_MAX), heartbeat()).0, None);
+        assert_eq!(receive(&mut group, Term(TERM_STEP_MAX), heartbeat()).0, None);
         assert_eq!(group.raft().term(), Term(TERM_STEP_MAX), "a member can be far behind");
     }
 
@@ -173,7 +176,7 @@ mod tests {
             let proposals = vec![Proposal { id, command: command(OTHER, 1) }];
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number: 1 }, proposals };
             let (last, term) = (group.raft().last_index(), group.raft().term());
-            hear_after(held_up, &mut group, term, body);
+            receive_after(held_up, &mut group, term, body);
             assert_eq!(group.raft().last_index() > last, is_taken, "{held_up:?}");
         }
     }
@@ -187,7 +190,7 @@ mod tests {
             let proposals = vec![Proposal { id: ProposalId { origin: OTHER, sequence: 1 }, command }];
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number }, proposals };
             let (last, term) = (group.raft().last_index(), group.raft().term());
-            let (ignored, _) = hear(&mut group, term, body);
+            let (ignored, _) = receive(&mut group, term, body);
             assert_eq!(ignored, (!is_taken).then_some(Impossible::Command));
             assert_eq!(group.raft().last_index() > last, is_taken);
         };

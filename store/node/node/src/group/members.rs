@@ -9,9 +9,9 @@ use quorate_membership::{InitialVoters, MemberCommand, Members};
 use quorate_types::{GroupId, RequestFailure, Time, bug};
 
 impl Group {
-    /// Tells the group of the default keyspace which other groups have data on this node. It adds no member until the
-    /// list contains their first voters. Otherwise, a new member could be one of them, and start a restored group
-    /// again, empty.
+    /// Notifies the group of the default keyspace of the other groups that have data on this node. It adds no member
+    /// until the list contains their first voters. Otherwise, a new member could be one of them, and start a restored
+    /// group again, empty.
     pub fn await_first_voters(&mut self, groups: Vec<GroupId>) {
         self.reconciler.await_recorded(groups);
     }

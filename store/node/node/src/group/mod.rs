@@ -435,13 +435,13 @@ impl Group {
     fn expire(&mut self, now: Time, out: &mut Vec<Effect>) {
         let unsent = if self.disk_failed { RequestFailure::DiskFailed } else { RequestFailure::NotApplied };
         for expired in self.pending.expire(now) {
-            let (failure, mark) = if expired.may_be_done {
+            let (failure, coverage_point) = if expired.may_be_done {
                 (RequestFailure::TimedOut, coverage_points::EXPIRED_MAYBE_DONE)
             } else {
                 (unsent, coverage_points::EXPIRED_UNSENT)
             };
             if !self.disk_failed {
-                mark.reach();
+                coverage_point.reach();
             }
             out.push(Effect::Fail { sequence: expired.sequence, failure });
         }

@@ -1,7 +1,7 @@
 //! Nodes that have no copy of a group.
 //!
-//! **Problem:** clients connect to any node, but a group can be on a few nodes only. The others cannot learn from the
-//! log who leads it, and what became of requests to a lost leader. **Idea:** the leader tells them, at once and then
+//! **Problem:** clients connect to any node, but a group can be on a few nodes only. The others cannot learn its leader
+//! from the log, nor the outcomes of requests to a lost leader. **Idea:** the leader notifies them, at once and then
 //! every second. They forward requests to it, as followers do. They also respond, so that the leader knows whether
 //! their clients still wait.
 
@@ -16,12 +16,12 @@ use quorate_types::{LogIndex, NodeId, Term, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often a leader says that it leads.
+/// How often a leader announces itself.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a node counts as present after its last message.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a node knows about the others if a group is not on all nodes.
+/// A node's view of the other nodes, if a group is not on all of them.
 #[derive(Default)]
 pub(crate) struct NonMembers {
     /// All nodes of the cluster, with the time of their last response as non-members. Empty if all of them keep the
@@ -38,7 +38,7 @@ pub(crate) struct NonMembers {
     handed_over: Option<Term>,
 }
 
-/// What a leader has said here.
+/// The last announcement of a leader.
 struct LeaderHint {
     term: Term,
     leader: NodeId,
@@ -105,7 +105,7 @@ impl Group {
         }
     }
 
-    /// The newest members that this node knows; none if it has no copy, and no leader has told it.
+    /// The newest members that this node knows; none if it has no copy, and no leader has announced them.
     pub(super) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
         match &self.non_members.hint {
@@ -146,7 +146,7 @@ impl Group {
     /// Learners are among them: they may not have the end of the log yet.
     fn non_members(&self) -> Vec<NodeId> {
         let nodes = self.non_members.nodes.keys().copied();
-        // A leader that has left is none of them yet.
+        // A leader that has left the group is not a non-member yet.
         nodes.filter(|id| *id != self.me && !self.is_voter(*id)).collect()
     }
 
@@ -173,7 +173,7 @@ impl Group {
         }
     }
 
-    /// `from` says that it leads.
+    /// `from` announces that it leads.
     pub(super) fn on_leads(
         &mut self,
         now: Time,
@@ -209,8 +209,8 @@ impl Group {
         }
     }
 
-    /// Tells the nodes without a copy what became of their requests to earlier leaders. They do not learn it from any
-    /// other member, and if the message is lost, they report an unknown outcome.
+    /// Sends the nodes without a copy the outcomes of their requests to earlier leaders. They do not learn them from
+    /// any other member. If the message is lost, they report an unknown outcome.
     pub(super) fn send_outcomes(
         &self,
         seen: LogIndex,

@@ -141,7 +141,7 @@ impl Group {
         }
         match reason {
             Rejection::NotLeader { .. } | Rejection::Transferring | Rejection::DiskFailed => {
-                coverage_points::READ_ASKED_AGAIN.reach();
+                coverage_points::READ_RETRIED.reach();
                 self.reads.wait_again(id);
                 self.retry_at = Some(now + RETRY_INTERVAL);
             }

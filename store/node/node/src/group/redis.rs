@@ -1,4 +1,4 @@
-//! What a Raft group does for its Redis machine: it proposes entries, confirms that this node leads, and exchanges
+//! The Raft group's side of its Redis machine: it proposes entries, confirms that this node leads, and exchanges
 //! requests with other members.
 
 use crate::coverage_points;
@@ -20,8 +20,8 @@ impl Group {
         self.forwarding = Some(Forwarding::new(seed, sole_leader));
     }
 
-    /// To be called after each step of the core, before its effects tell others that they may vote: from then on, the
-    /// machine must know that this node is not the only voter any more.
+    /// Call this after each step of the core, before its effects let other nodes vote. From then on, the machine must
+    /// know that this node is not the only voter any more.
     pub(crate) fn update_sole_leader(&self) {
         if let Some(forwarding) = &self.forwarding {
             forwarding.sole_leader.set(self.raft.leads_alone().then(|| self.raft.term()));

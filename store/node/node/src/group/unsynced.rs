@@ -6,9 +6,9 @@
 //! **Idea:** a write that only contains commands is acknowledged as soon as it is sent to the log, with all earlier
 //! ones, unless the log is too slow.
 //!
-//! **Invariant:** terms, votes, members, snapshots and the steps of transactions across shards are on disk before they,
+//! **Invariant:** terms, votes, members, snapshots and the steps of cross-shard transactions are on disk before they,
 //! or anything after them, are acknowledged. So is the first entry of each leader. Otherwise, a power failure could
-//! bring back a decision of an earlier leader, after this one has told other shards that there is none.
+//! bring back a decision of an earlier leader, after this one has reported to other shards that there is none.
 
 use crate::machine::redis::RedisEntry;
 use quorate_consensus::raft::{Entry, LogWrite, Payload, WriteId};

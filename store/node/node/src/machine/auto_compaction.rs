@@ -9,9 +9,9 @@ use quorate_kv::{Command, View};
 use quorate_types::{Revision, Time};
 use std::time::Duration;
 
-/// In periodic mode, the leader checks this often during the retention,
+/// In periodic mode, the number of checks by the leader per retention period.
 const CHECKS_PER_RETENTION: u32 = 10;
-/// within these limits.
+/// The limits for the interval between these checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The interval between compactions in revision mode.
@@ -96,11 +96,12 @@ mod tests {
 
     const HOUR: AutoCompaction = AutoCompaction::Periodic { retention: Duration::from_secs(3_600) };
 
-    /// Simulates a leader that starts `lives` times and runs for `seconds` each. It gets one write in each of the first
-    /// `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last life.
-    fn run(mode: AutoCompaction, (lifetimes, seconds): (u64, u64), writes: u64) -> (i64, usize) {
+    /// Simulates a leader that starts `starts` times and runs for `seconds` each. It gets one write in each of the
+    /// first `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last
+    /// run.
+    fn run(mode: AutoCompaction, (starts, seconds): (u64, u64), writes: u64) -> (i64, usize) {
         let (engine, mut result) = (MemoryEngine::new(), (0, 0));
-        for lifetime in 0..lifetimes {
+        for start in 0..starts {
             let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
             let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.cluster_time_ns(), 0);
             for second in 0..seconds {
@@ -109,7 +110,7 @@ mod tests {
                 let own = compactor.step(now, &kv.view(), Some(cluster_time_ns));
                 proposed += own.iter().len();
                 let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
-                for command in own.into_iter().chain((lifetime * seconds + second < writes).then_some(put)) {
+                for command in own.into_iter().chain((start * seconds + second < writes).then_some(put)) {
                     let envelope = Envelope { cluster_time_ns, ..command.into() };
                     kv.apply(kv.applied().0.next(), Term(1), Some(&envelope)).unwrap().outcome.unwrap();
                 }
@@ -122,9 +123,9 @@ mod tests {
 
     #[test]
     fn the_history_of_the_retention_is_kept_however_often_the_node_restarts() {
-        for lifetimes in [(1, 9_000), (15, 600), (300, 30)] {
-            let (kept, _) = run(HOUR, lifetimes, u64::MAX);
-            assert!((3_600..4_600).contains(&kept), "{lifetimes:?}: {kept}");
+        for schedule in [(1, 9_000), (15, 600), (300, 30)] {
+            let (kept, _) = run(HOUR, schedule, u64::MAX);
+            assert!((3_600..4_600).contains(&kept), "{schedule:?}: {kept}");
         }
     }
 
@@ -137,8 +138,8 @@ mod tests {
 
     #[test]
     fn by_revision() {
-        let check = |retention, lifetimes, expect| {
-            assert_eq!(run(AutoCompaction::Revision { retention }, lifetimes, u64::MAX).0, expect);
+        let check = |retention, schedule, expect| {
+            assert_eq!(run(AutoCompaction::Revision { retention }, schedule, u64::MAX).0, expect);
         };
         check(500, (1, 901), 501);
         check(500, (90, 10), 510);

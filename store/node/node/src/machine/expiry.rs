@@ -2,7 +2,7 @@
 //!
 //! **Problem:** an expiry moves all values of a lease into the history, so it first needs as much disk space as they
 //! have. A node that cannot apply an entry must stop. **Idea:** the leader proposes only as many expiries as its disk
-//! has room for. **Invariant:** a lease may expire late, and it delays no smaller one.
+//! has space for. **Invariant:** a lease may expire late, and it delays no smaller one.
 
 use crate::machine::input::MachineEffect;
 use quorate_kv::{Command, View, deleted_len_bytes};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MAX_EXPIRED_PER_ENTRY: usize = 1000;
-/// One entry may use this fraction (1/n) of the spare room, because that does not show the previous entry yet.
+/// One entry may use this fraction (1/n) of the spare disk space, because that does not reflect the previous entry yet.
 const SPARE_SHARE: u64 = 2;
 /// A lease that is too large is measured again after this time.
 const POSTPONED_FOR: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ mod tests {
     use quorate_types::{LeaseId, Time};
 
     #[test]
-    fn leases_expire_as_far_as_the_disk_has_room() {
+    fn leases_expire_as_far_as_the_disk_has_space() {
         let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
         for (id, len_bytes) in [(1, 5_000), (2, 600), (3, 300), (4, 600)] {
             let (key, value, lease) = (id.to_string().into(), vec![0; len_bytes].into(), Some(LeaseId(id)));

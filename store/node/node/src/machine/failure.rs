@@ -8,7 +8,7 @@ use quorate_table::{SnapshotError, TableError};
 pub enum MachineFailure {
     #[error("{0}")]
     Tables(TableError),
-    /// The pieces of the leader's snapshot do not match.
+    /// The chunks of the leader's snapshot do not match.
     #[error("cannot use the leader's snapshot: {0}")]
     Snapshot(SnapshotError),
     /// The tables of a new snapshot cannot be opened.

@@ -48,7 +48,7 @@ pub enum MachineInput {
     CloseStream {
         stream: StreamId,
     },
-    /// A piece of a snapshot from the leader.
+    /// A chunk of a snapshot from the leader.
     StoreSnapshot {
         chunk: SnapshotChunk,
     },
@@ -128,6 +128,6 @@ pub enum MachineEffect {
     PublishMessages { messages: Vec<Message> },
     /// Report that a committed entry is invalid. It changes nothing on any member.
     Skipped { index: LogIndex, source: DecodeError },
-    /// Report that a lease does not expire yet, because the disk only has room to delete `limit_len_bytes` at once.
+    /// Report that a lease does not expire yet, because the disk only has space to delete `limit_len_bytes` at once.
     ExpiryPostponed { lease: LeaseId, limit_len_bytes: u64 },
 }

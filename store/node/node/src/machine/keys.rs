@@ -1,8 +1,8 @@
 //! The state machine for the etcd API: key-value store, watchers and leases.
 //!
-//! Committed entries arrive in order. For each batch, the machine commits to the tables once, publishes a view, answers
-//! the requests, and then sends events to watchers. So after a client has its response, it can read its own write from
-//! the view.
+//! Committed entries arrive in order. For each batch, the machine commits to the tables once, publishes a view,
+//! responds to the requests, and then sends events to watchers. So after a client has its response, it can read its own
+//! write from the view.
 //!
 //! The leader's machine also removes expired leases. It measures them with the cluster time (see
 //! [`quorate_kv::Envelope`]). A new leader continues from the cluster time in the last entry of an earlier term, with
@@ -43,7 +43,7 @@ const COMPACTION_PAUSE: Duration = Duration::from_millis(2);
 
 /// A batch is committed when its changes have this size. Short entries can make large changes.
 const BATCH_LEN_BYTES: usize = 16 << 20;
-/// A node never makes so many requests between two starts.
+/// An upper bound for the number of requests between two starts of a node.
 const REQUESTS_MAX: u64 = 1 << 48;
 
 /// The state machine for the etcd API.

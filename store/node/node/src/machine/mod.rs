@@ -1,5 +1,5 @@
-//! The state machine of a Raft group applies committed entries to the data of the shard, and answers the requests of
-//! this node's clients.
+//! The state machine of a Raft group applies committed entries to the data of the shard, and responds to the requests
+//! of this node's clients.
 //!
 //! There is one variant for each kind of data. All have the same [`MachineInput`]s and [`MachineEffect`]s. A machine
 //! ignores inputs for other kinds.
@@ -59,7 +59,7 @@ impl Machine {
         }
     }
 
-    /// Stores a piece of the leader's snapshot. The last piece replaces the tables.
+    /// Stores a chunk of the leader's snapshot. The last chunk replaces the tables.
     fn store_snapshot(
         &mut self,
         now: Time,
@@ -96,7 +96,7 @@ impl Machine {
         }
     }
 
-    /// Whether the next step needs a thread without other duties.
+    /// Whether the next step needs a thread without other work.
     #[must_use]
     pub fn has_long_script(&self) -> bool {
         match self {

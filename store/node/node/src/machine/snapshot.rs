@@ -1,10 +1,10 @@
-//! Reads the state of this node in pieces, for a follower that needs entries which the log no longer contains.
+//! Reads the state of this node in chunks, for a follower that needs entries which the log no longer contains.
 //!
-//! The pieces are read from an immutable [`StoredState`], on any thread. A follower may get the pieces of one snapshot
+//! The chunks are read from an immutable [`StoredState`], on any thread. A follower may get the chunks of one snapshot
 //! from different attempts. So if the leader starts again at the same log position, it continues to use the same state.
-//! Another state could have other piece boundaries, because compaction removes rows without changing the log position.
+//! Another state could have other chunk boundaries, because compaction removes rows without changing the log position.
 //!
-//! **Invariant:** all pieces of a snapshot for a follower are from one state, as long as its log position is the
+//! **Invariant:** all chunks of a snapshot for a follower are from one state, as long as its log position is the
 //! newest.
 
 use crate::coverage_points;
@@ -15,21 +15,21 @@ use quorate_table::{SnapshotCursor, TableError};
 use quorate_types::{Bytes, LogIndex, NodeId};
 use std::collections::BTreeMap;
 
-/// The usual size of a piece.
+/// The usual size of a chunk.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
 
 struct Outgoing {
     state: StoredState,
-    /// Where the piece `next_sequence` starts. `None` after the last one.
+    /// Where the chunk `next_sequence` starts. `None` after the last one.
     cursor: Option<SnapshotCursor>,
     next_sequence: u64,
     newest: Option<(u64, Bytes)>,
-    /// Whether no piece was read since the last [`SnapshotReader::forget_idle`].
+    /// Whether no chunk was read since the last [`SnapshotReader::forget_idle`].
     is_idle: bool,
 }
 
 impl Outgoing {
-    /// Reads the piece `sequence`, if it exists. Only reads this piece if it is the next one.
+    /// Reads the chunk `sequence`, if it exists. Only reads this chunk if it is the next one.
     fn walk_to(&mut self, sequence: u64, chunk_len_bytes: usize) -> Result<(), TableError> {
         if sequence + 1 < self.next_sequence {
             (self.cursor, self.next_sequence) = (Some(SnapshotCursor::default()), 0);
@@ -58,14 +58,14 @@ impl Default for SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// A piece ends with the row with which it reaches this size.
+    /// A chunk ends with the row with which it reaches this size.
     #[must_use]
     pub fn new(chunk_len_bytes: usize) -> Self {
         SnapshotReader { chunk_len_bytes, outgoing: BTreeMap::new() }
     }
 
-    /// Reads a piece. If the first piece of a new snapshot is requested, starts a snapshot of `state`. Returns `None`
-    /// if the piece no longer exists. In this case, the caller must start again.
+    /// Reads a chunk. If the first chunk of a new snapshot is requested, starts a snapshot of `state`. Returns `None`
+    /// if the chunk no longer exists. In this case, the caller must start again.
     ///
     /// # Errors
     /// [`TableError`] if the rows cannot be read.
@@ -107,7 +107,7 @@ impl SnapshotReader {
     }
 
     /// Drops the snapshots that were not used since the last call. Keeps those of the newest log position `applied`:
-    /// they need no space, and a new snapshot could have other piece boundaries. Must be called rarely enough that
+    /// they need no space, and a new snapshot could have other chunk boundaries. Must be called rarely enough that
     /// followers can repeat requests in between.
     pub fn forget_idle(&mut self, applied: LogIndex) {
         self.outgoing.retain(|_, outgoing| !outgoing.is_idle || outgoing.state.at.index == applied);
@@ -134,7 +134,7 @@ mod tests {
         kv.apply(index, Term(1), Some(&command.into())).unwrap().outcome.unwrap();
     }
 
-    /// A machine whose snapshot has several pieces. Half of them are history.
+    /// A machine whose snapshot has several chunks. Half of them are history.
     fn machine() -> Kv {
         let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
         let value = Bytes::from(vec![7; CHUNK_LEN_BYTES / 2]);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn all_pieces_of_a_log_position_are_from_one_state() {
+    fn all_chunks_of_a_log_position_are_from_one_state() {
         let mut kv = machine();
         apply(&mut kv, Command::Compact { revision: Revision(6) });
         let view = kv.commit().unwrap().view;

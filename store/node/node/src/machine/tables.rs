@@ -40,12 +40,12 @@ pub struct TableSpace {
     incoming: Option<SnapshotWriter>,
 }
 
-/// The result of receiving a piece of the leader's snapshot.
+/// The result of receiving a chunk of the leader's snapshot.
 pub enum Received {
-    /// The previous pieces were lost in a restart. Without a response, the leader starts again.
+    /// The previous chunks were lost in a restart. Without a response, the leader starts again.
     Unexpected,
     Chunk,
-    /// This was the last piece. These tables replace the old ones.
+    /// This was the last chunk. These tables replace the old ones.
     All(Box<dyn Tables>),
 }
 
@@ -72,7 +72,7 @@ impl TableSpace {
         self.engine.promote(&self.name, staged)
     }
 
-    /// Receives a piece of the leader's snapshot.
+    /// Receives a chunk of the leader's snapshot.
     pub(crate) fn receive(&mut self, chunk: &SnapshotChunk) -> Result<Received, MachineFailure> {
         if chunk.sequence == 0 {
             if self.incoming.is_some() {

@@ -22,15 +22,15 @@ pub enum RedisMessage {
     Cancel { number: u64 },
     /// The leader still runs the script of this request.
     ScriptRuns { number: u64 },
-    /// The sender leads the group in this term. For nodes without a copy of it, so only if groups are placed on a few
-    /// nodes, like the next two.
+    /// The sender leads the group in this term. This and the next two messages are for nodes without a copy of the
+    /// group, so they only occur if groups are placed on a few nodes.
     Leads { term: Term, members: Configuration },
     /// The response to `Leads`.
     Present {
         /// Whether the sender does not know yet that it is not a member any more.
         is_uninformed: bool,
     },
-    /// What became of the receiver's requests to leaders of terms before `term`.
+    /// The outcomes of the receiver's requests to leaders of terms before `term`.
     Outcomes {
         term: Term,
         /// Nothing is known about requests to leaders of terms before this one.

@@ -16,7 +16,7 @@ use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The sender of a request, who gets the response.
+/// The sender of a request, which gets the response.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
     /// A client of this node, with the number of its request.
@@ -39,7 +39,7 @@ pub struct RedisRequest {
     pub seen: LogIndex,
     /// The maximum staleness of a read, if the client requests one. Otherwise, the keyspace declares it.
     pub max_staleness: Option<Duration>,
-    /// Whether a leader was lost that had it, perhaps because of it.
+    /// Whether a leader was lost while it had this request, perhaps because of it.
     pub is_repeated: bool,
 }
 
@@ -168,7 +168,7 @@ pub enum ToMachine {
     },
     /// An entry was not appended to the log. Entries that were proposed after it are void.
     Rejected {
-        /// See [`ToGroup::Propose`].
+        /// The number of the entry in [`ToGroup::Propose`].
         number: u64,
     },
     /// The response to a request of this machine to another shard of the keyspace.
@@ -176,7 +176,7 @@ pub enum ToMachine {
     /// There is a new leader. The input that carries this message also sets the wall clock, before anything is
     /// executed.
     LeaderChanged { term: Term },
-    /// The answer to [`ToGroup::ConfirmRead`], for this round and all earlier ones.
+    /// The response to [`ToGroup::ConfirmRead`], for this round and all earlier ones.
     ReadConfirmed { round: u64 },
     /// This client has disconnected. If its request was executed already, the response is sent nevertheless, so that
     /// the receiver can put back what a blocking command took.
@@ -185,7 +185,7 @@ pub enum ToMachine {
     Forget { origin: Origin },
     /// Other nodes keep this group now: delete the data. Everything that was committed is applied.
     DeleteData,
-    /// This member does not respond any more, so nothing must be taken for its clients that wait. If it lives, it sends
-    /// their requests again.
+    /// This member has stopped responding, so no element must be popped for its waiting clients. If it is alive, it
+    /// sends their requests again.
     MemberLost { id: NodeId },
 }

@@ -66,7 +66,7 @@ impl Replica {
             queue.push((request, quorum));
         }
         for (copies, reads) in reads {
-            if let Some(id) = self.requests.send_request(now, reads, out) {
+            if let Some(id) = self.requests.wait_for_replicas(now, reads, out) {
                 self.feed(now, leaderless::Input::Read { id, copies }, out);
             }
         }
@@ -115,7 +115,7 @@ impl Replica {
         self.publish(out);
     }
 
-    /// Sets the receivers of notifications about changed keys, and what measures the memory for large requests.
+    /// Sets the receivers of notifications about changed keys, and the memory meter for large requests.
     pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
         self.data.set_interest(interest);
         self.data.set_memory_meter(meter);
@@ -237,7 +237,7 @@ impl Replica {
         }
     }
 
-    /// A piece of all rows. `None` if their state no longer exists.
+    /// A chunk of all rows. `None` if their state no longer exists.
     fn read_for_backup(
         &mut self,
         now: Time,

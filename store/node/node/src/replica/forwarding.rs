@@ -1,6 +1,6 @@
 //! Forwards requests for data that other nodes store.
 //!
-//! **Problem:** clients connect to any node, but each shard of a divided keyspace is only on a few nodes.
+//! **Problem:** clients connect to any node, but each shard of a sharded keyspace is only on a few nodes.
 //!
 //! **Idea:** the node forwards a request to a replica of the shard. It uses the same one as long as it responds, so
 //! that clients see their own writes.

@@ -51,9 +51,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use wall_clock::WallClock;
 
-/// The maximum number of expired keys that one update deletes,
+/// The maximum number of expired keys that one update deletes.
 const EXPIRED_MAX: usize = 1_000;
-/// and of such updates at a time. They are made twice a second.
+/// The maximum number of such updates at a time. They are made twice a second.
 const EXPIRING_UPDATES_MAX: usize = 50;
 /// How often the deadlines of requests are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -75,7 +75,7 @@ pub struct RecoveredReplica {
     pub entries: Vec<Entry>,
     /// Whether the last entries may be lost, because the node did not shut down cleanly.
     pub may_lack_entries: bool,
-    /// See [`leaderless::Recovered::start`].
+    /// The value for [`leaderless::Recovered::start`].
     pub start: u32,
     pub guard: EntryGuard,
 }
@@ -400,8 +400,8 @@ impl Replica {
         }
     }
 
-    /// Receives a piece of another replica's rows. Clients must not see a part of them, so all pieces are merged
-    /// together, after all have arrived. A new replica has no clients yet, so it merges each piece when it arrives. An
+    /// Receives a chunk of another replica's rows. Clients must not see a part of them, so all chunks are merged
+    /// together, after all have arrived. A new replica has no clients yet, so it merges each chunk when it arrives. An
     /// outdated one replaces its data.
     fn on_rows(&mut self, now: Time, rows: Rows, out: &mut Vec<Effect>) {
         let is_outdated = self.core.is_outdated();

@@ -1,6 +1,6 @@
 //! Which nodes store the data, and what this node does when this changes.
 //!
-//! A shard of a divided keyspace can leave this node permanently, and data whose last copy was lost starts empty again.
+//! A shard of a sharded keyspace can leave this node permanently, and data whose last copy was lost starts empty again.
 //! In both cases, the replica deletes its rows, step by step, and continues as a new one without data. It only
 //! remembers its last incarnation, so that it never uses update numbers again, and when it left, so that it ignores
 //! older lists.

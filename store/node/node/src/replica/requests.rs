@@ -44,7 +44,7 @@ impl Requests {
     }
 
     /// Keeps reads until the other replicas have responded. `None` if too many wait.
-    pub fn send_request(
+    pub fn wait_for_replicas(
         &mut self,
         now: Time,
         reads: Vec<QuorumRequest>,

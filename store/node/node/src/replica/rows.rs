@@ -60,7 +60,7 @@ pub enum Reader {
     Backup(u64),
 }
 
-/// A snapshot that a reader receives in pieces.
+/// A snapshot that a reader receives in chunks.
 struct Outgoing {
     request: RequestId,
     snapshot: Arc<dyn Snapshot>,
@@ -241,8 +241,8 @@ impl RowStore {
         Ok(self.tables.snapshot())
     }
 
-    /// A piece of the rows that the reader needs. `None` if their state no longer exists, or while the rows are ahead
-    /// of the core's version. `state` identifies the state, and is only used for the first piece.
+    /// A chunk of the rows that the reader needs. `None` if their state no longer exists, or while the rows are ahead
+    /// of the core's version. `state` identifies the state, and is only used for the first chunk.
     pub fn read(
         &mut self,
         now: Time,
@@ -283,7 +283,7 @@ impl RowStore {
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }
 
-    /// Stores a piece, and returns whether it was the last one, with all pieces in this case. They need as much memory
+    /// Stores a chunk, and returns whether it was the last one, with all chunks in this case. They need as much memory
     /// as the rows themselves.
     pub fn receive(&mut self, rows: Rows) -> (Vec<Bytes>, bool) {
         if rows.sequence == 0 {

@@ -8,7 +8,7 @@ pub struct ReplicaStatus {
     pub group: GroupId,
     /// The updates that this replica has.
     pub version: VersionVector,
-    /// How many shards of the data this node stores. 0 or 1 if the data is not divided.
+    /// How many shards of the data this node stores. 0 or 1 if the keyspace is not sharded.
     pub shards: usize,
     /// How many nodes store the data, including this one.
     pub replicas: usize,
@@ -20,9 +20,9 @@ pub struct ReplicaStatus {
     pub has_data: bool,
     /// Whether it merges another replica's rows; requests wait until they are durable.
     pub is_merging_rows: bool,
-    /// See [`quorate_leaderless::Leaderless::row_rounds`].
+    /// The value of [`quorate_leaderless::Leaderless::row_rounds`].
     pub row_rounds: u32,
-    /// See [`quorate_leaderless::Leaderless::copied_len_bytes`].
+    /// The value of [`quorate_leaderless::Leaderless::copied_len_bytes`].
     pub copied_len_bytes: u64,
     /// Requests that wait for other replicas or for the disk.
     pub pending_requests: usize,

@@ -28,7 +28,7 @@ pub(super) struct ApplyQueue {
     /// Emitted batches that are not applied yet: the last entry and the size of each one.
     in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
-    /// See [`super::Restored::lacks_data`].
+    /// Whether the state machine needs a snapshot ([`super::Restored::lacks_data`]).
     pub(super) lacks_data: bool,
     /// Computed by the leader.
     pub(super) retention: Retention,
@@ -129,9 +129,11 @@ impl Raft {
         // The tail is for members that are behind.
         let has_others = self.log.configuration().members().any(|id| id != self.config.id);
         let config = &self.config;
-        let part = |of: usize| if has_others { of / config.log_tail_groups } else { 0 };
-        let tail =
-            Budget { len_bytes: part(config.max_log_tail_bytes), entries: part(config.max_log_tail_entries) };
+        let share = |of: usize| if has_others { of / config.log_tail_groups } else { 0 };
+        let tail = Budget {
+            len_bytes: share(config.max_log_tail_bytes),
+            entries: share(config.max_log_tail_entries),
+        };
         // Two kinds of entries must stay. After a crash, an applied entry may not be known to be committed again; then
         // the entry at its index in this log can be a different one. And a write of entries that are not durable here
         // may be in progress while the driver drops the front of the log on disk.

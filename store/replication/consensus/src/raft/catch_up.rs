@@ -1,4 +1,4 @@
-//! What members that are behind need, and how far they have come.
+//! The entries that lagging members need, and their progress in catching up.
 
 use quorate_types::{LogIndex, NodeId};
 

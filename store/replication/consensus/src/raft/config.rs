@@ -39,12 +39,13 @@ pub struct Config {
     pub max_log_tail_bytes: usize,
     /// Maximum number of the applied entries that stay in memory for followers that are behind.
     pub max_log_tail_entries: usize,
-    /// So many groups share the limits of the tail. But a follower that is receiving a snapshot needs the entries of
-    /// its group, however many groups there are.
+    /// Number of groups that share the log tail's limits. A follower that is receiving a snapshot still needs the
+    /// entries of its group, however many groups there are.
     pub log_tail_groups: usize,
     /// Whether members that are behind the tail get entries from the disk. Otherwise, they get a snapshot.
     pub reads_log_from_disk: bool,
-    /// An unacknowledged piece of a snapshot is sent again after this time. So is the [retention](super::Retention).
+    /// An unacknowledged snapshot chunk is sent again after this time. The [retention](super::Retention) is repeated at
+    /// the same interval.
     pub snapshot_retry: Duration,
     /// Lets the leader serve reads without a round of heartbeats. This is safe if no clock of a member runs fast or
     /// slow by more than this many parts per million (dissertation §6.4.1). `None`: do not rely on clocks.
@@ -54,7 +55,7 @@ pub struct Config {
     pub disk_stall_timeout: Duration,
 }
 
-/// See [`Config::one_of`].
+/// Limits the number of groups among which [`Config::one_of`] divides the entries in progress.
 const BUSY_GROUPS: usize = 16;
 
 impl Config {

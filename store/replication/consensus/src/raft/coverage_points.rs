@@ -1,6 +1,6 @@
 //! Rare situations that a long test run must reach.
 //!
-//! In a simulation, reaching a mark costs a search in a map. So no mark is on the path of every message.
+//! In a simulation, reaching a coverage point costs a map lookup. So none is on the path of every message.
 
 quorate_types::coverage_points! {
     // Elections.
@@ -24,13 +24,13 @@ quorate_types::coverage_points! {
     LOG_RESET_AT_START, "raft: a log was reset at start because a snapshot is ahead of it";
     MACHINE_AHEAD_OF_LOG, "raft: a machine was ahead of its log after a crash";
     // The log.
-    CONFLICTING_TAIL_CUT, "raft: a conflicting tail was truncated";
+    CONFLICTING_TAIL_TRUNCATED, "raft: a conflicting tail was truncated";
     APPEND_REJECTED, "raft: an append did not connect to the follower's log";
     APPEND_BEHIND_COMMIT, "raft: an append started before the commit index";
     ACKNOWLEDGEMENT_OWED, "raft: an acknowledgement waited for an earlier write";
     HINT_SKIPPED_TERM, "raft: a follower's hint skipped a whole term";
     LOST_LOG_NOTICED, "raft: a follower had lost what it had acknowledged";
-    SILENT_FOLLOWER_ASKED, "raft: a silent follower was asked for its log position";
+    SILENT_FOLLOWER_QUERIED, "raft: a silent follower was asked for its log position";
     OLD_TERM_HELD_BACK, "raft: an entry of an earlier term was on a quorum but not yet committed";
     OLD_TERM_COMMITTED, "raft: an entry of an earlier term was committed by an entry of this term";
     INFLIGHT_WINDOW_FULL, "raft: the window of unacknowledged appends of a follower was full";
@@ -51,8 +51,8 @@ quorate_types::coverage_points! {
     READ_BEFORE_FIRST_COMMIT, "raft: a read waited for its leader's first commit";
     READ_CONFIRMED_LATER, "raft: a read was confirmed by a later round than its own";
     READ_VOUCHED, "raft: the request of a follower replaced a round of heartbeats";
-    READ_ASKED_AGAIN, "raft: a follower asked again for a read index";
-    READ_ASKED_OF_NEXT_LEADER, "raft: a read that one leader left unanswered was sent to the next";
+    READ_REQUESTED_AGAIN, "raft: a follower asked again for a read index";
+    READ_SENT_TO_NEXT_LEADER, "raft: a read that one leader left unanswered was sent to the next";
     READ_TAKEN_BACK, "raft: a leader that stepped down had reads in progress";
     READ_REJECTED_WITHOUT_LEADER, "raft: reads were rejected because there is no leader";
     READ_OVERLOADED, "raft: a read was refused as overloaded";
@@ -69,8 +69,8 @@ quorate_types::coverage_points! {
     DATA_DELETED, "raft: a former member deleted its data";
     // Snapshots.
     SNAPSHOT_STARTED, "raft: a follower needed a snapshot";
-    SNAPSHOT_CHUNK_REPEATED, "raft: a piece of a snapshot was sent again";
-    SNAPSHOT_CHUNK_MISSED, "raft: a piece of a snapshot arrived out of order";
+    SNAPSHOT_CHUNK_REPEATED, "raft: a chunk of a snapshot was sent again";
+    SNAPSHOT_CHUNK_MISSED, "raft: a chunk of a snapshot arrived out of order";
     SNAPSHOT_OUTRUN, "raft: a snapshot was restarted because the log after it was compacted";
     SNAPSHOT_LOST, "raft: a snapshot was begun anew because the machine lost it";
     SNAPSHOT_INSTALLED, "raft: a snapshot was installed";

@@ -3,9 +3,9 @@
 //! Problem: a term must have at most one leader. A new leader must soon follow a lost one, and no leader should be
 //! replaced without need.
 //!
-//! Idea: a member that hears from no leader for a random time first asks whether it could win (pre-vote). Only then, it
-//! increases its term and requests votes. Members that hear from a leader refuse, so a member that was cut off disturbs
-//! nobody.
+//! Idea: a member that hears from no leader for a random time first asks whether it could win (pre-vote). Only then
+//! does it increase its term and request votes. Members that hear from a leader refuse, so a partitioned member cannot
+//! disrupt the group.
 //!
 //! The votes prove that the candidate has every committed entry ([`Votes`]).
 //!
@@ -130,7 +130,7 @@ impl Raft {
     /// Enters `term`, or stays in it, as a follower without a known leader.
     pub(super) fn become_follower(&mut self, term: Term) {
         assert!(term >= self.hard_state.term, "terms never fall");
-        self.mark_end_of_leadership(term);
+        self.cover_end_of_leadership(term);
         self.step_down();
         if term > self.hard_state.term {
             self.enter_term(term, None);

@@ -97,7 +97,7 @@ impl Raft {
         let from = first.index;
         if from <= self.log.last_index() {
             assert!(from > self.commit, "entry {from} is committed and cannot conflict");
-            coverage_points::CONFLICTING_TAIL_CUT.reach();
+            coverage_points::CONFLICTING_TAIL_TRUNCATED.reach();
             self.log.truncate_from(from);
             // With this bug, the core believes that its log was never longer.
             bug!(TruncateWithoutConflict, self.following.reset(self.commit));

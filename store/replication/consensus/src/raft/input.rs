@@ -47,9 +47,9 @@ pub enum Input {
         data: Bytes,
         last: bool,
     },
-    /// The state machine could not read a piece. The core restarts the snapshot for that follower.
+    /// The state machine could not read a chunk. The core restarts the snapshot for that follower.
     SnapshotReadFailed { to: NodeId },
-    /// Response to [`Effect::StoreSnapshot`]: the piece is stored. After the last one, the state machine has the state
+    /// Response to [`Effect::StoreSnapshot`]: the chunk is stored. After the last one, the state machine has the state
     /// of the snapshot, durably.
     SnapshotStored { index: LogIndex, sequence: u64 },
     /// Transfers the leadership to the voter `to`. Ignored if this node is not the leader. Aborted after an election
@@ -74,8 +74,8 @@ pub enum Input {
         /// Whether this member starts an election at once.
         campaigns: bool,
     },
-    /// The state machine deletes its data, because other nodes keep the group now. If this node gets a copy again, it
-    /// starts with a snapshot. The log stays, so that it still shows for whom this member can vote.
+    /// The state machine deletes its data, because other nodes hold the group now. If this node becomes a replica
+    /// again, it starts with a snapshot. The log stays, so that it still shows for whom this member can vote.
     ///
     /// Only allowed if all committed entries are applied, and this node is not one of the
     /// [possible members](super::Raft::possible_members).
@@ -117,17 +117,17 @@ pub enum Effect {
     /// Read entries from the log on disk, then respond with [`Input::LogRead`]. Return at least `first`, and no entry
     /// after `last` or beyond `max_bytes`. All of them were in earlier [`Effect::Append`]s.
     ReadLog { to: NodeId, first: LogIndex, last: LogIndex, max_bytes: usize },
-    /// Read one piece of a snapshot, then respond with [`Input::SnapshotRead`] or [`Input::SnapshotReadFailed`]. The
-    /// first piece (`sequence` 0) selects the newest state of the machine. Later pieces must be of the same snapshot;
+    /// Read one chunk of a snapshot, then respond with [`Input::SnapshotRead`] or [`Input::SnapshotReadFailed`]. The
+    /// first chunk (`sequence` 0) selects the newest state of the machine. Later chunks must be of the same snapshot;
     /// otherwise the read fails.
     ReadSnapshot {
         to: NodeId,
-        /// The snapshot that the first piece selected.
+        /// The snapshot that the first chunk selected.
         index: Option<LogIndex>,
         sequence: u64,
     },
-    /// Store one piece of a snapshot, then respond with [`Input::SnapshotStored`]. Piece 0 discards the pieces of an
-    /// unfinished snapshot. After the last piece, replace the state of the machine durably before the response.
+    /// Store one chunk of a snapshot, then respond with [`Input::SnapshotStored`]. Chunk 0 discards the chunks of an
+    /// unfinished snapshot. After the last chunk, replace the state of the machine durably before the response.
     StoreSnapshot {
         /// Describes the whole snapshot.
         meta: SnapshotMeta,

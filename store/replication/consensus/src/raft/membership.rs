@@ -64,7 +64,7 @@ impl Raft {
         self.append_configuration(next, out);
     }
 
-    /// See [`super::Input::InformRemoved`].
+    /// Handles [`super::Input::InformRemoved`].
     pub(super) fn inform_former_member(&mut self, id: NodeId, out: &mut Vec<Effect>) {
         let (next, now) = (self.log.last_index().next(), self.now);
         bug!(FormerMemberIgnored, return);

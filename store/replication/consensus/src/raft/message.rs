@@ -152,21 +152,21 @@ pub enum Body {
         /// The confirmed round; 0 for none.
         round: u64,
     },
-    /// A piece of the state machine, for a follower whose next entry is no longer in the log (Raft §7).
+    /// A chunk of the state machine, for a follower whose next entry is no longer in the log (Raft §7).
     SnapshotChunk {
         /// Describes the whole snapshot.
         meta: SnapshotMeta,
-        /// The number of this piece: 0, 1, 2, …
+        /// The number of this chunk: 0, 1, 2, …
         sequence: u64,
         /// The content, which the core does not interpret.
         data: Bytes,
         last: bool,
     },
-    /// The receiver of a snapshot has stored all pieces before `next`. The sender continues there.
+    /// The receiver of a snapshot has stored all chunks before `next`. The sender continues there.
     SnapshotProgress {
         /// The log position of the snapshot. 0: the sender has no data and needs a snapshot.
         index: LogIndex,
-        /// The next piece to send; `u64::MAX` after the snapshot was installed.
+        /// The next chunk to send; `u64::MAX` after the snapshot was installed.
         next: u64,
     },
     /// A follower forwards proposals to the leader. The leader accepts them only if `Message::term` is its own term. So

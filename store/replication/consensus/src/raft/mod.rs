@@ -84,7 +84,7 @@ pub struct Raft {
     commit: LogIndex,
     apply: ApplyQueue,
     election: Election,
-    /// See [`Restored::complete_since`].
+    /// Acknowledged entries of earlier terms may be lost ([`Restored::complete_since`]).
     complete_since: Term,
     following: Following,
     leadership: Option<Leadership>,
@@ -162,7 +162,7 @@ impl Raft {
     /// Processes one input and appends the effects to `out`.
     ///
     /// # Panics
-    /// On a bug in this member, or if the driver or another member breaks a promise.
+    /// On a bug in this member, or if the driver or another member violates the protocol.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         self.now = self.now.max(now);
         let (term, commit) = (self.hard_state.term, self.commit);

@@ -31,7 +31,7 @@ pub enum ProgressState {
     Probe,
     /// Many `Append`s at a time.
     Replicate,
-    /// A snapshot, piece by piece.
+    /// A snapshot, chunk by chunk.
     Snapshot,
 }
 
@@ -254,7 +254,7 @@ impl Progress {
         }
     }
 
-    /// The member has acknowledged entries or a piece of a snapshot.
+    /// The member has acknowledged entries or a chunk of a snapshot.
     pub(super) fn on_received(&mut self, len_bytes: usize, now: Time) {
         self.progressed_at = now;
         if let Some(meter) = &mut self.meter {
@@ -266,7 +266,7 @@ impl Progress {
         self.progressed_at
     }
 
-    /// Whether to read the next entries from the disk now: no read is in progress, and the window has room.
+    /// Whether to read the next entries from the disk now: no read is in progress, and the window is not full.
     pub(super) fn begin_read(&mut self, window_bytes: usize) -> bool {
         let begins = self.reading != Some(self.next) && self.in_flight_bytes < window_bytes;
         if begins {

@@ -202,7 +202,7 @@ impl Raft {
     pub(super) fn repeat_read_requests(&mut self, out: &mut Vec<Effect>) {
         let Some(leader) = self.leader else { return };
         for id in self.reads.request_again(self.now, Duration::ZERO) {
-            coverage_points::READ_ASKED_OF_NEXT_LEADER.reach();
+            coverage_points::READ_SENT_TO_NEXT_LEADER.reach();
             self.send(leader, Body::ReadIndex { id }, out);
         }
         self.request_read_index(out);
@@ -250,7 +250,7 @@ impl Raft {
         }
         let Some(leader) = self.leader.filter(|_| self.leadership.is_none()) else { return };
         for id in self.reads.request_again(self.now, self.config.heartbeat_interval) {
-            coverage_points::READ_ASKED_AGAIN.reach();
+            coverage_points::READ_REQUESTED_AGAIN.reach();
             self.send(leader, Body::ReadIndex { id }, out);
         }
     }

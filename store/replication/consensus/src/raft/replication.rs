@@ -2,9 +2,9 @@
 //!
 //! Problem: all members should get the leader's log, but the leader must not wait for any single one.
 //!
-//! Idea: each member has a [`Progress`]. When the log grows or a window has room again, the leader sends as much as the
-//! window allows. A timer repeats what stays unacknowledged. A silent member gets an empty `Append` after the last
-//! entry that was sent. It accepts that or responds where the logs differ, so no entry is sent twice without need.
+//! Idea: each member has a [`Progress`]. When the log grows or a window opens again, the leader sends as much as the
+//! window allows. A timer repeats unacknowledged messages. A silent member gets an empty `Append` after the last entry
+//! that was sent. It accepts that or responds where the logs differ, so no entry is sent twice without need.
 //!
 //! **Invariant:** an entry is committed only if a quorum has it on disk and it is of the leader's own term, or if such
 //! an entry follows it.
@@ -363,7 +363,7 @@ impl Sender<'_> {
         let Some(previous_term) = self.previous_term(progress) else {
             return self.start_snapshot(to, progress, out);
         };
-        coverage_points::SILENT_FOLLOWER_ASKED.reach();
+        coverage_points::SILENT_FOLLOWER_QUERIED.reach();
         progress.wait_again(self.now);
         let body = Body::Append { previous_index, previous_term, entries: Vec::new(), commit: self.commit };
         out.push(Effect::Send { to, message: super::Message { term: self.term, body } });

@@ -90,7 +90,7 @@ impl Raft {
         }
     }
 
-    /// See [`super::Input::LogRead`].
+    /// Handles [`super::Input::LogRead`].
     pub(super) fn on_log_read(
         &mut self,
         to: NodeId,

@@ -3,8 +3,8 @@
 //! Problem: the state may be large. It must not be sent in one message or held in memory, and a lost message must not
 //! restart the transmission.
 //!
-//! Idea: numbered pieces, with one unacknowledged piece per member. The receiver requests the next piece, so both sides
-//! can resume. The state machines read and store the pieces; the core only puts them in order.
+//! Idea: numbered chunks, with one unacknowledged chunk per member. The receiver requests the next chunk, so both sides
+//! can resume. The state machines read and store the chunks; the core only puts them in order.
 //!
 //! **Invariant:** a snapshot is installed only if it is ahead of the commit index, and nothing is applied during the
 //! installation. If the log contains the last entry of the snapshot, the entries after it are kept, because they may be
@@ -29,7 +29,8 @@ use std::time::Duration;
 const INSTALLED: u64 = u64::MAX;
 /// `next` in a [`Body::SnapshotProgress`] without an index: the member still needs a snapshot.
 const REMINDER: u64 = 1;
-/// A piece is repeated a second later for each this many bytes. Otherwise, repeated pieces would fill a slow link.
+/// The retry delay of a chunk grows by one second per this many bytes. Otherwise, repeated chunks would fill a slow
+/// link.
 const SLOWEST_BYTES_PER_S: usize = 256 << 10;
 
 impl Sender<'_> {
@@ -131,7 +132,7 @@ impl Raft {
         }
     }
 
-    /// See [`super::Input::DataDeleted`].
+    /// Handles [`super::Input::DataDeleted`].
     pub(super) fn on_data_deleted(&mut self) {
         let is_member = self.possible_members().contains(&self.config.id);
         assert!(!is_member && self.applied() == self.commit, "only former members delete their data");

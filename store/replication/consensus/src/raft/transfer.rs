@@ -44,8 +44,8 @@ impl Raft {
         }
     }
 
-    /// This member is about to become a follower in `term`.
-    pub(super) fn mark_end_of_leadership(&self, term: Term) {
+    /// Reaches coverage points when this member is about to become a follower in `term`.
+    pub(super) fn cover_end_of_leadership(&self, term: Term) {
         let Some(leadership) = self.leadership.as_ref().filter(|_| term > self.hard_state.term) else {
             return;
         };

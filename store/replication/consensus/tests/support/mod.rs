@@ -177,7 +177,7 @@ impl Cluster {
         }
     }
 
-    /// A snapshot has two pieces. Their content does not matter, because the receiver copies the state of the sender.
+    /// A snapshot has two chunks. Their content does not matter, because the receiver copies the state of the sender.
     fn read_snapshot(&mut self, from: NodeId, to: NodeId, index: Option<LogIndex>, sequence: u64) {
         let Some(last) = self.members[&from].applied.last() else {
             return self.step(from, Input::SnapshotReadFailed { to });
@@ -189,7 +189,7 @@ impl Cluster {
                 to,
                 meta,
                 sequence,
-                data: Bytes::from_static(b"piece"),
+                data: Bytes::from_static(b"chunk"),
                 last: sequence == 1,
             }
         } else {

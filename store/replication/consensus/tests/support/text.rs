@@ -47,13 +47,13 @@ fn body(body: &Body) -> String {
         Body::HeartbeatReply { round } => format!("heard round {round}"),
         Body::SnapshotChunk { meta, sequence, last, .. } => {
             format!(
-                "snapshot {} piece {sequence}{}",
+                "snapshot {} chunk {sequence}{}",
                 at(meta.index, meta.term),
                 if *last { " (last)" } else { "" }
             )
         }
         Body::SnapshotProgress { index, next: u64::MAX } => format!("snapshot {index} installed"),
-        Body::SnapshotProgress { index, next } => format!("snapshot {index} wants piece {next}"),
+        Body::SnapshotProgress { index, next } => format!("snapshot {index} wants chunk {next}"),
         Body::Forward { proposals, .. } => format!("forward {} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("refused {} proposals: {reason:?}", ids.len()),
         Body::ReadIndex { .. } => "read index?".to_string(),
@@ -97,7 +97,7 @@ pub fn effect(id: NodeId, effect: &Effect) -> Option<String> {
         Effect::Rejected { ids, reason } => format!("  {id} refuses {} proposals: {reason:?}\n", ids.len()),
         Effect::ReadSnapshot { .. } | Effect::ReadLog { .. } => return None,
         Effect::StoreSnapshot { meta, sequence, .. } => {
-            format!("  {id} stores snapshot {} piece {sequence}\n", meta.index)
+            format!("  {id} stores snapshot {} chunk {sequence}\n", meta.index)
         }
         Effect::Contradicted { from, what } => format!("  {id} ignores {from}: {what}\n"),
         Effect::Became { role, term, leader } => {

@@ -1,7 +1,7 @@
-//! The proof that these tests see: each bug that the core can be made to make is found.
+//! Proves that these tests can fail: they find every bug that can be injected into the core.
 //!
-//! `LEADERLESS_BUG=name` injects one and counts by how many of `LEADERLESS_SEEDS` seeds and by which scenarios it
-//! is found, and how.
+//! `LEADERLESS_BUG=name` injects one bug. It reports how many of `LEADERLESS_SEEDS` seeds and which scenarios find it,
+//! and how.
 
 use super::{DEFAULT_SEEDS, run, scenarios};
 use quorate_types::Bug;
@@ -38,7 +38,7 @@ const WITHIN: [(Bug, u64); 26] = [
     (Bug::RequestNumbersRestarted, 0),
 ];
 
-/// What `run` breaks while `bug` is injected.
+/// The failure of `run` while `bug` is injected.
 fn broken_by(bug: Bug, run: impl FnOnce() + UnwindSafe) -> Option<String> {
     let panic = bug.inject_into(run).err()?;
     let text = panic.downcast_ref::<String>().cloned();
@@ -58,7 +58,7 @@ fn each_injected_bug_is_found() {
     }
 }
 
-/// Counts what finds `bug`, by what it says.
+/// Counts the runs that find `bug`, by failure message.
 fn survey(bug: Bug) {
     let seeds = std::env::var("LEADERLESS_SEEDS")
         .map_or(DEFAULT_SEEDS, |n| n.parse().expect("LEADERLESS_SEEDS is a number"));

@@ -1,4 +1,4 @@
-//! One replica: its core, its state, its disk and the work that is under way.
+//! One replica: its core, its state, its disk and its work in progress.
 
 use super::state::Registers;
 use quorate_leaderless::{
@@ -7,7 +7,7 @@ use quorate_leaderless::{
 use quorate_types::{HybridClock, LogIndex, NodeId, ReplicaId, Time, VersionVector};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Pieces of every state that is sent as rows.
+/// Number of chunks in every state that is sent as rows.
 const CHUNKS: u64 = 2;
 
 /// Rows on disk.
@@ -29,7 +29,7 @@ struct Copied {
     is_clean: bool,
 }
 
-/// The log on disk. Of what comes after `synced`, a crash leaves any beginning.
+/// The log on disk. A crash leaves any prefix of the records after `synced`.
 #[derive(Default)]
 struct Log {
     start: LogIndex,
@@ -51,14 +51,14 @@ pub struct Member {
     stored: Stored,
     log: Log,
     copied: Option<Copied>,
-    /// Rows that other replicas asked for, and the states that are being sent to them.
+    /// Rows that other replicas requested, and the states that are being sent to them.
     pub to_read: VecDeque<(NodeId, Fetch)>,
     sending: BTreeMap<NodeId, (RequestId, u64, Registers, VersionVector)>,
     next_state: u64,
-    /// A piece of another replica's rows, and those that were put aside before.
+    /// A chunk of another replica's rows, and the chunks that were staged before.
     pub to_store: Option<Rows>,
     put_aside: Vec<Rows>,
-    /// What each read that waits must see.
+    /// The updates that each waiting read must see.
     pub reads: BTreeMap<ReadId, VersionVector>,
 }
 
@@ -80,7 +80,7 @@ impl Member {
         }
     }
 
-    /// A replica without data, on a node that may have kept it before. That node remembers its last incarnation.
+    /// A replica without data, on a node that may have stored it before. That node remembers its last incarnation.
     pub fn without_data(
         config: Config,
         last: Option<ReplicaId>,
@@ -112,7 +112,7 @@ impl Member {
         Some(is_clean)
     }
 
-    /// Starts again from the disk. After a crash, only `survivors` of the writes that are under way are in the log.
+    /// Restarts from the disk. After a crash, only `survivors` of the writes in progress are in the log.
     pub fn restart(
         mut self,
         config: Config,
@@ -153,7 +153,7 @@ impl Member {
         member
     }
 
-    /// What a crash would leave.
+    /// The updates that would survive a crash.
     pub fn on_disk(&self) -> VersionVector {
         let mut version = self.stored.version.clone();
         let synced = self.log.synced.0.saturating_sub(self.log.start.0) as usize;
@@ -193,7 +193,7 @@ impl Member {
         self.stored = Stored { state, version, stable, position, replicas, last_time: self.clock.last() };
     }
 
-    /// Reads the next piece that another replica has asked for.
+    /// Reads the next chunk that another replica has requested.
     pub fn read_rows(&mut self) -> Option<(NodeId, Rows)> {
         let (to, Fetch { request, sequence, .. }) = self.to_read.pop_front()?;
         if sequence == 0 {
@@ -206,7 +206,8 @@ impl Member {
         Some((to, Rows { request, sequence, state: *number, version, data, is_last: sequence + 1 == CHUNKS }))
     }
 
-    /// Stores a piece of another replica's rows; with the last, merges all. Whether there was one.
+    /// Stores a chunk of another replica's rows, and merges all of them after the last one. Returns whether there was a
+    /// chunk.
     pub fn store_rows(&mut self) -> bool {
         let Some(rows) = self.to_store.take() else { return false };
         if rows.sequence == 0 {

@@ -1,11 +1,11 @@
 //! Whole sets of replicas under faults, one seed each.
 //!
-//! Problem: the bugs that matter need a crash here, a late message there and a clock that is wrong. Idea: a world
-//! without threads draws all of that from one seed, and after each step a recorder that knows every update checks
-//! what may never break. Then everything heals, and all replicas must agree.
+//! Problem: the bugs that matter need a combination of crashes, late messages and wrong clocks. Idea: a single-threaded
+//! simulation draws all of these from one seed. After each step, a recorder that knows every update checks the
+//! invariants. Then all faults end, and all replicas must agree.
 //!
 //! A failing seed prints the command that runs it alone; with `LEADERLESS_TRACE=1` that prints every step.
-//! `LEADERLESS_SEEDS` sets how many seeds run; from 20,000 on every mark must be reached.
+//! `LEADERLESS_SEEDS` sets how many seeds run; with 20,000 or more, every coverage point must be reached.
 
 #[cfg(feature = "injected-bugs")]
 mod injected_bugs;
@@ -25,10 +25,10 @@ use std::time::Duration;
 use world::{Counts, World};
 
 const DEFAULT_SEEDS: u64 = 600;
-/// So many seeds reach every mark.
+/// Number of seeds that reach every coverage point.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
 
-/// Says which seed was running if a check fails.
+/// Prints the current seed if a check fails.
 struct Reproduction(u64);
 
 impl Drop for Reproduction {
@@ -53,7 +53,7 @@ fn run(seed: u64) -> Counts {
         act(&mut world, action);
     }
     world.heal();
-    // What was held all the time brings nothing back.
+    // Messages that were held back until now must not resurrect deleted data.
     for packet in std::mem::take(&mut world.held) {
         world.deliver(packet);
     }
@@ -113,7 +113,7 @@ fn act(world: &mut World, action: Action) {
             world.restart(node, Some(survivors));
         }
         Action::Restart => world.restart(node, None),
-        Action::Cut => {
+        Action::Partition => {
             let other = pick(&mut world.rng);
             world.blocked.insert((node, other));
         }
@@ -139,7 +139,7 @@ fn act(world: &mut World, action: Action) {
     }
 }
 
-/// The nodes that are to keep the data from now on. None of them is lost.
+/// The nodes that should store the data from now on. None of them is lost.
 fn draw_replicas(world: &mut World, lost: Option<NodeId>) -> BTreeSet<NodeId> {
     let mut all = world.options.nodes();
     all.retain(|node| Some(*node) != lost && !world.is_lost(*node));
@@ -152,7 +152,7 @@ fn draw_replicas(world: &mut World, lost: Option<NodeId>) -> BTreeSet<NodeId> {
     target
 }
 
-/// Lets everything work for some replicas. Some of them learn which nodes keep the data now.
+/// Runs some replicas without faults. Some of them learn which nodes store the data now.
 fn run_quietly(world: &mut World) {
     let one_in = world.rng.between(2, 5);
     let mut awake: BTreeSet<NodeId> = world.options.nodes().into_iter().collect();
@@ -184,20 +184,20 @@ fn replicas_keep_causality_under_faults_and_converge_once_healed() {
         let shares: Vec<_> =
             (0..threads).map(|first| scope.spawn(move || run_all(first, seeds, threads))).collect();
         for share in shares {
-            let (counts, marks) = share.join().expect("every seed of the share holds");
+            let (counts, points) = share.join().expect("every seed of the share holds");
             total.add(&counts);
-            reached.extend(marks);
+            reached.extend(points);
         }
     });
     eprintln!("{seeds} seeds: {total:?}");
-    // A world that is too kind, or one in which nothing works, would prove nothing.
+    // A simulation with too few faults, or one in which nothing works, would prove nothing.
     assert!(total.replicated > seeds && total.reads > seeds && total.crashes > seeds, "all of it happens");
     assert!(total.forgotten > seeds / 2, "tombstones are forgotten");
-    let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|mark| !reached.contains(mark.0)).collect();
+    let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|point| !reached.contains(point.0)).collect();
     assert!(seeds < SEEDS_FOR_FULL_COVERAGE || missed.is_empty(), "never met: {missed:?}");
 }
 
-/// What one thread runs: its counts, and the marks that it reached.
+/// Runs the seeds of one thread. Returns its counts, and the coverage points that it reached.
 fn run_all(first: u64, seeds: u64, threads: u64) -> (Counts, Vec<&'static str>) {
     take_reached();
     let mut total = Counts::default();

@@ -13,13 +13,13 @@ fn run(world: &mut World, nodes: &[NodeId], rounds: usize) {
     world.network.clear();
 }
 
-/// These nodes learn which ones keep the data now, and all works for them.
+/// These nodes learn which ones store the data now, and run without faults.
 fn learn(world: &mut World, nodes: &[NodeId]) {
     nodes.iter().for_each(|node| world.learn_newest(*node));
     run(world, nodes, 5);
 }
 
-/// The data is to move from A, B and C to these nodes. The new ones have copied it, and nobody knows yet that they are
+/// The data moves from A, B and C to these nodes. The new ones have copied it, and no node knows yet that they are
 /// about to replace the old ones.
 fn move_to(world: &mut World, nodes: [NodeId; 3]) {
     world.move_to(&BTreeSet::from(nodes));
@@ -27,7 +27,8 @@ fn move_to(world: &mut World, nodes: [NodeId; 3]) {
     learn(world, &all.into_iter().collect::<Vec<_>>());
 }
 
-/// C leaves and comes back. An update of its first stay arrives late, and the tombstone that ended it is forgotten.
+/// C leaves and comes back. An update from its first membership arrives late, and the tombstone that superseded it is
+/// already deleted.
 pub fn a_new_replica_takes_no_updates_before_rows() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
@@ -46,7 +47,7 @@ pub fn a_new_replica_takes_no_updates_before_rows() {
     world.heal();
 }
 
-/// A does not know that it has left, and writes. What ends this write is forgotten already.
+/// A does not know that it has left, and writes. The tombstone that supersedes this write is already deleted.
 pub fn a_node_that_has_left_is_not_heard() {
     let mut world = world(|_| ());
     move_to(&mut world, [B, C, D]);
@@ -171,7 +172,7 @@ pub fn no_write_waits_for_a_new_replica() {
     world.heal();
 }
 
-/// Each read needs all three replicas, and C is lost for good. D replaces it all the same.
+/// Each read needs all three replicas, and C is lost for good. D still replaces it.
 pub fn nobody_waits_for_a_lost_replica() {
     let mut world = world(|config| (config.write_copies, config.read_copies) = (1, 3));
     world.write(A, KEY, true);
@@ -180,8 +181,8 @@ pub fn nobody_waits_for_a_lost_replica() {
     assert_eq!(world.nodes(), [A, B, D]);
 }
 
-/// C is cut off and does not know that it has left. All replicas that stay have the newest update, so a session need
-/// not remember it. C must not serve that session.
+/// C is partitioned and does not know that it has left. All remaining replicas have the newest update, so a session
+/// need not remember it. C must not serve that session.
 pub fn a_session_is_not_served_by_a_node_that_has_left() {
     let mut world = world(|_| ());
     world.move_to(&BTreeSet::from([A, B]));

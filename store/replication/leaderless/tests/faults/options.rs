@@ -1,18 +1,18 @@
-//! What differs from seed to seed.
+//! The options that differ from seed to seed.
 
 use quorate_leaderless::{Config, Durability};
 use quorate_types::{NodeId, Rng};
 use std::collections::BTreeMap;
 
-/// About what one update takes in memory.
+/// The approximate size of one update in memory.
 const UPDATE_LEN_BYTES: usize = 160;
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub config: Config,
-    /// How many nodes keep the data at first.
+    /// The initial number of replicas.
     pub replicas: usize,
-    /// How many keep it after a move: at least and at most.
+    /// The minimum and maximum number of replicas after a move.
     pub sizes: (u64, u64),
     /// Each replica, and how far its clock is ahead.
     pub clocks_ahead_ms: BTreeMap<NodeId, u64>,
@@ -24,7 +24,7 @@ pub struct Options {
     pub weights: [u64; ACTIONS.len()],
 }
 
-/// What may happen next.
+/// A possible next step of the simulation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
     Write,
@@ -41,7 +41,7 @@ pub enum Action {
     Read,
     Crash,
     Restart,
-    Cut,
+    Partition,
     Reconnect,
     RunQuietly,
     Move,
@@ -67,7 +67,7 @@ pub const ACTIONS: [(Action, u64); 22] = [
     (Action::Read, 4),
     (Action::Crash, 3),
     (Action::Restart, 1),
-    (Action::Cut, 2),
+    (Action::Partition, 2),
     (Action::Reconnect, 2),
     (Action::RunQuietly, 5),
     (Action::Move, 3),
@@ -110,7 +110,7 @@ impl Options {
         Options { config, replicas, sizes, clocks_ahead_ms, loss, actions, reverts, weights }
     }
 
-    /// `count` replicas with equal clocks, for runs that are written down step by step.
+    /// `count` replicas with equal clocks, for scripted scenarios.
     pub fn without_faults(config: Config, count: u64) -> Options {
         let clocks_ahead_ms = (1..=count).map(|id| (NodeId(id), 0)).collect();
         Options {

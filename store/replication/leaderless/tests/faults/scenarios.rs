@@ -1,4 +1,4 @@
-//! Runs that random schedules seldom meet, step by step. Each was found in a model of the protocol with one rule left
+//! Scripted scenarios that random schedules seldom reach. Each was found in a model of the protocol with one rule left
 //! out.
 
 use super::moves;
@@ -13,7 +13,7 @@ pub const B: NodeId = NodeId(2);
 pub const C: NodeId = NodeId(3);
 pub const KEY: u64 = 0;
 
-/// Three replicas on five nodes, without random faults. Each write is on two disks, each read hears of two replicas.
+/// Three replicas on five nodes, without random faults. Each write is on two disks, and each read queries two replicas.
 pub fn world(change: fn(&mut Config)) -> World {
     let mut config = Config::new(A);
     (config.read_copies, config.is_strict) = (2, true);
@@ -27,7 +27,7 @@ pub fn everybody(world: &mut World, rounds: usize) {
     world.run_quietly(&BTreeSet::from([A, B, C]), rounds);
 }
 
-/// Takes out of the network what `from` has sent to `to`.
+/// Removes the messages from `from` to `to` from the network.
 pub fn take(world: &mut World, from: NodeId, to: NodeId) -> Vec<Packet> {
     world.network.extract_if(.., |packet| (packet.from, packet.to) == (from, to)).collect()
 }
@@ -41,7 +41,7 @@ pub fn assert_forgotten(world: &World) {
     assert!(world.members.values().all(|member| member.state.tombstones() == 0), "the tombstone is stable");
 }
 
-/// B lacks `KEY` and asks A for rows.
+/// B lacks `KEY` and requests rows from A.
 fn request_rows(world: &mut World) -> Vec<Packet> {
     world.run_quietly(&BTreeSet::from([A, C]), 2);
     // A announces what it has.
@@ -53,15 +53,15 @@ fn request_rows(world: &mut World) -> Vec<Packet> {
     take(world, B, A)
 }
 
-/// B's request for rows arrives twice, and A writes in between. So B gets the first piece of one state and the last
+/// B's request for rows arrives twice, and A writes in between. So B gets the first chunk of one state and the last
 /// one of another.
-pub fn pieces_of_two_states_are_not_merged() {
+pub fn chunks_of_two_states_are_not_merged() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
     take(&mut world, A, B);
     let request = request_rows(&mut world);
     deliver(&mut world, request.clone());
-    assert!(world.work_on_rows(A), "B has asked for rows");
+    assert!(world.work_on_rows(A), "B has requested rows");
     let first_chunk = take(&mut world, A, B);
     world.write(A, KEY, false);
     deliver(&mut world, request);
@@ -71,8 +71,8 @@ pub fn pieces_of_two_states_are_not_merged() {
     world.heal();
 }
 
-/// B's request arrives twice. A answers with an update first, and with rows when it has dropped that update. The update
-/// arrives while B stores the rows.
+/// B's request arrives twice. A responds with an update first, and with rows when it has dropped that update. The
+/// update arrives while B stores the rows.
 pub fn a_second_response_does_not_count() {
     let mut world = world(|config| config.max_recent_bytes = 150);
     world.write(A, KEY, false);
@@ -92,15 +92,15 @@ pub fn a_second_response_does_not_count() {
     world.heal();
 }
 
-/// B asks A for rows, and gets the missing update by itself meanwhile. The rows come when all have forgotten what was
-/// removed since.
+/// B requests rows from A, and receives the missing update directly in the meantime. The rows arrive after all replicas
+/// have deleted the tombstones of later removals.
 pub fn late_rows_bring_nothing_back() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
     let late_update = take(&mut world, A, B);
     let request = request_rows(&mut world);
     deliver(&mut world, request);
-    assert!(world.work_on_rows(A), "B has asked for rows");
+    assert!(world.work_on_rows(A), "B has requested rows");
     let late_rows = take(&mut world, A, B);
     deliver(&mut world, late_update);
     world.write(B, KEY, true);
@@ -119,7 +119,7 @@ pub fn late_rows_bring_nothing_back_while_others_write() {
     let mut late = take(&mut world, C, B);
     let request = request_rows(&mut world);
     deliver(&mut world, request);
-    assert!(world.work_on_rows(A), "B has asked for rows");
+    assert!(world.work_on_rows(A), "B has requested rows");
     let late_rows = take(&mut world, A, B);
     deliver(&mut world, late_update);
     world.write(B, KEY, true);
@@ -170,7 +170,7 @@ pub fn half_of_the_rows_shows_nothing() {
         }
         chunks += u32::from(world.work_on_rows(B));
     }
-    assert!(chunks > 1, "the state comes in pieces");
+    assert!(chunks > 1, "the state comes in chunks");
     world.heal();
 }
 
@@ -214,8 +214,8 @@ pub fn a_tombstone_stays_until_all_know_an_incarnation() {
     world.heal();
 }
 
-/// A restarts while B's answer to its read is on its way, and reads again.
-pub fn an_answer_to_an_earlier_life_does_not_count() {
+/// A restarts while B's response to its read is in flight, and reads again.
+pub fn a_response_from_before_a_restart_does_not_count() {
     let mut world = world(|_| ());
     world.read(A);
     let request = take(&mut world, A, B);
@@ -224,7 +224,7 @@ pub fn an_answer_to_an_earlier_life_does_not_count() {
     world.write(C, KEY, false);
     take(&mut world, C, A);
     world.run_quietly(&BTreeSet::from([B, C]), 2);
-    // A has just started, so it does not take the others for unreachable yet.
+    // A has just started, so it does not consider the others unreachable yet.
     world.restart(A, Some(0));
     world.read(A);
     deliver(&mut world, late);
@@ -311,9 +311,8 @@ pub fn a_replica_that_was_away_needs_no_writer() {
     world.heal();
 }
 
-/// Each run, by what it shows.
 /// The disk of A is replaced by an old copy. A accepts a write before it meets the others, which have removed `KEY`
-/// since the copy was made, and have forgotten that.
+/// since the copy was made, and have deleted its tombstone.
 pub fn an_old_copy_keeps_what_it_accepts() {
     for is_clean in [false, true] {
         let mut world = world(|config| config.is_strict = false);
@@ -334,19 +333,20 @@ pub fn an_old_copy_keeps_what_it_accepts() {
     }
 }
 
+/// All scenarios, each with the property that it shows.
 pub const ALL: [(&str, fn()); 25] = [
     ("a replica that was away needs no writer", a_replica_that_was_away_needs_no_writer),
     ("nobody waits for a slow disk", nobody_waits_for_a_slow_disk),
     ("nobody waits for a deaf replica", nobody_waits_for_a_deaf_replica),
     ("a second response does not count", a_second_response_does_not_count),
-    ("pieces of two states are not merged", pieces_of_two_states_are_not_merged),
+    ("chunks of two states are not merged", chunks_of_two_states_are_not_merged),
     ("a tombstone stays until all know an incarnation", a_tombstone_stays_until_all_know_an_incarnation),
     ("a tombstone stays for a replica that is away", a_tombstone_stays_for_a_replica_that_is_away),
     ("late rows bring nothing back", late_rows_bring_nothing_back),
     ("late rows bring nothing back while others write", late_rows_bring_nothing_back_while_others_write),
     ("half of the rows shows nothing", half_of_the_rows_shows_nothing),
     ("an incarnation is known after a restart", an_incarnation_is_known_after_a_restart),
-    ("an answer to an earlier life does not count", an_answer_to_an_earlier_life_does_not_count),
+    ("a response from before a restart does not count", a_response_from_before_a_restart_does_not_count),
     ("a tombstone in memory is not stable", a_tombstone_in_memory_is_not_stable),
     ("a new replica takes no updates before rows", moves::a_new_replica_takes_no_updates_before_rows),
     ("a node that has left is not heard", moves::a_node_that_has_left_is_not_heard),

@@ -1,4 +1,4 @@
-//! What the updates of these tests mean: a map whose last writer wins.
+//! The state that the updates of these tests change: a last-writer-wins map.
 
 use quorate_leaderless::Update;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
@@ -45,7 +45,7 @@ impl Registers {
         }
     }
 
-    /// What clients see.
+    /// The pairs that clients see.
     pub fn visible(&self) -> BTreeMap<u64, u64> {
         self.entries.iter().filter_map(|(key, entry)| Some((*key, entry.value?))).collect()
     }
@@ -58,7 +58,7 @@ impl Registers {
         self.entries.retain(|_, entry| entry.value.is_some() || !stable.contains(entry.dot));
     }
 
-    /// The rows of piece `piece` of `pieces`.
+    /// The rows of chunk `chunk` of `chunks`.
     pub fn encode(&self, chunk: u64, chunks: u64) -> Bytes {
         let mut out = Vec::new();
         for (key, entry) in self.entries.iter().filter(|(key, _)| *key % chunks == chunk) {
@@ -78,7 +78,7 @@ impl Registers {
         }
     }
 
-    /// Becomes the state in `rows`, with what this one has of updates that are not in `version`.
+    /// Replaces this state with `rows`, but keeps its updates that are not in `version`.
     pub fn replace(&mut self, rows: &[Bytes], version: &VersionVector) {
         let before = std::mem::take(self);
         rows.iter().for_each(|rows| self.merge(rows));

@@ -1,6 +1,6 @@
 //! A whole set of replicas in one thread: a bad network, slow disks, crashes, wrong clocks, and clients.
 //!
-//! After each step the replica that took it is compared with what merging all updates in its version gives.
+//! After each step, the state of the replica that took it must equal the merge of all updates in its version.
 
 mod checks;
 
@@ -18,11 +18,11 @@ use std::time::Duration;
 
 /// Every clock shows at least this.
 const EPOCH_MS: u64 = 1000;
-/// Steps of a quiet world until all replicas have the same.
+/// Maximum number of rounds without faults until all replicas converge.
 const MAX_QUIET_ROUNDS: usize = 30;
 /// Longer than an announcement interval, shorter than the time after which a replica counts as unreachable.
 const QUIET_ROUND: Duration = Duration::from_millis(600);
-/// So many rounds of messages end without time passing.
+/// Maximum number of message rounds while no time passes.
 const MAX_STEPS_AT_ONCE: usize = 10_000;
 /// Replacing a disk by an old copy takes longer than clocks differ.
 const REVERT_TIME: Duration = Duration::from_secs(4);
@@ -34,7 +34,7 @@ pub struct Packet {
     pub message: Message,
 }
 
-/// What a run has met, to know that the world is not too kind.
+/// Counts the events of a run, to show that the simulation has enough faults.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Counts {
     pub steps: u64,
@@ -73,15 +73,15 @@ pub struct World {
     pub blocked: BTreeSet<(NodeId, NodeId)>,
     /// Every update ever made, with all its causes.
     history: BTreeMap<Dot, (Update, VersionVector)>,
-    /// Every set of replicas that there was, by epoch.
+    /// All sets of replicas so far, by epoch.
     sets: Vec<Replicas>,
     /// The list that all nodes agree on. It has the last of these sets.
     placement: Placement,
     /// A node that has left the cluster for good, with its disk.
     lost: Option<NodeId>,
-    /// Nodes that keep no data now: the newest epoch that they know, and their last incarnation.
+    /// Nodes that store no data now: the newest epoch that they know, and their last incarnation.
     outside: BTreeMap<NodeId, (Epoch, Option<ReplicaId>)>,
-    /// What clients were told to be replicated.
+    /// The updates that were reported to clients as replicated.
     replicated: VersionVector,
     next_value: u64,
     next_read: u64,
@@ -133,7 +133,7 @@ impl World {
         world
     }
 
-    /// The nodes that keep data now.
+    /// The nodes that store data now.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.members.keys().copied().collect()
     }
@@ -175,12 +175,12 @@ impl World {
             Effect::Replicated { sequence } => self.on_replicated(node, sequence),
             Effect::ReadReady { id } => {
                 let member = self.member(node);
-                let floor = member.reads.remove(&id).expect("a read is answered once");
-                assert!(member.core.version().includes(&floor), "{node} answers a read without {floor}");
+                let floor = member.reads.remove(&id).expect("a read gets one response");
+                assert!(member.core.version().includes(&floor), "{node} serves a read without {floor}");
                 self.counts.reads += 1;
             }
             Effect::ReadUnavailable { id } => {
-                self.member(node).reads.remove(&id).expect("a read is answered once");
+                self.member(node).reads.remove(&id).expect("a read gets one response");
             }
             Effect::Stable { version, .. } => {
                 let state = &mut self.member(node).state;
@@ -222,7 +222,7 @@ impl World {
                 copies >= needed || self.sets.len() > 1 || self.has_reverted,
                 "{dot} counts as replicated with {copies} copies"
             );
-            // A replica that was cut off may leave for good with what only it had.
+            // A partitioned replica may leave for good with updates that only it had.
             if is_strict || self.options.replicas == self.options.nodes().len() {
                 self.replicated.raise(replica, sequence);
             }
@@ -267,7 +267,7 @@ impl World {
         i64::try_from(EPOCH_MS + ahead_ms + self.now.0 / 1_000_000).expect("tests are short")
     }
 
-    /// Lets `node` look at the clock.
+    /// Sends a tick to `node`.
     pub fn tick(&mut self, node: NodeId) {
         let unix_ms = self.unix_ms(node);
         self.step(node, Input::Tick { unix_ms });
@@ -279,7 +279,7 @@ impl World {
         self.now = self.now + time;
     }
 
-    /// One write of `node` becomes durable. Whether there was one.
+    /// Makes one write of `node` durable. Returns whether there was one.
     pub fn sync(&mut self, node: NodeId) -> bool {
         let Some((position, then)) = self.member(node).sync() else { return false };
         for (to, message) in then {
@@ -289,7 +289,7 @@ impl World {
         true
     }
 
-    /// Does the work on rows that waits at `node`. Whether there was any.
+    /// Does the pending work on rows at `node`. Returns whether there was any.
     pub fn work_on_rows(&mut self, node: NodeId) -> bool {
         if self.member(node).store_rows() {
             self.step(node, Input::RowsStored);
@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    /// Restarts `node`; after a crash, of the writes under way only `survivors` are in the log.
+    /// Restarts `node`. After a crash, only `survivors` of the writes in progress are in the log.
     pub fn restart(&mut self, node: NodeId, survivors: Option<usize>) {
         let config = Config { node, ..self.options.config.clone() };
         let (now, start) = (self.now, self.next_start());
@@ -321,14 +321,14 @@ impl World {
         let since = member.core.replicas().since(node).expect("it keeps the data");
         let member = member.restart(config, survivors, now, start);
         if survivors.is_some() && member.core.replica() == before {
-            // The log does not know that this incarnation had begun: so nobody else may.
+            // The log has no record of this incarnation, so no other replica may know it.
             let is_known = |other: &Member| other.core.version().get(before).is_some();
             assert!(!self.members.values().any(is_known), "{before} begins twice");
             self.history.retain(|dot, _| dot.replica != before);
         }
         self.members.insert(node, member);
         self.counts.crashes += u64::from(survivors.is_some());
-        // What it knew of the replicas may be lost.
+        // It may have forgotten the set of replicas.
         self.learn(node, since);
         self.tick(node);
     }
@@ -369,14 +369,14 @@ impl World {
         Epoch(self.rng.below(self.sets.len() as u64))
     }
 
-    /// From now on the data is to be on these nodes.
+    /// Starts moving the data to these nodes.
     pub fn move_to(&mut self, nodes: &BTreeSet<NodeId>) {
         let lost = self.lost;
         self.placement.move_to(nodes, |node| lost == Some(node));
         self.note_set();
     }
 
-    /// Adds the newest set to those that there were. Returns whether a move has ended with it.
+    /// Adds the newest set to the history of sets. Returns whether it completes a move.
     fn note_set(&mut self) -> bool {
         let newest = &self.placement.replicas;
         let is_new = newest.epoch > self.newest_set().epoch;
@@ -386,7 +386,7 @@ impl World {
         is_new && !newest.is_moving()
     }
 
-    /// A replica leaves the cluster for good, with its disk. From now on the data is to be on `next`.
+    /// A replica leaves the cluster for good, with its disk. The data moves to `next`.
     pub fn lose(&mut self, node: NodeId, next: &BTreeSet<NodeId>) {
         self.members.remove(&node);
         self.lost = Some(node);
@@ -411,7 +411,7 @@ impl World {
         self.lost == Some(node)
     }
 
-    /// `node` learns which nodes keep the data since `epoch`.
+    /// `node` learns which nodes store the data since `epoch`.
     pub fn learn(&mut self, node: NodeId, epoch: Epoch) {
         let set = self.sets[epoch.0 as usize].clone();
         if let Some(member) = self.members.get(&node) {
@@ -442,12 +442,12 @@ impl World {
         }
     }
 
-    /// `node` learns which nodes keep the data now.
+    /// `node` learns which nodes store the data now.
     pub fn learn_newest(&mut self, node: NodeId) {
         self.learn(node, self.newest_set().epoch);
     }
 
-    /// For some time, everything works for `nodes`. Messages that are held come later.
+    /// Runs `nodes` without faults for some time. Messages that are held come later.
     pub fn run_quietly(&mut self, nodes: &BTreeSet<NodeId>, rounds: usize) {
         for _ in 0..rounds {
             self.pass(QUIET_ROUND);
@@ -481,7 +481,7 @@ impl World {
         panic!("replicas send messages for ever, without time passing");
     }
 
-    /// Ends all faults. In the end all replicas have everything, show the same, and have forgotten all tombstones.
+    /// Ends all faults. Afterwards, all replicas have all updates, show the same data, and have deleted all tombstones.
     pub fn heal(&mut self) {
         self.blocked.clear();
         self.options.loss = 0;

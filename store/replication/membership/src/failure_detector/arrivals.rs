@@ -17,7 +17,7 @@ const MAX_GAP_IN_MEANS: u32 = 8;
 
 #[derive(Default)]
 pub struct Arrivals {
-    /// What holds for members that were never heard.
+    /// The values for members that were never heard from.
     initial: Arrival,
     by_member: BTreeMap<NodeId, Arrival>,
 }

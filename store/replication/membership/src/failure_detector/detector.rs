@@ -1,4 +1,4 @@
-//! One member's part of the protocol: probing, probing for others, and Lifeguard's doubt in itself.
+//! One member's side of the protocol: direct probes, indirect probes, and Lifeguard's local health.
 
 use crate::failure_detector::arrivals::Arrivals;
 use crate::failure_detector::members::Members;
@@ -11,12 +11,13 @@ use std::time::Duration;
 
 /// A healthy member probes one other member this often.
 pub const PERIOD: Duration = Duration::from_millis(500);
-/// Without an answer for this long, others are asked to probe as well. An answer still counts until the period ends.
+/// Without a response for this long, other members are asked to probe as well. A response still counts until the period
+/// ends.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const INDIRECT_PROBES: usize = 3;
 /// A `Nack` must reach the prober before its period ends (Lifeguard: 80 % of the timeout).
 const NACK_TIMEOUT: Duration = Duration::from_millis(160);
-/// Probes for others that may be unanswered; more are ignored.
+/// Maximum number of pending probes on behalf of other members; more are ignored.
 const MAX_INDIRECT: usize = 64;
 /// The worst value of [`Detector::local_health`].
 pub const MAX_LOCAL_HEALTH: u32 = 7;
@@ -65,8 +66,8 @@ struct Probe {
     number: u32,
     /// `None` once others were asked.
     indirect_at: Option<Time>,
-    /// How much the local health worsens if no answer comes: what the failure says about this member rather than the
-    /// target.
+    /// How much the local health worsens if no response comes: how far the failure points to this member rather than
+    /// the target.
     blame: u32,
 }
 
@@ -88,7 +89,7 @@ impl Detector {
         let first_period = Duration::from_millis(rng.below(PERIOD.as_millis() as u64));
         Detector {
             id,
-            // Answers to a former life of this member must not match.
+            // Responses to probes from before a restart must not match.
             last_number: rng.next_u64() as u32,
             rng,
             members: Members::default(),
@@ -101,7 +102,7 @@ impl Detector {
         }
     }
 
-    /// Takes in one thing that happened and appends to `out` what is to be done.
+    /// Processes one input and appends the effects to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::SetMembers { members } => self.on_set_members(now, members),
@@ -114,7 +115,7 @@ impl Detector {
         );
     }
 
-    /// When [`Input::Tick`] is wanted next.
+    /// When to send the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Time {
         let indirect = self.probe.as_ref().and_then(|probe| probe.indirect_at);
@@ -141,7 +142,7 @@ impl Detector {
         self.arrivals.phi_thousandths(now, id)
     }
 
-    /// How much this member doubts itself, from 0 (healthy) to [`MAX_LOCAL_HEALTH`]. It probes that much slower.
+    /// Lifeguard's local health score, from 0 (healthy) to [`MAX_LOCAL_HEALTH`]. The member probes that much slower.
     #[must_use]
     pub fn local_health(&self) -> u32 {
         self.local_health
@@ -224,7 +225,7 @@ impl Detector {
     fn end_period(&mut self, now: Time, out: &mut Vec<Effect>) {
         let delay = now.since(self.period_end);
         if delay >= PERIOD {
-            // This process was paused: answers and refutations may still wait to be read.
+            // This process was paused: responses and refutations may still be unread.
             self.probe = None;
             self.members.postpone_expiry(delay);
             self.worsen_local_health(1);
@@ -240,7 +241,7 @@ impl Detector {
         }
     }
 
-    /// Probes the next member. The dead are probed, too: an answer is how they return.
+    /// Probes the next member. Dead members are probed, too: a response brings them back.
     fn begin_period(&mut self, now: Time, out: &mut Vec<Effect>) {
         let slowdown = 1 + self.local_health;
         self.period_end = now + PERIOD * slowdown;
@@ -252,7 +253,7 @@ impl Detector {
     }
 
     /// A suspect whose time to refute ends with this period, or else the next member of the round. So a member is
-    /// declared dead only by one that has just probed it in vain, and a refutation that was lost does no harm.
+    /// declared dead only by one whose probe of it has just failed, and a lost refutation does no harm.
     fn next_target(&mut self) -> Option<NodeId> {
         let expiring = self.members.expired(self.period_end, PERIOD);
         if !expiring.is_empty() {
@@ -294,7 +295,7 @@ impl Detector {
         }
     }
 
-    /// Contradicts the claim that this member does not answer.
+    /// Refutes the claim that this member does not respond.
     fn refute(&mut self, incarnation: u32) {
         let mut own = self.members.get(self.id);
         if incarnation >= own.incarnation {
@@ -334,8 +335,8 @@ mod tests {
         detector
     }
 
-    /// What the detector sends when member `from` sends it a message.
-    fn responds(
+    /// The messages that the detector sends when member `from` sends it a message.
+    fn responses_to(
         detector: &mut Detector,
         from: u64,
         kind: Kind,
@@ -357,12 +358,12 @@ mod tests {
     }
 
     #[test]
-    fn a_suspected_member_refutes_in_its_answer() {
+    fn a_suspected_member_refutes_in_its_response() {
         let mut detector = detector();
         let update = |incarnation, state, by| Update { id: OWN, incarnation, state, by };
         for (accusation, refutation) in [(0, 1), (0, 1), (5, 6)] {
             let accusation = update(accusation, MemberState::Suspect, NodeId(3));
-            let responses = responds(&mut detector, 2, Kind::Ping, 7, &[accusation]);
+            let responses = responses_to(&mut detector, 2, Kind::Ping, 7, &[accusation]);
             let message = Message {
                 kind: Kind::Ack,
                 number: 7,
@@ -375,22 +376,22 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_for_another_member_ends_with_one_answer() {
+    fn a_probe_for_another_member_ends_with_one_response() {
         let mut detector = detector();
         let kind = Kind::PingReq { target: NodeId(3) };
-        let pings = responds(&mut detector, 2, kind, 7, &[]);
+        let pings = responses_to(&mut detector, 2, kind, 7, &[]);
         let (to, ping) = &pings[0];
         assert_eq!((*to, ping.kind), (NodeId(3), Kind::Ping));
         let ack = Message { kind: Kind::Ack, number: 7, updates: vec![] };
-        assert_eq!(responds(&mut detector, 3, Kind::Ack, ping.number, &[]), [(NodeId(2), ack)]);
-        assert_eq!(responds(&mut detector, 3, Kind::Ack, ping.number, &[]), []);
+        assert_eq!(responses_to(&mut detector, 3, Kind::Ack, ping.number, &[]), [(NodeId(2), ack)]);
+        assert_eq!(responses_to(&mut detector, 3, Kind::Ack, ping.number, &[]), []);
     }
 
     #[test]
     fn probes_for_others_are_bounded() {
         let mut detector = detector();
         let kind = Kind::PingReq { target: NodeId(3) };
-        let pings = (0..100).map(|number| responds(&mut detector, 2, kind, number, &[]).len());
+        let pings = (0..100).map(|number| responses_to(&mut detector, 2, kind, number, &[]).len());
         assert_eq!(pings.sum::<usize>(), MAX_INDIRECT);
         let mut out = Vec::new();
         detector.step(Time(0) + NACK_TIMEOUT, Input::Tick, &mut out);

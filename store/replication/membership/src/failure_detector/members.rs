@@ -1,4 +1,4 @@
-//! What this member believes about the others, and what of it is still to be spread.
+//! This member's view of the others, and the updates that it still has to gossip.
 
 use crate::failure_detector::message::{MAX_UPDATES, MemberState, Update};
 use quorate_types::{NodeId, Time};
@@ -21,7 +21,7 @@ const MAX_CONFIRMATIONS: usize = SUSPICION_THOUSANDTHS.len() - 1;
 pub struct Members {
     /// All members in ascending order, this one included.
     ids: Arc<[NodeId]>,
-    /// Only what is known. A member without a record is alive and has never refuted.
+    /// A member without a record is alive and has never refuted.
     records: BTreeMap<NodeId, Record>,
     suspicions: BTreeMap<NodeId, Suspicion>,
     /// Newest first.
@@ -63,7 +63,7 @@ impl Members {
         self.records.get(&id).map_or(unknown, |record| record.update)
     }
 
-    /// Adopts an update if it is news, and then spreads it. Returns whether the member's state changed.
+    /// Adopts an update if it is new information, and then spreads it. Returns whether the member's state changed.
     pub fn apply(&mut self, now: Time, update: Update) -> bool {
         if !self.contains(update.id) {
             return false;
@@ -103,8 +103,8 @@ impl Members {
         self.unsent.push_front(update.id);
     }
 
-    /// The updates for the next message to `to`. If `to` is not thought to be alive, it is the first to know, so that
-    /// it can refute (Lifeguard, "Buddy System").
+    /// The updates for the next message to `to`. If `to` is not considered alive, that update comes first, so that it
+    /// can refute (Lifeguard, "Buddy System").
     pub fn updates_for(&mut self, to: NodeId) -> Vec<Update> {
         let receiver = self.get(to);
         let mut updates = Vec::new();

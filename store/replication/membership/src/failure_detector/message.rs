@@ -1,11 +1,11 @@
-//! What members send each other.
+//! The messages between failure detectors.
 
 use quorate_types::NodeId;
 
-/// Updates in one message.
+/// Maximum number of updates in one message.
 pub const MAX_UPDATES: usize = 8;
 
-/// What one member believes about another. Sort replicas by it to try the healthy ones first.
+/// One member's view of another. Sort replicas by it to try the healthy ones first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum MemberState {
     #[default]
@@ -22,14 +22,14 @@ pub struct Update {
     /// How often `id` has refuted since it started. Of two updates, the one with the higher incarnation is newer.
     pub incarnation: u32,
     pub state: MemberState,
-    /// The member that found this out by itself. A suspicion is the more credible the more members share it.
+    /// The member that observed this itself. The more members share a suspicion, the more credible it is.
     pub by: NodeId,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
     pub kind: Kind,
-    /// Chosen by the sender of a `Ping` or `PingReq`; the answer repeats it.
+    /// Chosen by the sender of a `Ping` or `PingReq`; the response repeats it.
     pub number: u32,
     /// At most [`MAX_UPDATES`].
     pub updates: Vec<Update>,
@@ -37,14 +37,14 @@ pub struct Message {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Wants an `Ack`.
+    /// Requests an `Ack`.
     Ping,
     Ack,
-    /// Asks the receiver to ping `target` for the sender, and to answer `Ack` or `Nack`.
+    /// Asks the receiver to ping `target` for the sender, and to respond with `Ack` or `Nack`.
     PingReq {
         target: NodeId,
     },
-    /// The target of a `PingReq` has not answered yet. Proves that the link to the sender of the `Nack` works
+    /// The target of a `PingReq` has not responded yet. Proves that the link to the sender of the `Nack` works
     /// (Lifeguard).
     Nack,
 }

@@ -1,4 +1,4 @@
-//! Failure detection: which members of the cluster answer, found out without a leader and at a constant cost per
+//! Failure detection: finds out which members of the cluster respond, without a leader and at a constant cost per
 //! member.
 //!
 //! Problem: each node needs to know which others are alive, but heartbeats between all pairs cost more the larger the

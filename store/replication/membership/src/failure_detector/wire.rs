@@ -1,4 +1,4 @@
-//! Messages as bytes.
+//! The encoding of messages.
 //!
 //! ```text
 //! kind u8 | number varint | target varint, if kind is PingReq | count u8 | updates

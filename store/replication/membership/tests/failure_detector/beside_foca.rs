@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const MEMBERS: usize = 50;
 
-/// A member's address and how often it had to start anew.
+/// A member's address and how often it had to rejoin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Peer {
     id: u64,
@@ -52,7 +52,7 @@ struct FocaMember {
 }
 
 impl FocaMember {
-    /// Moves what foca wants to `out` and to the timers.
+    /// Moves foca's output to `out` and to the timers.
     fn drain(&mut self, now: Time, out: &mut Outbox) {
         while let Some((to, bytes)) = self.runtime.to_send() {
             out.sent.push((NodeId(to.id), bytes));

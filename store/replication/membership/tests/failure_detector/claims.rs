@@ -1,4 +1,4 @@
-//! What the failure detector promises, on a cluster in virtual time.
+//! The guarantees of the failure detector, on a cluster in virtual time.
 
 use super::world::{Change, World};
 use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
@@ -133,7 +133,7 @@ fn a_slow_member_blames_itself() {
     let accusations = world.changes.iter().filter(is_accusation).count();
     assert!(
         accusations <= 5,
-        "{accusations} accusations, though no answer comes within a healthy member's period"
+        "{accusations} accusations, though no response comes within a healthy member's period"
     );
     assert!(world.changes.iter().all(|change| change.subject == 3 || change.state != MemberState::Dead));
 }

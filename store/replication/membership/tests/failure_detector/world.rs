@@ -1,5 +1,5 @@
-//! A cluster of failure detectors in one thread and in virtual time, on a network that loses, delays and cuts.
-//! Everything follows from the seed.
+//! A cluster of failure detectors in one thread and in virtual time, on a network with message loss, delays and
+//! partitions. Everything follows from the seed.
 
 use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState};
 use quorate_types::codec::{Codec, decode_whole};
@@ -9,14 +9,14 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a step of a member led to.
+/// The output of one step of a member.
 #[derive(Default)]
 pub struct Outbox {
     pub sent: Vec<(NodeId, Bytes)>,
     pub changed: Vec<(NodeId, MemberState)>,
 }
 
-/// A failure detector that can live in a [`World`].
+/// A failure detector that can run in a [`World`].
 pub trait Member {
     fn start(id: NodeId, members: &Arc<[NodeId]>, now: Time, seed: u64, out: &mut Outbox) -> Self;
     fn next_deadline(&self) -> Time;
@@ -74,7 +74,7 @@ pub struct Node<M> {
     tick_at: Time,
 }
 
-/// `observer` changed its mind about `subject`. Both are positions in [`World::nodes`].
+/// `observer` changed its view of `subject`. Both are positions in [`World::nodes`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Change {
     pub at: Time,
@@ -114,7 +114,7 @@ pub struct World<M> {
     pub now: Time,
     pub nodes: Vec<Node<M>>,
     pub changes: Vec<Change>,
-    /// Lost messages in a thousand.
+    /// Lost messages per thousand.
     pub loss_per_mille: u64,
     /// These two nodes do not reach each other.
     pub broken_link: Option<(usize, usize)>,
@@ -155,7 +155,7 @@ impl<M: Member> World<M> {
         world
     }
 
-    /// Starts a node, without any memory of an earlier life.
+    /// Starts a node, without any state from an earlier run.
     pub fn start(&mut self, at: usize) {
         let mut out = Outbox::default();
         let seed = self.rng.next_u64();

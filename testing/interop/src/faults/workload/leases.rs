@@ -193,7 +193,8 @@ mod tests {
     use quorate_check::model::Kind;
     use quorate_check::verdict::Answer;
 
-    /// A key is written, and is missing although its lease has `life` left; perhaps it exists again later.
+    /// A key is written, and is missing although its lease has `lifetime` left. With `comes_back`, it exists again
+    /// later.
     fn missed(lifetime: Duration, comes_back: bool) -> Answer {
         let recorder = Recorder::new(10);
         let (mut client, mut expiry) = (recorder.client("c"), recorder.client("expiry"));

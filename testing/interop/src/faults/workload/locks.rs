@@ -21,7 +21,7 @@ const CLIENTS: usize = 5;
 const LOCKS: usize = 2;
 /// The minimum in etcd.
 const TTL_S: i64 = 2;
-/// How long a holder pauses that forgets to renew.
+/// The pause of a holder that forgets to renew.
 const LAPSE: Duration = Duration::from_millis(3200);
 /// One in this many holders forgets to renew.
 const LAPSE_EVERY: u64 = 12;
@@ -206,11 +206,11 @@ mod tests {
     use quorate_check::model::Kind;
     use quorate_check::verdict::Answer;
 
-    /// Two holders, of whom the first has not released the lock; its lease can expire after `life`.
-    fn two_holders(incarnation: Duration) -> Answer {
+    /// Two holders. The first has not released the lock, and its lease can expire after `lifetime`.
+    fn two_holders(lifetime: Duration) -> Answer {
         let scene = Scene::new(vec!["10.0.0.1:1".to_owned()], Duration::ZERO, false);
         let held = Held::default();
-        held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + incarnation });
+        held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + lifetime });
         scene.recorder().client("a").invoke("acquire", "lock", Value::Nil).ok(7);
         let mut second = scene.recorder().client("b");
         let call = second.invoke("acquire", "lock", Value::Nil);

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_is_told_the_past_to_the_letter() {
+    fn a_watcher_must_receive_exactly_the_history() {
         let past = [change(2, "a", Some("1")), change(3, "b", None)];
         assert_eq!(difference(&past, &past), None);
         assert!(difference(&past, &past[..1]).is_some(), "the end is missing");

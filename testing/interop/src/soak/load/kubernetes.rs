@@ -1,4 +1,4 @@
-//! What the API server of a large Kubernetes cluster does.
+//! The load from the API server of a large Kubernetes cluster.
 
 use super::{Clients, Fault, Load, Running};
 use crate::soak::nodes::{Addresses, connect};
@@ -75,10 +75,10 @@ pub fn start(clients: &Rc<Clients>) -> Vec<Running> {
     loads
 }
 
-/// What the only writer of a key knows about it.
+/// The state of a key, as its only writer knows it.
 #[derive(Default)]
 struct Object {
-    /// Of the last acknowledged write; 0 before the first one.
+    /// The revision of the last acknowledged write; 0 before the first one.
     revision: i64,
     value: Bytes,
     /// The values of later writes with an unknown outcome.

@@ -63,7 +63,7 @@ struct Tally {
     last_error: String,
 }
 
-/// What all loads share.
+/// The state that all loads share.
 #[derive(Default)]
 pub struct Clients {
     nodes: Vec<Addresses>,
@@ -89,8 +89,8 @@ impl Clients {
         self.tallies.borrow().values().map(|tally| tally.requests).sum()
     }
 
-    /// The size of live data and kept history. What the last compaction has dropped still counts, because a node needs
-    /// some time to free it.
+    /// The size of live data and kept history. The history that the last compaction has dropped still counts, because a
+    /// node needs some time to free it.
     pub fn data_len_bytes(&self) -> u64 {
         LIVE_LEN_BYTES + self.history_len_bytes.get().max(self.compacted_history_len_bytes.get())
     }

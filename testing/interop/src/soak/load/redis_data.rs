@@ -1,4 +1,4 @@
-//! What Redis clients do: a cache, a job queue, keys that expire, and counters.
+//! The loads of Redis clients: a cache, a job queue, keys that expire, and counters.
 
 use super::{Clients, Fault, Load, Running};
 use crate::soak::nodes::{Addresses, MIB};
@@ -195,7 +195,7 @@ impl Load for Expiring {
     }
 }
 
-/// Increments random counters, and rewrites a value beside each. With shards, a step is one transaction across them.
+/// Increments random counters, and rewrites a value beside each. With shards, a step is one cross-shard transaction.
 struct Counters {
     session: Session,
     rng: Rng,

@@ -9,11 +9,11 @@ use std::fs;
 use std::process::Command;
 
 const SNAPSHOT_STARTED: &str = "sending a snapshot to a member";
-const SNAPSHOT_SENT: &str = "sent the last piece of a snapshot";
+const SNAPSHOT_SENT: &str = "sent the last chunk of a snapshot";
 const DEFAULT_KEYSPACE: &str = "keyspace=\"default\"";
-/// What a stopped member misses. The log in memory has one unit.
+/// The amount of data that a stopped member misses. The log in memory has one unit.
 const MISSED_UNITS: u64 = 48;
-/// What a new member gets as a snapshot, and what is written meanwhile.
+/// The size of the snapshot for a new member, and of the writes during its transfer.
 const SNAPSHOT_UNITS: u64 = 24;
 const MEANWHILE_UNITS: u64 = 16;
 /// The snapshot takes twelve seconds, much longer than the writes.

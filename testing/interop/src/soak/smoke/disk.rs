@@ -1,4 +1,4 @@
-//! Checks that the disk follows the data.
+//! Checks that disk usage follows the size of the data.
 
 use super::{
     BATCH_LEN_BYTES, BATCH_VALUES, Check, UNIT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,

@@ -55,7 +55,7 @@ const ALERTS: [Alert; 18] = [
         severity: Severity::Critical,
         lasting: "30s",
         condition: "sum by (job, keyspace) (quorate_keyspace_is_leader) == 0 \
-                    or min by (job, keyspace) (quorate_redis_parts_without_leader) > 0",
+                    or min by (job, keyspace) (quorate_redis_shards_without_leader) > 0",
         summary: "The keyspace {{ $labels.keyspace }} has no leader",
         description: "It accepts no writes until a majority of its members is connected. \
                       `quorate status` shows which nodes do not respond.",

@@ -13,8 +13,8 @@ tests:
       - { series: 'quorate_keyspace_is_leader{job="quorate",instance="n1",keyspace="orders"}', values: '1x800 0x2399' }
       - { series: 'quorate_keyspace_is_leader{job="quorate",instance="n2",keyspace="orders"}', values: '0x800 1x2399' }
       # One node is cut off, and knows no leader.
-      - { series: 'quorate_redis_parts_without_leader{job="quorate",instance="n1",keyspace="players"}', values: '0x3200' }
-      - { series: 'quorate_redis_parts_without_leader{job="quorate",instance="n2",keyspace="players"}', values: '3x3200' }
+      - { series: 'quorate_redis_shards_without_leader{job="quorate",instance="n1",keyspace="players"}', values: '0x3200' }
+      - { series: 'quorate_redis_shards_without_leader{job="quorate",instance="n2",keyspace="players"}', values: '3x3200' }
       - { series: 'quorate_member_state{job="quorate",instance="n1",name="n3"}', values: '0x3200' }
       - { series: 'quorate_member_state{job="quorate",instance="n2",name="n3"}', values: '2x3200' }
       # A replica lags by a minute.
@@ -47,7 +47,7 @@ tests:
       - { series: 'quorate_version{job="quorate",instance="n2",version="2"}', values: '1x3200' }
       - { series: 'quorate_keyspace_is_leader{job="quorate",instance="n1",keyspace="orders"}', values: '0x3200' }
       - { series: 'quorate_keyspace_is_leader{job="quorate",instance="n2",keyspace="orders"}', values: '0x3200' }
-      - { series: 'quorate_redis_parts_without_leader{job="quorate",instance="n1",keyspace="players"}', values: '1x3200' }
+      - { series: 'quorate_redis_shards_without_leader{job="quorate",instance="n1",keyspace="players"}', values: '1x3200' }
       - { series: 'quorate_member_state{job="quorate",instance="n1",name="n3"}', values: '2x3200' }
       - { series: 'quorate_member_state{job="quorate",instance="n2",name="n3"}', values: '2x3200' }
       - { series: 'quorate_keyspace_applied_index{job="quorate",instance="n1",keyspace="orders"}', values: '0+100x3200' }

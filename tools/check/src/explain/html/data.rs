@@ -1,6 +1,6 @@
 //! The data that the script of the page draws.
 
-use crate::explain::words::{self, in_words};
+use crate::explain::descriptions::{self, describe_relation};
 use crate::history::{Fault, History, Op, OpId, Order, Outcome, Point, Value};
 use crate::level::Level;
 use crate::sort::sort_by_key;
@@ -177,10 +177,10 @@ fn implied_view(report: &Report, at: usize, level_views: &[Option<usize>]) -> Op
 impl Explained {
     fn violation(history: &History, violation: &Violation, level: Option<Level>) -> Explained {
         let name = level.map_or_else(String::new, |level| format!("{level} violated: ")) + violation.anomaly;
-        let names = words::names(violation).into_iter().map(|(id, name)| (id.0, name)).collect();
+        let names = descriptions::names(violation).into_iter().map(|(id, name)| (id.0, name)).collect();
         let mut view = Explained {
             name,
-            text: words::text(history, violation),
+            text: descriptions::text(history, violation),
             ops: violation.ops.iter().map(|id| id.0).collect(),
             names,
             orders: Vec::new(),
@@ -245,7 +245,8 @@ impl Arrow {
             Relation::WriteWrite => "ww",
             Relation::ReadWrite => "rw",
         };
-        let why = if edge.why.is_empty() { in_words(edge.relation).to_owned() } else { edge.why.clone() };
+        let why =
+            if edge.why.is_empty() { describe_relation(edge.relation).to_owned() } else { edge.why.clone() };
         Arrow { from: edge.from.0, to: edge.to.0, rel: edge.relation.to_string(), kind, why }
     }
 }
@@ -304,11 +305,11 @@ impl Bar {
             op.call.0,
             rank(op.ret),
             outcome,
-            cut(op.f.to_string()),
+            truncate(op.f.to_string()),
             shown(&op.key),
             shown(&op.input),
-            if is_read { cut(op.output.to_string()) } else { shown(&op.output) },
-            op.node.as_ref().map_or_else(String::new, |node| cut(node.to_string())),
+            if is_read { truncate(op.output.to_string()) } else { shown(&op.output) },
+            op.node.as_ref().map_or_else(String::new, |node| truncate(node.to_string())),
             history.sessions[op.session.0 as usize].to_string(),
             (op.lines.call, op.lines.ret),
             op.time.map(|(from, until)| (Clock::of(from), until.map(Clock::of))),
@@ -320,7 +321,7 @@ impl Band {
     fn of(fault: &Fault) -> Band {
         let lines = (fault.lines.call, fault.lines.ret);
         let (from, until) = (fault.from.0, rank(fault.until));
-        Band { f: cut(fault.f.to_string()), value: shown(&fault.value), from, until, lines }
+        Band { f: truncate(fault.f.to_string()), value: shown(&fault.value), from, until, lines }
     }
 }
 
@@ -340,10 +341,10 @@ fn rank(point: Point) -> i64 {
 
 /// As EDN. Empty for nil.
 fn shown(value: &Value) -> String {
-    if value.is_nil() { String::new() } else { cut(value.to_string()) }
+    if value.is_nil() { String::new() } else { truncate(value.to_string()) }
 }
 
-fn cut(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     if let Some((at, _)) = text.char_indices().nth(MAX_VALUE_CHARS) {
         text.truncate(at);
         text.push('…');

@@ -19,7 +19,7 @@
     charWidth = pen.measureText("mmmmmmmmmm").width / 10;
   }
 
-  const cut = (text, px) => {
+  const truncate = (text, px) => {
     const most = Math.floor(px / charWidth);
     return text.length <= most ? text : most < 2 ? "" : text.slice(0, most - 1) + "…";
   };
@@ -60,7 +60,7 @@
     rows.forEach((row, at) => {
       pen.fillStyle = colours.faint;
       pen.textAlign = "right";
-      pen.fillText(cut(row.name, GUTTER - 18), GUTTER - 10, (at + 0.5) * rowHeight);
+      pen.fillText(truncate(row.name, GUTTER - 18), GUTTER - 10, (at + 0.5) * rowHeight);
     });
     pen.fillStyle = colours.line;
     pen.fillRect(GUTTER - 1, 0, 1, height);
@@ -109,7 +109,7 @@
     if (space > 2 * charWidth) {
       const name = names.get(op.id);
       let text = (blocked.has(op.id) ? "✕ " : "") + (name ? name + " " : "") + shortOf(op) + (op.end === "info" ? " ?" : "");
-      text = cut(text, space);
+      text = truncate(text, space);
       if (op.end === "fail" && text) {
         pen.fillStyle = colours.fail;
         pen.fillRect(start - 2, y + 3, text.length * charWidth + 4, height - 6);
@@ -240,7 +240,7 @@
       headPen.fillStyle = colours.fault;
       headPen.fillRect(left, y + 1, 2, LANE - 3);
       headPen.fillStyle = colours.ink;
-      headPen.fillText(cut(text, Math.min(wide, width - left) - 8), left + 6, y + LANE / 2);
+      headPen.fillText(truncate(text, Math.min(wide, width - left) - 8), left + 6, y + LANE / 2);
     }
   }
 

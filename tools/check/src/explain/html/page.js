@@ -1,4 +1,4 @@
-// Draws the history in the element `data`. `mod.rs` joins them to one script, after `canvas.js`: `page.js` contains the state and the layout, `drawing.js`
+// Draws the history in the element `data`. `mod.rs` joins three files into one script, after `canvas.js`: `page.js` contains the state and the layout, `drawing.js`
 // draws, and `pointing.js` handles pointer and keyboard events. Each frame draws only the visible part, so its cost does not depend on
 // the length of the history.
 (() => {
@@ -112,21 +112,21 @@
       path.push({ op, base: at, nth: same.get(at), number: place + 1 });
     });
     for (const point of path) {
-      const room = Math.min(1, Math.max(point.op.until - point.base, 0.2));
-      point.x = point.base + (room * point.nth) / (same.get(point.base) + 1);
+      const available = Math.min(1, Math.max(point.op.until - point.base, 0.2));
+      point.x = point.base + (available * point.nth) / (same.get(point.base) + 1);
     }
   }
   const orderDrawn = () => (view && view.orders.length ? view.orders[Math.min(scope, view.orders.length - 1)] : null);
 
   const lengthShown = () => Math.max(points.length, 1);
-  const room = () => Math.max(width - GUTTER - 12, 50);
+  const plotWidth = () => Math.max(width - GUTTER - 12, 50);
   const pixel = (x) => GUTTER + (x - from) * scale;
   const place = (px) => from + (px - GUTTER) / scale;
-  const fitScale = () => room() / (lengthShown() + 0.5);
+  const fitScale = () => plotWidth() / (lengthShown() + 0.5);
 
   function keepInside() {
     scale = Math.min(Math.max(scale, Math.min(fitScale(), MAX_SCALE)), MAX_SCALE);
-    const most = lengthShown() + 0.5 - room() / scale;
+    const most = lengthShown() + 0.5 - plotWidth() / scale;
     from = Math.min(Math.max(from, -0.3), Math.max(most, -0.3));
   }
   function fit(list) {
@@ -134,7 +134,7 @@
     else {
       const low = list.reduce((least, op) => Math.min(least, op.x), Infinity);
       const high = list.reduce((most, op) => Math.max(most, Math.min(op.until, op.x + 40)), 0);
-      scale = room() / Math.max(high - low + 2, 4);
+      scale = plotWidth() / Math.max(high - low + 2, 4);
       from = low - 1;
       const top = list.reduce((least, op) => Math.min(least, op.y), Infinity) * rowHeight;
       if (scroll.scrollHeight > scroll.clientHeight) scroll.scrollTop = Math.max(top - 40, 0);

@@ -12,7 +12,7 @@
     }
     return best;
   }
-  function tell(text, x, y) {
+  function showTooltip(text, x, y) {
     tip.hidden = text === null;
     if (text === null) return;
     tip.textContent = text;
@@ -23,7 +23,7 @@
   const inLines = (list) => list.map(([name, text]) => `${name}: ${text}`).join("\n");
 
   const moves = {
-    pan: (px) => { from += px / scale; tell(null); later(); },
+    pan: (px) => { from += px / scale; showTooltip(null); later(); },
     zoom: (by, px) => zoom(by, Math.max(px, GUTTER)),
   };
   zoomWithWheel(head, moves);
@@ -33,19 +33,19 @@
     move: (event) => {
       const op = event && opAt(event.offsetX, event.offsetY);
       if (op !== hovered) { hovered = op; later(); }
-      tell(op ? inLines(detailsOf(op)) : null, event?.clientX, event?.clientY);
+      showTooltip(op ? inLines(detailsOf(op)) : null, event?.clientX, event?.clientY);
     },
   });
   head.addEventListener("pointermove", (event) => {
     const lane = Math.floor((event.offsetY - RULER) / LANE);
     const fault = faults.find((f) => f.lane === lane && event.offsetX >= f.left && event.offsetX <= f.right);
-    tell(fault ? inLines([["fault", fault.f], ["value", fault.value || "nil"], ["lines", linesOf(fault.lines)]]) : null, event.clientX, event.clientY);
+    showTooltip(fault ? inLines([["fault", fault.f], ["value", fault.value || "nil"], ["lines", linesOf(fault.lines)]]) : null, event.clientX, event.clientY);
   });
-  head.addEventListener("pointerleave", () => tell(null));
+  head.addEventListener("pointerleave", () => showTooltip(null));
   scroll.addEventListener("scroll", later);
 
   function bring(op) {
-    if (op.x < place(GUTTER) || op.x > place(width - 20)) from = op.x - room() / scale / 2;
+    if (op.x < place(GUTTER) || op.x > place(width - 20)) from = op.x - plotWidth() / scale / 2;
     const y = op.y * rowHeight;
     if (y < scroll.scrollTop) scroll.scrollTop = y;
     if (y + rowHeight > scroll.scrollTop + scroll.clientHeight) scroll.scrollTop = y + rowHeight - scroll.clientHeight;
@@ -70,8 +70,8 @@
     const moves = {
       ArrowRight: () => event.shiftKey ? (from += 60 / scale) : step(neighbour(1)),
       ArrowLeft: () => event.shiftKey ? (from -= 60 / scale) : step(neighbour(-1)),
-      ArrowDown: () => step(across(1)),
-      ArrowUp: () => step(across(-1)),
+      ArrowDown: () => step(inOtherRow(1)),
+      ArrowUp: () => step(inOtherRow(-1)),
       "+": () => zoom(1.4, width / 2),
       "=": () => zoom(1.4, width / 2),
       "-": () => zoom(1 / 1.4, width / 2),
@@ -90,7 +90,7 @@
     const list = rows[chosen.y].ops;
     return list[list.indexOf(chosen) + by];
   }
-  function across(by) {
+  function inOtherRow(by) {
     if (!chosen || !chosen.shown) return emphasisedShown()[0] || shown[0];
     for (let at = chosen.y + by; rows[at]; at += by) {
       const list = rows[at].ops;
@@ -125,12 +125,12 @@
     const texts = ids.map((id) => wrapped(byId.has(id) ? shortOf(byId.get(id)) : "", most, 5));
     const boxHeight = (at) => 26 + texts[at].length * 15;
     const tall = Math.max(...ids.map((_, at) => boxHeight(at)));
-    const across = ids.length <= 2 ? 0 : Math.max(150, ids.length * 42);
-    const along = ids.length <= 2 ? tall / 2 + 70 : Math.max(tall + 40, (ids.length * (tall + 46)) / 5);
-    const W = 2 * across + boxWidth + 90, H = 2 * along + tall + 24;
+    const radiusX = ids.length <= 2 ? 0 : Math.max(150, ids.length * 42);
+    const radiusY = ids.length <= 2 ? tall / 2 + 70 : Math.max(tall + 40, (ids.length * (tall + 46)) / 5);
+    const W = 2 * radiusX + boxWidth + 90, H = 2 * radiusY + tall + 24;
     const centre = ids.map((_, at) => {
       const angle = -Math.PI / 2 + (2 * Math.PI * at) / ids.length;
-      return [W / 2 + across * Math.cos(angle), H / 2 + along * Math.sin(angle)];
+      return [W / 2 + radiusX * Math.cos(angle), H / 2 + radiusY * Math.sin(angle)];
     });
     const root = svg("svg", { viewBox: `0 0 ${W} ${H}`, role: "group", "aria-label": "Cycle of operations" });
     const kinds = [...new Set(view.edges.map((edge) => edge.kind))];
@@ -157,10 +157,10 @@
       const line = svg("path", { d, fill: "none", style: `stroke:var(--${edge.kind})`, "stroke-width": 2.2, "marker-end": `url(#tip-${edge.kind})` });
       const wide = svg("path", { d, fill: "none", stroke: "transparent", style: "stroke:transparent;stroke-width:18" });
       const group = svg("g", { class: "edge", tabindex: 0, role: "img", "aria-label": label }, wide, line, text);
-      group.addEventListener("pointermove", (event) => tell(label, event.clientX, event.clientY));
-      group.addEventListener("pointerleave", () => tell(null));
-      group.addEventListener("focus", () => { const at = text.getBoundingClientRect(); tell(label, at.right, at.bottom); });
-      group.addEventListener("blur", () => tell(null));
+      group.addEventListener("pointermove", (event) => showTooltip(label, event.clientX, event.clientY));
+      group.addEventListener("pointerleave", () => showTooltip(null));
+      group.addEventListener("focus", () => { const at = text.getBoundingClientRect(); showTooltip(label, at.right, at.bottom); });
+      group.addEventListener("blur", () => showTooltip(null));
       edges.append(group);
     }
     ids.forEach((id, at) => {
@@ -173,8 +173,8 @@
       node.addEventListener("click", () => pick(id));
       node.addEventListener("keydown", (event) => { if (event.key === "Enter" || event.key === " ") { event.preventDefault(); pick(id); } });
       if (op) {
-        node.addEventListener("pointermove", (event) => tell(inLines(detailsOf(op)), event.clientX, event.clientY));
-        node.addEventListener("pointerleave", () => tell(null));
+        node.addEventListener("pointermove", (event) => showTooltip(inLines(detailsOf(op)), event.clientX, event.clientY));
+        node.addEventListener("pointerleave", () => showTooltip(null));
       }
       boxes.append(node);
     });

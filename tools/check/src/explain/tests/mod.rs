@@ -1,10 +1,10 @@
 //! Compact notation for histories in tests.
 
+mod descriptions;
 mod html;
 mod random;
 mod shrink;
 mod verify;
-mod words;
 
 use crate::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
 use crate::limits::Budget;

@@ -17,7 +17,7 @@ use crate::limits::Budget;
 use crate::verdict::Relation;
 use rustc_hash::FxHashMap;
 
-/// The causes of all operations, and what is needed to look them up.
+/// The causes of all operations, with indexes for lookups.
 pub struct Known {
     session_of: Vec<usize>,
     sessions: Sessions,

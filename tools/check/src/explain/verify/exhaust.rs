@@ -1,7 +1,7 @@
 //! Tries every order, for histories that are small enough.
 //!
-//! **Idea.** Place one operation after another, try all possible next ones, and go back if none fits. There is no
-//! memory, no heuristic and no shortcut. The only code that is shared with the checkers is the sequential
+//! **Idea.** Place one operation after another, try all possible next ones, and backtrack if none fits. There is no
+//! memoization, no heuristic and no shortcut. The only code that is shared with the checkers is the sequential
 //! specification.
 
 use super::operations::Operations;
@@ -85,30 +85,30 @@ impl Shape {
     }
 }
 
-/// Whether an order of `ops` that respects `precedes` is legal. With `eyes`, only the results of this session count,
-/// and only its operations are required.
+/// Whether an order of `ops` that respects `precedes` is legal. With `observer`, only the results of this session
+/// count, and only its operations are required.
 pub fn some_order_of_objects(
     operations: &Operations<'_>,
     ops: &[OpId],
     precedes: &dyn Fn(OpId, OpId) -> bool,
-    eyes: Option<SessionId>,
+    observer: Option<SessionId>,
     budget: &Budget<'_>,
 ) -> Result<bool, Objection> {
     let items = ops.iter().map(|id| operations.item(*id)).collect::<Result<Vec<_>, _>>()?;
-    let is_mine = |item: &Item| eyes.is_none_or(|session| session == item.session);
+    let is_mine = |item: &Item| observer.is_none_or(|session| session == item.session);
     let shape = Shape::new(
         items.len(),
         |a, b| precedes(items[a].id, items[b].id),
         |a| items[a].certain && is_mine(items[a]),
     )?;
     let objects = operations.model.objects();
-    shape.some_order(&Replay { operations, items: &items, eyes, objects }, budget)
+    shape.some_order(&Replay { operations, items: &items, observer, objects }, budget)
 }
 
 struct Replay<'o> {
     operations: &'o Operations<'o>,
     items: &'o [&'o Item],
-    eyes: Option<SessionId>,
+    observer: Option<SessionId>,
     objects: Box<dyn Objects<'o> + 'o>,
 }
 
@@ -121,7 +121,7 @@ impl Clone for Replay<'_> {
 impl Grow for Replay<'_> {
     fn grow(&mut self, at: usize) -> bool {
         let item = self.items[at];
-        let seen = item.certain && self.eyes.is_none_or(|session| session == item.session);
+        let seen = item.certain && self.observer.is_none_or(|session| session == item.session);
         self.objects.apply(self.operations.object(item), item.call, seen)
     }
 }

@@ -72,7 +72,7 @@ pub enum Why {
     Exhausted(Exhausted),
 }
 
-/// What is wrong with a certificate.
+/// A defect of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Flaw {
     /// The operation does not exist, or the model does not support it.
@@ -156,7 +156,7 @@ impl From<Result<(), Objection>> for Check {
     }
 }
 
-/// Verifies all results of a report. Results that follow from others are as reliable as these.
+/// Verifies all results of a report. An implied result is as reliable as the result that it follows from.
 fn report(report: &Report, confirm: &dyn Fn(Level, &Verdict) -> Check) -> Vec<(Level, Check)> {
     let own: Vec<(Level, Check)> =
         report.levels.iter().map(|(level, verdict)| (*level, confirm(*level, verdict))).collect();

@@ -27,7 +27,7 @@ impl<'h> Objects<'h> {
         Objects(Operations::new(calls, history))
     }
 
-    /// What can be removed from this history.
+    /// The dependencies that determine which operations can be removed from this history.
     pub fn keep(&self, level: Level) -> Keep {
         Keep::objects(&*self.0.model, &self.0.items, self.0.history, level)
     }

@@ -1,11 +1,11 @@
 use super::Scanner;
 use crate::format::bad_input::ScanError;
-use crate::format::words::Words;
+use crate::format::keywords::Keywords;
 use crate::history::Value;
 
 fn parse(text: &str) -> Result<Value, String> {
-    let mut words = Words::default();
-    let mut scanner = Scanner::new(text.as_bytes(), true, &mut words);
+    let mut keywords = Keywords::default();
+    let mut scanner = Scanner::new(text.as_bytes(), true, &mut keywords);
     let show = |error| match error {
         ScanError::Incomplete => "incomplete".to_owned(),
         ScanError::Bad { at, reason } => format!("{at}: {reason}"),
@@ -21,8 +21,8 @@ fn parse(text: &str) -> Result<Value, String> {
 fn check(text: &str, expect: Value) {
     assert_eq!(parse(text), Ok(expect), "{text}");
     // Skipping consumes as many bytes as reading.
-    let (mut words, again) = (Words::default(), format!("{text} 7"));
-    let mut scanner = Scanner::new(again.as_bytes(), true, &mut words);
+    let (mut keywords, again) = (Keywords::default(), format!("{text} 7"));
+    let mut scanner = Scanner::new(again.as_bytes(), true, &mut keywords);
     scanner.skip().unwrap();
     assert_eq!(scanner.value().unwrap(), Value::Int(7), "{text}");
 }
@@ -154,8 +154,8 @@ fn errors_name_the_position_and_what_was_expected() {
 #[test]
 fn a_token_may_continue_after_the_window() {
     for text in ["12", ":a", "nil", "[1 2", "\"a", "\\", "; c", "#", "#_"] {
-        let mut words = Words::default();
-        let mut scanner = Scanner::new(text.as_bytes(), false, &mut words);
+        let mut keywords = Keywords::default();
+        let mut scanner = Scanner::new(text.as_bytes(), false, &mut keywords);
         assert!(matches!(scanner.value(), Err(ScanError::Incomplete)), "{text}");
     }
 }

@@ -1,11 +1,11 @@
 use super::Scanner;
 use crate::format::bad_input::ScanError;
-use crate::format::words::Words;
+use crate::format::keywords::Keywords;
 use crate::history::Value;
 
 fn parse(text: &str) -> Result<Value, String> {
-    let mut words = Words::default();
-    let mut scanner = Scanner::new(text.as_bytes(), true, &mut words);
+    let mut keywords = Keywords::default();
+    let mut scanner = Scanner::new(text.as_bytes(), true, &mut keywords);
     let show = |error| match error {
         ScanError::Incomplete => "incomplete".to_owned(),
         ScanError::Bad { at, reason } => format!("{at}: {reason}"),

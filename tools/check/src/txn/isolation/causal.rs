@@ -9,12 +9,12 @@
 //! Source: Biswas & Enea 2019, Fig. 2 (causal consistency).
 
 use super::cycle::Why;
+use super::descriptions::Step;
 use super::graph::{self, Sorted};
 use super::included::{INITIAL, Included, NONE};
 use super::reads::Reads;
 use super::rows::Rows;
 use super::weak::{Forced, Rule, conclude, count};
-use super::words::Step;
 use crate::history::History;
 use crate::limits::{Budget, Exhausted, Held};
 use crate::verdict::Verdict;

@@ -18,6 +18,7 @@
 mod causal;
 mod choices;
 mod cycle;
+mod descriptions;
 mod graph;
 mod included;
 mod live;
@@ -27,7 +28,6 @@ mod rows;
 mod segments;
 mod strong;
 mod weak;
-mod words;
 
 #[cfg(test)]
 mod tests;

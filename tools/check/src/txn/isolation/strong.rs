@@ -12,12 +12,12 @@
 
 use super::choices::{Choices, Outcome};
 use super::cycle::{self, Why};
+use super::descriptions::{Describer, Step, anomaly};
 use super::graph::{self, Sorted};
 use super::included::{Included, Moments};
 use super::live::Link;
 use super::polygraph::{Polygraph, Shape};
 use super::segments::Segments;
-use super::words::{Step, Words, anomaly};
 use super::{Halted, halted};
 use crate::history::{History, Order, Point};
 use crate::limits::Budget;
@@ -35,7 +35,7 @@ pub enum Respects {
 }
 
 /// Number of steps per transaction before a search continues with another hint.
-const TIMEOUT: u64 = 1000;
+const STEPS_PER_TXN: u64 = 1000;
 
 /// One of the six levels, for one history.
 struct Problem<'q> {
@@ -69,27 +69,27 @@ pub fn decide(
     let segments = match Segments::new(included, &mut held, budget)? {
         Ok(segments) => segments,
         Err(found) => {
-            let violation = Words { included, history }.contradiction(found);
+            let violation = Describer { included, history }.contradiction(found);
             return Ok(Verdict::Violated(Box::new(violation)));
         }
     };
     let problem = Problem { shape, respects, included, segments: &segments, history };
     let sessions = respects != Respects::Nothing;
-    let timeout = TIMEOUT * included.len() as u64;
-    let mut attempt = Attempt { sessions, moments: None, effort: timeout / 10 };
+    let step_limit = STEPS_PER_TXN * included.len() as u64;
+    let mut attempt = Attempt { sessions, moments: None, effort: step_limit / 10 };
     if respects == Respects::RealTime {
         let moments = Moments::new(included, &|txn| problem.span(txn, 0), &mut held, budget)?;
         attempt = Attempt { moments: Some(&moments), effort: u64::MAX, ..attempt };
-        return Ok(problem.send_request(attempt, budget)?.expect("a search without an end decides"));
+        return Ok(problem.solve(attempt, budget)?.expect("a search without a step limit always decides"));
     }
-    if let Some(verdict) = problem.send_request(attempt, budget)? {
+    if let Some(verdict) = problem.solve(attempt, budget)? {
         return Ok(verdict);
     }
     if let Some(verdict) = problem.with_hints(budget)? {
         return Ok(verdict);
     }
     attempt.effort = u64::MAX;
-    Ok(problem.send_request(attempt, budget)?.expect("a search without an end decides"))
+    Ok(problem.solve(attempt, budget)?.expect("a search without a step limit always decides"))
 }
 
 impl Problem<'_> {
@@ -97,10 +97,10 @@ impl Problem<'_> {
     /// execution found this way satisfies the level. If there is none, nothing follows.
     fn with_hints(&self, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds(_));
-        let effort = TIMEOUT * self.included.len() as u64;
+        let effort = STEPS_PER_TXN * self.included.len() as u64;
         let hinted = Attempt { sessions: true, moments: None, effort };
         if self.respects == Respects::Nothing
-            && let Some(verdict) = self.send_request(hinted, budget)?.filter(holds)
+            && let Some(verdict) = self.solve(hinted, budget)?.filter(holds)
         {
             return Ok(Some(verdict));
         }
@@ -111,7 +111,7 @@ impl Problem<'_> {
             let moments = Moments::new(self.included, &|txn| self.span(txn, tolerance), &mut held, budget)?;
             let sessions = self.respects != Respects::Nothing;
             let hinted = Attempt { sessions, moments: Some(&moments), effort };
-            if let Some(verdict) = self.send_request(hinted, budget)?.filter(holds) {
+            if let Some(verdict) = self.solve(hinted, budget)?.filter(holds) {
                 return Ok(Some(verdict));
             }
         }
@@ -133,10 +133,10 @@ impl Problem<'_> {
     }
 
     /// Searches with the given assumptions. `None` if the step limit was reached.
-    fn send_request(&self, attempt: Attempt<'_>, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
+    fn solve(&self, attempt: Attempt<'_>, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let mut held = budget.hold(0)?;
         let (included, history) = (self.included, self.history);
-        let words = Words { included, history };
+        let describer = Describer { included, history };
         let orders = (attempt.sessions, attempt.moments);
         let polygraph = Polygraph::new(self.shape, included, self.segments, orders, &mut held)?;
         let graph = polygraph.rows(&mut held, budget)?;
@@ -149,7 +149,7 @@ impl Problem<'_> {
                 let links: Vec<_> = links.into_iter().map(|(from, to, why)| (from, to, why, None)).collect();
                 let steps = join(&polygraph, &links);
                 let evidence = evidence(self.segments, &steps);
-                let violation = words.cycle(name(included, &steps), &steps, &evidence);
+                let violation = describer.cycle(name(included, &steps), &steps, &evidence);
                 return Ok(Some(Verdict::Violated(Box::new(violation))));
             }
         };
@@ -162,7 +162,7 @@ impl Problem<'_> {
         match choices.run(attempt.effort) {
             Ok(Outcome::Found(position)) => Ok(Some(holds(&polygraph, &position))),
             Ok(Outcome::Refuted(cycle)) => {
-                let violation = refuted(&polygraph, &choices, &cycle, &words);
+                let violation = refuted(&polygraph, &choices, &cycle, &describer);
                 Ok(Some(Verdict::Violated(Box::new(violation))))
             }
             Ok(Outcome::GivenUp) => Ok(None),
@@ -256,7 +256,7 @@ fn refuted(
     polygraph: &Polygraph<'_>,
     choices: &Choices<'_, '_, '_, '_>,
     cycle: &[Link],
-    words: &Words<'_>,
+    describer: &Describer<'_>,
 ) -> Violation {
     let mut certain: FxHashMap<(u32, u32), Why> =
         cycle.iter().filter(|link| link.2.is_none()).map(|link| ((link.0, link.1), Why::Inside)).collect();
@@ -276,15 +276,15 @@ fn refuted(
                 }
             });
             let proof = choices.proof_of(*literal).filter(|proof| proof.clauses.is_empty());
-            let contrary = proof.map(|proof| round(polygraph, &proof.cycle, words));
-            (*from, *to, why, Some(forced(polygraph, earlier, later, contrary.as_deref(), words)))
+            let contrary = proof.map(|proof| round(polygraph, &proof.cycle, describer));
+            (*from, *to, why, Some(forced(polygraph, earlier, later, contrary.as_deref(), describer)))
         }
     });
     let steps = join(polygraph, &links.collect::<Vec<_>>());
     let all = choices.cycles_of(cycle);
     let nodes = all.iter().flat_map(|(from, to, _)| [*from, *to]);
     let participants: Vec<u32> = nodes.filter_map(|node| polygraph.txn(node)).collect();
-    words.cycle(name(polygraph.included, &steps), &steps, &participants)
+    describer.cycle(name(polygraph.included, &steps), &steps, &participants)
 }
 
 /// Explains why a run precedes another although no read shows it.
@@ -293,12 +293,12 @@ fn forced(
     earlier: u32,
     later: u32,
     contrary: Option<&str>,
-    words: &Words<'_>,
+    describer: &Describer<'_>,
 ) -> String {
     let segments = polygraph.segments;
-    let key = words.key(segments.key_of(earlier));
-    let earlier = words.name(segments.writer(segments.tail(earlier)));
-    let later = words.name(segments.head(later));
+    let key = describer.key(segments.key_of(earlier));
+    let earlier = describer.name(segments.writer(segments.tail(earlier)));
+    let later = describer.name(segments.head(later));
     match contrary {
         Some(round) => format!(
             "the write of {earlier} at {key} comes before that of {later}, because the opposite order leads to a cycle: {round}"
@@ -310,9 +310,9 @@ fn forced(
 }
 
 /// The transactions of a cycle, in order.
-fn round(polygraph: &Polygraph<'_>, cycle: &[Link], words: &Words<'_>) -> String {
+fn round(polygraph: &Polygraph<'_>, cycle: &[Link], describer: &Describer<'_>) -> String {
     let mut txns: Vec<u32> = cycle.iter().filter_map(|(from, ..)| polygraph.txn(*from)).collect();
     txns.dedup();
-    let names: Vec<String> = txns.iter().map(|txn| words.name(*txn)).collect();
+    let names: Vec<String> = txns.iter().map(|txn| describer.name(*txn)).collect();
     names.join(" → ")
 }

@@ -10,11 +10,11 @@
 //! **Invariant:** every commit order of the level contains every edge. Edges implied by others are omitted.
 
 use super::cycle::{self, Why};
+use super::descriptions::{Describer, Step, anomaly};
 use super::graph::{self, Sorted};
 use super::included::{INITIAL, Included, NONE};
 use super::reads::{Reads, Writers};
 use super::rows::Rows;
-use super::words::{Step, Words, anomaly};
 use crate::history::History;
 use crate::limits::{Budget, Exhausted, Held};
 use crate::verdict::{Sequence, Verdict, Violation, Witness};
@@ -240,9 +240,9 @@ pub fn conclude(
     rule: &Rule<'_>,
     budget: &Budget<'_>,
 ) -> Result<Verdict, Exhausted> {
-    let words = Words { included, history };
+    let describer = Describer { included, history };
     if let Some(forced) = rule.forced.iter().find(|forced| forced.later == INITIAL) {
-        return Ok(Verdict::Violated(Box::new(missed_start(&words, rule, forced))));
+        return Ok(Verdict::Violated(Box::new(missed_start(&describer, rule, forced))));
     }
     let mut held = budget.hold(0)?;
     let each = |emit: &mut dyn FnMut(u32, u32, Why)| {
@@ -255,26 +255,26 @@ pub fn conclude(
     match graph::sort(&graph, None, budget)? {
         Sorted::Order(order) => {
             let members = order.into_iter().filter(|txn| included.has(*txn));
-            let ops = members.map(|txn| words.op(txn)).collect();
+            let ops = members.map(|txn| describer.op(txn)).collect();
             let sequence = Sequence { scope: "commit order".to_owned(), ops };
             Ok(Verdict::Holds(Witness::Orders(vec![sequence])))
         }
         Sorted::Stuck(stuck) => {
             let links = cycle::plainest(&graph, &stuck, &each, budget)?;
-            Ok(Verdict::Violated(Box::new(round(&words, rule, &links))))
+            Ok(Verdict::Violated(Box::new(round(&describer, rule, &links))))
         }
     }
 }
 
 /// The reader saw a transaction that wrote the key, but read the key's initial version.
-fn missed_start(words: &Words<'_>, rule: &Rule<'_>, forced: &Forced) -> Violation {
+fn missed_start(describer: &Describer<'_>, rule: &Rule<'_>, forced: &Forced) -> Violation {
     let mut steps = (rule.path)(forced);
     let why = Why::ReadWrite { key: forced.key, source: INITIAL };
     steps.push(Step { from: forced.reader, to: forced.earlier, why, derived: None });
-    words.cycle(rule.anomaly, &steps, &[])
+    describer.cycle(rule.anomaly, &steps, &[])
 }
 
-fn round(words: &Words<'_>, rule: &Rule<'_>, links: &[(u32, u32, Why)]) -> Violation {
+fn round(describer: &Describer<'_>, rule: &Rule<'_>, links: &[(u32, u32, Why)]) -> Violation {
     let mut evidence: Vec<u32> = Vec::new();
     let steps = links.iter().map(|(from, to, why)| {
         let derived = match why {
@@ -283,10 +283,10 @@ fn round(words: &Words<'_>, rule: &Rule<'_>, links: &[(u32, u32, Why)]) -> Viola
                 let path = (rule.path)(forced);
                 evidence.extend(path.iter().map(|step| step.to));
                 evidence.extend(path.iter().map(|step| step.from));
-                let path: Vec<String> = path.iter().map(|step| words.why(step)).collect();
+                let path: Vec<String> = path.iter().map(|step| describer.why(step)).collect();
                 let [earlier, later, reader] =
-                    [forced.earlier, forced.later, forced.reader].map(|txn| words.name(txn));
-                let key = words.key(forced.key);
+                    [forced.earlier, forced.later, forced.reader].map(|txn| describer.name(txn));
+                let key = describer.key(forced.key);
                 Some(format!(
                     "{}, and {reader} read {key} from {later}, although {earlier} wrote {key} too: so {earlier} committed \
                      before {later}",
@@ -300,5 +300,5 @@ fn round(words: &Words<'_>, rule: &Rule<'_>, links: &[(u32, u32, Why)]) -> Viola
     let steps: Vec<Step> = steps.collect();
     let is_forced = steps.iter().any(|step| step.derived.is_some());
     let name = if is_forced { rule.anomaly } else { anomaly(&steps) };
-    words.cycle(name, &steps, &evidence)
+    describer.cycle(name, &steps, &evidence)
 }

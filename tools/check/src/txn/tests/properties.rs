@@ -96,7 +96,7 @@ fn with_bug(lines: &mut Vec<Line>, bug: &str) {
 }
 
 #[test]
-fn a_planted_bug_is_found_by_name() {
+fn an_injected_bug_is_found_by_name() {
     let bugs = [
         (": r b [], a b 1\n : r b [], a b 2\n", "lost update"),
         (": r b [], a c 1\n : r c [], a b 1\n", "write skew"),

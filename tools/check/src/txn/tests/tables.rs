@@ -167,7 +167,7 @@ fn a_value_with_two_writers_is_ambiguous() {
 }
 
 #[test]
-fn edges_are_described_in_words() {
+fn edges_are_described() {
     let text =
         "A @1-2 : a x 1\n B @3-9 : r x [1], r y []\n C @4-5 : a y 1, a x 2\n D @6-7 : r y [1], r x [1 2]";
     let (_, analysis) = analysed(&history(&lines(text), Order::RealTime), Kind::ListAppend);

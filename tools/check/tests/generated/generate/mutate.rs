@@ -21,8 +21,8 @@ pub fn mutate(history: &mut History, rng: &mut Rng) -> Vec<OpId> {
         // Some functions return either a boolean or another value. Then another call's value replaces the boolean.
         let is_truth = |op: &Op| matches!(op.output, Value::Bool(_));
         let (op, mut alike) = (history.op(id), candidates.iter().map(|other| history.op(*other)));
-        let told = alike.find(|other| is_truth(op) && other.f == op.f && !is_truth(other));
-        let spoiled = told.map_or_else(|| spoil(&op.output, rng), |told| told.output.clone());
+        let donor = alike.find(|other| is_truth(op) && other.f == op.f && !is_truth(other));
+        let spoiled = donor.map_or_else(|| spoil(&op.output, rng), |donor| donor.output.clone());
         let op = &mut history.ops[id.at()];
         let differs = spoiled != op.output;
         op.output = spoiled;

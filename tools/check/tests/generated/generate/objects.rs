@@ -164,7 +164,7 @@ impl<'a> Simulation<'a> {
             line: 0,
             time: None,
         };
-        self.builder.call(call).expect("the client is idle, and there is room");
+        self.builder.call(call).expect("the client is idle, and the history is not full");
         Client::Called(request, outcome)
     }
 

@@ -87,7 +87,7 @@ pub fn transactions(options: &Transactions) -> History {
 type Mop = (i64, Option<i64>);
 
 /// A transaction of a fault: client, reads and writes, the values seen by each read, and the outcome.
-type Played<'a> = (&'a str, &'a [Mop], &'a [&'a [i64]], Outcome);
+type FaultTxn<'a> = (&'a str, &'a [Mop], &'a [&'a [i64]], Outcome);
 
 enum Client {
     Idle,
@@ -100,7 +100,7 @@ struct Simulation<'a> {
     rng: Rng,
     builder: Builder,
     names: Vec<String>,
-    words: Words,
+    keywords: Keywords,
     /// Keys in use, with their number of writes.
     keys: Vec<(i64, u32)>,
     next_key: i64,
@@ -109,7 +109,7 @@ struct Simulation<'a> {
     calls: usize,
 }
 
-struct Words {
+struct Keywords {
     txn: Arc<str>,
     read: Value,
     write: Value,
@@ -123,7 +123,7 @@ impl<'a> Simulation<'a> {
             rng: Rng::new(options.seed),
             builder: Builder::new(Order::RealTime),
             names: (0..options.processes).map(|process| process.to_string()).collect(),
-            words: Words {
+            keywords: Keywords {
                 txn: "txn".into(),
                 read: Value::Keyword("r".into()),
                 write: Value::Keyword(write.into()),
@@ -144,7 +144,7 @@ impl<'a> Simulation<'a> {
         while self.calls < self.options.txns || busy > 0 {
             if let Some(fault) = fault.filter(|_| left > 0 && self.calls >= between * left as usize) {
                 left -= 1;
-                self.play(fault, left);
+                self.inject(fault, left);
             }
             if !self.late.is_empty() && self.rng.percent(5) {
                 let late = self.rng.index(self.late.len());
@@ -253,11 +253,11 @@ impl<'a> Simulation<'a> {
     }
 
     fn read(&self, key: i64, seen: Value) -> Value {
-        Value::list([self.words.read.clone(), Value::Int(key), seen])
+        Value::list([self.keywords.read.clone(), Value::Int(key), seen])
     }
 
     fn write(&self, key: i64, value: i64) -> Value {
-        Value::list([self.words.write.clone(), Value::Int(key), Value::Int(value)])
+        Value::list([self.keywords.write.clone(), Value::Int(key), Value::Int(value)])
     }
 
     fn call(&mut self, process: &str, mops: &[Mop]) {
@@ -269,14 +269,14 @@ impl<'a> Simulation<'a> {
             process,
             session: None,
             node: None,
-            f: Arc::clone(&self.words.txn),
+            f: Arc::clone(&self.keywords.txn),
             key: Value::Nil,
             input: Value::list(mops),
             at: Stamp::Next,
             line: 0,
             time: None,
         };
-        self.builder.call(call).expect("the client is idle, and there is room");
+        self.builder.call(call).expect("the client is idle, and the history is not full");
     }
 
     fn ret(&mut self, process: &str, output: Value, outcome: Outcome) {
@@ -285,7 +285,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Adds the transactions of a fault, on two new keys.
-    fn play(&mut self, fault: Fault, number: u32) {
+    fn inject(&mut self, fault: Fault, number: u32) {
         let (a, b) = (self.next_key, self.next_key + 1);
         self.next_key += 2;
         let name = |client: &str| format!("fault {number} {client}");
@@ -293,25 +293,25 @@ impl<'a> Simulation<'a> {
         // The third field lists, for each read, the values written so far to its key.
         let (r, w) = (|key| (key, None), |key, value| (key, Some(value)));
         match fault {
-            Fault::LostUpdate => self.play_together(&[
+            Fault::LostUpdate => self.run_concurrently(&[
                 (&one, &[r(a), w(a, 1)], &[&[]], Outcome::Ok),
                 (&two, &[r(a), w(a, 2)], &[&[]], Outcome::Ok),
             ]),
-            Fault::WriteSkew => self.play_together(&[
+            Fault::WriteSkew => self.run_concurrently(&[
                 (&one, &[r(a), r(b), w(a, 1)], &[&[], &[]], Outcome::Ok),
                 (&two, &[r(a), r(b), w(b, 1)], &[&[], &[]], Outcome::Ok),
             ]),
-            Fault::LongFork => self.play_together(&[
+            Fault::LongFork => self.run_concurrently(&[
                 (&one, &[w(a, 1)], &[], Outcome::Ok),
                 (&two, &[w(b, 1)], &[], Outcome::Ok),
                 (&three, &[r(a), r(b)], &[&[1], &[]], Outcome::Ok),
                 (&four, &[r(a), r(b)], &[&[], &[1]], Outcome::Ok),
             ]),
             Fault::StaleSnapshot => {
-                self.play_together(&[(&one, &[w(a, 1)], &[], Outcome::Ok)]);
-                self.play_together(&[(&two, &[r(a)], &[&[]], Outcome::Ok)]);
+                self.run_concurrently(&[(&one, &[w(a, 1)], &[], Outcome::Ok)]);
+                self.run_concurrently(&[(&two, &[r(a)], &[&[]], Outcome::Ok)]);
             }
-            Fault::DirtyRead => self.play_together(&[
+            Fault::DirtyRead => self.run_concurrently(&[
                 (&one, &[w(a, 1)], &[], Outcome::Fail),
                 (&two, &[r(a)], &[&[1]], Outcome::Ok),
             ]),
@@ -319,7 +319,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Runs transactions concurrently.
-    fn play_together(&mut self, txns: &[Played<'_>]) {
+    fn run_concurrently(&mut self, txns: &[FaultTxn<'_>]) {
         for (process, mops, ..) in txns {
             self.call(process, mops);
         }

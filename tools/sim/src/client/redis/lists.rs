@@ -1,9 +1,9 @@
 //! Transactions that read lists and append to them.
 //!
-//! Most are one `MULTI`. Every third one that does both watches the lists that it reads, reads them, and then appends
-//! in a `MULTI` of its own. Then only the locks on watched keys prevent write skew.
+//! Most are a single `MULTI`. Every third transaction that both reads and appends first watches and reads its lists,
+//! and then appends in a separate `MULTI`. Then only the locks on watched keys prevent write skew.
 
-use super::{Step, end, send, watch, words};
+use super::{Step, end, parse, send, watch};
 use crate::client::course::{End, Next, Why};
 use crate::scenario::ApiCall;
 use quorate_redis_data::{Command, Request, Response, Watched};
@@ -24,8 +24,8 @@ fn list(number: u64) -> String {
 
 /// The commands that read some lists, and append to some.
 pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
-    let reads = reads.iter().map(|of| words(&["LRANGE", &list(*of), "0", "-1"]));
-    let appends = appends.iter().map(|(of, element)| words(&["RPUSH", &list(*of), &element.to_string()]));
+    let reads = reads.iter().map(|of| parse(&["LRANGE", &list(*of), "0", "-1"]));
+    let appends = appends.iter().map(|(of, element)| parse(&["RPUSH", &list(*of), &element.to_string()]));
     reads.chain(appends).collect()
 }
 

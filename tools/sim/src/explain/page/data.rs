@@ -1,6 +1,6 @@
 //! The data that the script of the page draws.
 
-use crate::explain::fault_words;
+use crate::explain::describe_fault;
 use crate::explain::pick::{Weight, weight};
 use crate::scenario::{Fault, FaultKind, Target};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Explanation};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// omitted.
 pub const MAX_DRAWN: usize = 200_000;
 /// Maximum length of an event's text, in characters.
-const MAX_WORDS: usize = 600;
+const MAX_DESCRIPTION_CHARS: usize = 600;
 /// JavaScript represents integers up to this value exactly.
 const MAX_EXACT: u64 = 1 << 53;
 
@@ -40,7 +40,7 @@ struct Band {
     /// The position in the scenario.
     fault: usize,
     name: Value,
-    words: String,
+    description: String,
     from: Value,
     /// `null` if the fault was instantaneous.
     until: Option<Value>,
@@ -51,8 +51,8 @@ struct Band {
 #[derive(Serialize)]
 struct Broken {
     at: Value,
-    promise: &'static str,
-    words: String,
+    guarantee: &'static str,
+    description: String,
 }
 
 impl Page {
@@ -71,8 +71,8 @@ impl Page {
             faults: bands(story, &lane_of, end),
             violation: story.violation.map(|violation| Broken {
                 at: number(violation.at.0),
-                promise: violation.invariant.promise(),
-                words: violation.words.clone(),
+                guarantee: violation.invariant.guarantee(),
+                description: violation.description.clone(),
             }),
             end: number(end.0),
             left_out: story.events.len() - drawn.len(),
@@ -123,12 +123,12 @@ fn row(event: &Event, lane_of: &BTreeMap<Actor, usize>, kinds: &mut Vec<&'static
     let node = |id: &quorate_types::NodeId| lane_of[&Actor::Node(*id)];
     let (at, lane) = (number(event.at.0), lane_of[&event.actor]);
     match &event.what {
-        EventKind::Sent { message, to, kind, term, words } => {
+        EventKind::Sent { message, to, kind, term, description } => {
             let kind = kinds.iter().position(|known| known == kind).unwrap_or_else(|| {
                 kinds.push(kind);
                 kinds.len() - 1
             });
-            json!([at, lane, 0, number(*message), node(to), kind, number(term.0), cut(words)])
+            json!([at, lane, 0, number(*message), node(to), kind, number(term.0), cut(description)])
         }
         EventKind::Delivered { message, from } => json!([at, lane, 1, number(*message), node(from)]),
         EventKind::Lost { message, why } => json!([at, lane, 2, number(*message), why]),
@@ -145,21 +145,21 @@ fn row(event: &Event, lane_of: &BTreeMap<Actor, usize>, kinds: &mut Vec<&'static
         EventKind::Persisted { last } => json!([at, lane, 4, number(last.0)]),
         EventKind::Applied { index, term } => json!([at, lane, 5, number(index.0), number(term.0)]),
         EventKind::Installed { index } => json!([at, lane, 6, number(index.0)]),
-        EventKind::Started { words } => json!([at, lane, 7, cut(words)]),
+        EventKind::Started { description } => json!([at, lane, 7, cut(description)]),
         EventKind::Crashed { how } => json!([at, lane, 8, how]),
-        EventKind::Refused { words } => json!([at, lane, 9, cut(words)]),
-        EventKind::FaultBegan { fault, words } => json!([at, lane, 10, fault, cut(words)]),
+        EventKind::Refused { description } => json!([at, lane, 9, cut(description)]),
+        EventKind::FaultBegan { fault, description } => json!([at, lane, 10, fault, cut(description)]),
         EventKind::FaultEnded { fault } => json!([at, lane, 11, fault]),
-        EventKind::Invoked { operation, words } => json!([at, lane, 12, operation, cut(words)]),
-        EventKind::Returned { operation, outcome, words } => {
+        EventKind::Invoked { operation, description } => json!([at, lane, 12, operation, cut(description)]),
+        EventKind::Returned { operation, outcome, description } => {
             let outcome = match outcome {
                 CallOutcome::Done => 0,
                 CallOutcome::Failed => 1,
                 CallOutcome::Unknown => 2,
             };
-            json!([at, lane, 13, operation, outcome, cut(words)])
+            json!([at, lane, 13, operation, outcome, cut(description)])
         }
-        EventKind::Note { words } => json!([at, lane, 14, cut(words)]),
+        EventKind::Note { description } => json!([at, lane, 14, cut(description)]),
     }
 }
 
@@ -175,7 +175,7 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
             EventKind::Became { .. } | EventKind::Crashed { .. } => {
                 leading.remove(&event.actor);
             }
-            EventKind::FaultBegan { fault, words } => {
+            EventKind::FaultBegan { fault, description } => {
                 let leader = leading.iter().max_by_key(|(_, term)| **term).map(|(actor, _)| *actor);
                 let drawn = story.scenario.faults.get(*fault);
                 let struck = if let Actor::Node(_) = event.actor {
@@ -183,15 +183,15 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
                 } else {
                     drawn.map_or_else(Vec::new, |fault| struck(&fault.kind, leader))
                 };
-                let words = if words.is_empty() {
-                    drawn.map_or_else(String::new, |fault| fault_words(&fault.kind))
+                let description = if description.is_empty() {
+                    drawn.map_or_else(String::new, |fault| describe_fault(&fault.kind))
                 } else {
-                    cut(words)
+                    cut(description)
                 };
                 bands.push(Band {
                     fault: *fault,
                     name: drawn.map_or(Value::Null, name),
-                    words,
+                    description,
                     from: number(event.at.0),
                     until: drawn.filter(|fault| fault.for_us > 0).map(|fault| {
                         let lasts = Time(event.at.0.saturating_add(fault.for_us.saturating_mul(1000)));
@@ -240,7 +240,7 @@ fn number(number: u64) -> Value {
 }
 
 fn cut(text: &str) -> String {
-    match text.char_indices().nth(MAX_WORDS) {
+    match text.char_indices().nth(MAX_DESCRIPTION_CHARS) {
         Some((at, _)) => format!("{}…", &text[..at]),
         None => text.to_owned(),
     }
@@ -254,7 +254,7 @@ mod tests {
     fn a_long_run_keeps_changes_of_the_cluster_and_the_latest_events() {
         let event = |at: u64, what: EventKind| Event { at: Time(at), actor: Actor::World, what };
         let bulk = |at| event(at, EventKind::Delivered { message: at, from: quorate_types::NodeId(1) });
-        let note = |at| event(at, EventKind::Note { words: at.to_string() });
+        let note = |at| event(at, EventKind::Note { description: at.to_string() });
         let events = [note(0), bulk(1), bulk(2), note(3), bulk(4)];
         let times = |most| drawn(&events, most).iter().map(|event| event.at.0).collect::<Vec<_>>();
         assert_eq!(times(5), [0, 1, 2, 3, 4]);

@@ -12,14 +12,14 @@
 
   const pixel = (t) => GUTTER + (t - from) * scale;
   const timeAt = (px) => from + (px - GUTTER) / scale;
-  const room = () => Math.max(width - GUTTER - 10, 100);
+  const plotWidth = () => Math.max(width - GUTTER - 10, 100);
   const shownUntil = () => timeAt(width);
-  const fitScale = () => room() / (end * 1.02);
+  const fitScale = () => plotWidth() / (end * 1.02);
   const MOST = 0.2; // Maximum scale, in pixels per nanosecond.
 
   function keepInside() {
     scale = Math.min(Math.max(scale, fitScale()), MOST);
-    const most = end * 1.02 - room() / scale;
+    const most = end * 1.02 - plotWidth() / scale;
     from = Math.min(Math.max(from, 0), Math.max(most, 0));
   }
 
@@ -46,10 +46,10 @@
   /** Gives clients narrow lanes, and divides the remaining height among the nodes. */
   function arrange() {
     width = Math.max(stage.clientWidth, 300);
-    const room = Math.max(stage.clientHeight, 240);
+    const available = Math.max(stage.clientHeight, 240);
     const nodes = lanes.filter((lane) => lane.sort === 1).length, clients = lanes.filter((lane) => lane.sort === 2).length;
     const top = RULER + (faults.length + notes.length ? FLAGS * FLAG + 4 : 4) + (broken === null ? 0 : SAYS);
-    const each = Math.min(Math.max((room - top - clients * CALL - 8) / Math.max(nodes, 1), 62), 150);
+    const each = Math.min(Math.max((available - top - clients * CALL - 8) / Math.max(nodes, 1), 62), 150);
     let y = RULER;
     for (const lane of lanes) {
       lane.top = y;
@@ -57,7 +57,7 @@
       lane.y = y + lane.height / 2;
       y += lane.height;
     }
-    height = Math.max(y + 8, room);
+    height = Math.max(y + 8, available);
     sizeCanvas(canvas, width, height);
     sizeCanvas(overview, width, OVERVIEW);
     later();
@@ -94,7 +94,7 @@
     drawFaults();
     seen = visible();
     // Few lines are drawn above the lanes. Many would hide them, and are drawn below.
-    const crowded = seen.length / room() > 0.35, nodes = lanes.filter((lane) => lane.sort === 1);
+    const crowded = seen.length / plotWidth() > 0.35, nodes = lanes.filter((lane) => lane.sort === 1);
     if (crowded) drawLines();
     nodes.forEach(drawBand);
     if (!crowded) drawLines();
@@ -157,7 +157,7 @@
     for (const fault of faults) {
       const left = pixel(fault.from), right = fault.until === null ? left + 1.5 : Math.max(pixel(fault.until), left + 1.5);
       if (right < GUTTER || fault.from > until) continue;
-      wanted.push({ fault, left, right, text: fault.words });
+      wanted.push({ fault, left, right, text: fault.description });
       const clipped = [Math.max(left, GUTTER), Math.min(right, width + 1)];
       for (const lane of fault.lanes.length ? fault.lanes.map((at) => lanes[at]) : lanes.filter((lane) => lane.sort === 1)) {
         const high = Math.min(lane.height - 8, 64);
@@ -224,15 +224,15 @@
 
   /** Draws all lines with the same style as one path, because each stroke is expensive. */
   function drawLines() {
-    const busy = seen.length / room();
+    const busy = seen.length / plotWidth();
     const strong = busy < 0.35 ? 0.95 : busy < 1 ? 0.7 : busy < 4 ? 0.4 : 0.22;
-    const looks = new Map();
+    const styles = new Map();
     for (const line of seen) {
       const key = line.message.kind * 8 + line.style * 2 + (stands(line) ? 1 : 0);
-      if (!looks.has(key)) looks.set(key, []);
-      looks.get(key).push(line);
+      if (!styles.has(key)) styles.set(key, []);
+      styles.get(key).push(line);
     }
-    for (const [key, list] of [...looks].sort((a, b) => (a[0] & 1) - (b[0] & 1))) {
+    for (const [key, list] of [...styles].sort((a, b) => (a[0] & 1) - (b[0] & 1))) {
       const style = (key >> 1) & 3;
       pen.strokeStyle = pen.fillStyle = colours[colourName[key >> 3]];
       pen.globalAlpha = key & 1 ? strong : 0.08;
@@ -281,7 +281,7 @@
     for (const line of seen) {
       if (!stands(line)) continue;
       const [x0, y0, x1, y1] = [pixel(line.t), yAt(line, 0), pixel(line.until), yAt(line, line.way)];
-      const text = `${kindOf(line.message)} ${line.message.words}`.trim().slice(0, 34);
+      const text = `${kindOf(line.message)} ${line.message.description}`.trim().slice(0, 34);
       const long = Math.hypot(x1 - x0, y1 - y0);
       const label = [text, kindOf(line.message)].find((one) => one.length * 6.1 + 26 < long);
       const x = (x0 + x1) / 2, y = (y0 + y1) / 2;

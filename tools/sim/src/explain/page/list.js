@@ -34,7 +34,7 @@
       row.setAttribute("aria-selected", String(Boolean(chosen && chosen.at === at)));
       row.setAttribute("aria-setsize", listed.length);
       row.setAttribute("aria-posinset", place + 1);
-      for (const [kind, text] of [["t", stamp(event[0]).slice(0, -3)], ["who", name(event[1])], ["what", words(event)]]) {
+      for (const [kind, text] of [["t", stamp(event[0]).slice(0, -3)], ["who", name(event[1])], ["what", describeEvent(event)]]) {
         const part = row.appendChild(document.createElement("span"));
         part.className = kind;
         part.textContent = text;
@@ -51,7 +51,7 @@
   function followWindow() {
     if (performance.now() < leads) { drawList(); return; }
     const seenChosen = chosen && chosen.at !== undefined && events[chosen.at][0] >= from && events[chosen.at][0] <= shownUntil();
-    const t = seenChosen ? events[chosen.at][0] : Math.min(from + (room() / scale) * 0.7, broken !== null && broken > from && broken < shownUntil() ? broken : Infinity);
+    const t = seenChosen ? events[chosen.at][0] : Math.min(from + (plotWidth() / scale) * 0.7, broken !== null && broken > from && broken < shownUntil() ? broken : Infinity);
     let place = firstAt(listed, t, timeOfListed);
     if (seenChosen) { const exact = listed.indexOf(chosen.at, place); if (exact >= 0) place = exact; }
     const top = place * ROW;
@@ -97,9 +97,9 @@
     const rows = [];
     const add = (key, text) => { if (text !== null && text !== undefined && text !== "") rows.push([key, String(text)]); };
     if (item.fault) {
-      const { fault, name: sort, words, from, until, lanes: struck } = item.fault;
+      const { fault, name: sort, description, from, until, lanes: struck } = item.fault;
       add("fault", `${fault}${sort ? ", " + sort : ""}`);
-      add("description", words);
+      add("description", description);
       add("begins", stamp(from));
       if (until === null) add("ends", "at once");
       else { add("ends", stamp(until)); add("lasts", lasted(until - from)); }
@@ -113,22 +113,22 @@
     const call = what === INVOKED || what === RETURNED ? calls.get(event[3]) : null;
     if (message) messageDetails(message, add);
     else if (call) {
-      add("call", `${call.id}: ${call.words}`);
+      add("call", `${call.id}: ${call.description}`);
       add("ends", call.outcome === null ? "never: there is no response" : `${HOW[call.outcome]}${call.result ? ": " + call.result : ""}`);
       add("from", stamp(call.t));
       if (call.ended !== null) { add("until", stamp(call.until)); add("took", lasted(call.until - call.t)); }
-    } else add("event", words(event));
+    } else add("event", describeEvent(event));
     const period = lanes[lane].periods?.find((one) => one.at === item.at);
     if (period) { add("until", stamp(period.until)); add("lasts", lasted(period.until - period.t)); }
     const state = lanes[lane].sort === 1 && !period ? stateAt(lanes[lane], t) : null;
     if (state) add("role", state.role === "down" ? "down" : state.role + (state.term === null ? "" : ` in term ${state.term}`));
     const during = faults.filter((fault) => fault.from <= t && (fault.until === null ? fault.from === t : fault.until >= t));
-    for (const fault of during.slice(0, 4)) add("under fault", fault.words);
+    for (const fault of during.slice(0, 4)) add("under fault", fault.description);
     return rows;
   }
   function messageDetails(message, add) {
     add("message", `#${message.id}: ${kindOf(message)} in term ${message.term}`);
-    add("content", message.words);
+    add("content", message.description);
     add("sent", `${stamp(message.t)} by ${name(message.from)}`);
     add("to", name(message.to));
     let arrived = 0;
@@ -157,9 +157,9 @@
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readColours(); later(); });
   let sizedOnce = false;
   const onSize = () => {
-    const whole = sizedOnce && scale <= fitScale() * 1.01, middle = timeAt(GUTTER + room() / 2);
+    const whole = sizedOnce && scale <= fitScale() * 1.01, middle = timeAt(GUTTER + plotWidth() / 2);
     arrange();
-    if (!sizedOnce) { sizedOnce = true; toViolation(); } else if (whole) fit(); else from = middle - room() / 2 / scale;
+    if (!sizedOnce) { sizedOnce = true; toViolation(); } else if (whole) fit(); else from = middle - plotWidth() / 2 / scale;
     draw();
   };
   new ResizeObserver(onSize).observe(stage);

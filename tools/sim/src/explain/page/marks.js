@@ -65,10 +65,10 @@
     const start = Math.max(left, GUTTER) + (nearest(lane.marks, left, 10) ? 18 : 6), space = Math.min(right, width) - start - 4;
     if (space < 14) return;
     const down = period.role === "down";
-    const words = down ? ["down"] : period.term === null ? [period.role] : [
+    const labels = down ? ["down"] : period.term === null ? [period.role] : [
       `${period.role} · term ${period.term}${period.role !== "leader" && period.leader !== null ? " · of node " + period.leader : ""}`,
       `${period.role} · term ${period.term}`, period.role, period.role[0].toUpperCase() + period.term];
-    const text = words.find((one) => one.length * charWidth <= space);
+    const text = labels.find((one) => one.length * charWidth <= space);
     if (!text) return;
     // Fill the background of the text, because message lines may cross it.
     pen.fillStyle = down ? colours.card : colours[ROLE_COLOURS[period.role]];
@@ -104,7 +104,7 @@
       if (x - half > labelled && (next - x > half + 8 || x - labelled > 70)) { labels.push([text, x]); labelled = x + half + 8; }
     }
     pen.textAlign = "center";
-    if (seen.length < room() * 0.35) for (const [text, x] of labels) halo(text, x, y + way * 11, colour);
+    if (seen.length < plotWidth() * 0.35) for (const [text, x] of labels) halo(text, x, y + way * 11, colour);
     pen.textAlign = "left";
     pen.font = FONT;
   }
@@ -136,7 +136,7 @@
       }
       const start = Math.max(left, GUTTER) + 5, space = Math.min(right, width) - start - 3;
       const sign = call.outcome === null ? "… " : kind === "fail" ? "✕ " : kind === "info" ? "? " : "";
-      const text = cut(sign + call.words + (call.result && kind !== "fail" ? " → " + call.result : ""), space);
+      const text = cut(sign + call.description + (call.result && kind !== "fail" ? " → " + call.result : ""), space);
       if (text) {
         if (kind === "fail") { pen.fillStyle = colours.fail; pen.fillRect(start - 2, y + 3, text.length * charWidth + 4, high - 6); }
         pen.fillStyle = colours.ink;
@@ -189,7 +189,7 @@
     pen.fillStyle = colours.bad;
     pen.fillRect(x - 1.5, RULER - 4, 3, height);
     pen.font = BOLD;
-    const most = Math.floor(Math.max(x - GUTTER, width - x) / 7) - 3, all = "violation: " + violation.words;
+    const most = Math.floor(Math.max(x - GUTTER, width - x) / 7) - 3, all = "violation: " + violation.description;
     const text = all.length > Math.min(most, 90) ? all.slice(0, Math.min(most, 90) - 1) + "…" : all;
     const wide = pen.measureText(text).width + 14;
     // Below the faults, on the side with more space.
@@ -241,7 +241,7 @@
 
   function drawOverview() {
     const brush = overviewPen, nodes = lanes.filter((lane) => lane.sort === 1), each = (OVERVIEW - 8) / Math.max(nodes.length, 1);
-    const place = (t) => GUTTER + (t / (end * 1.02)) * room();
+    const place = (t) => GUTTER + (t / (end * 1.02)) * plotWidth();
     brush.clearRect(0, 0, width, OVERVIEW);
     brush.fillStyle = colours.faint;
     brush.font = FONT;

@@ -28,7 +28,7 @@ const PROGRAM: &str = concat!(
 pub fn html(story: &Explanation<'_>) -> String {
     let page = Page::of(story);
     let title = match story.violation {
-        Some(violation) => format!("Broken: {}", violation.invariant.promise()),
+        Some(violation) => format!("Broken: {}", violation.invariant.guarantee()),
         None => "No violation found".to_owned(),
     };
     let mut out = String::new();
@@ -43,8 +43,8 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
     let class = if story.violation.is_some() { "broken" } else { "held" };
     let _ = writeln!(out, "<header>\n<h1 class=\"{class}\">{title}</h1>");
     if let Some(violation) = story.violation {
-        let (words, at) = (escape_html(&violation.words), violation.at);
-        let _ = writeln!(out, "<p class=\"words\">{words} <span class=\"at\">at {at}</span></p>");
+        let (description, at) = (escape_html(&violation.description), violation.at);
+        let _ = writeln!(out, "<p class=\"description\">{description} <span class=\"at\">at {at}</span></p>");
     }
     let command = escape_html(story.command);
     let _ = writeln!(
@@ -64,14 +64,14 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
         let _ = write!(out, " · {}", escape_html(&story.scenario.note));
     }
     out.push_str("</p>\n");
-    if !story.marks.is_empty() {
+    if !story.coverage.is_empty() {
         let _ = write!(
             out,
-            "<details class=\"marks\"><summary>{} rare situations covered</summary><ul>",
-            story.marks.len()
+            "<details class=\"coverage\"><summary>{} rare situations covered</summary><ul>",
+            story.coverage.len()
         );
-        for (mark, count) in story.marks {
-            let _ = write!(out, "<li>{} <b>{count}</b></li>", escape_html(mark));
+        for (point, count) in story.coverage {
+            let _ = write!(out, "<li>{} <b>{count}</b></li>", escape_html(point));
         }
         out.push_str("</ul></details>\n");
     }

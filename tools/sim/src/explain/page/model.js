@@ -30,7 +30,7 @@
   const WHOLE = 0, AGAIN = 1, GONE = 2, UNDERWAY = 3;
   events.forEach((event, at) => {
     const [t, lane, what, id] = event;
-    if (what === SENT) messages.set(id, { id, at, t, from: lane, to: event[4], kind: event[5], term: event[6], words: event[7], ends: [] });
+    if (what === SENT) messages.set(id, { id, at, t, from: lane, to: event[4], kind: event[5], term: event[6], description: event[7], ends: [] });
     else if (what === DELIVERED || what === LOST) messages.get(id)?.ends.push({ at, t, lost: what === LOST, why: event[4] });
   });
   const typical = (() => {
@@ -75,7 +75,7 @@
     else if (what === PERSISTED) lane.persisted.push({ t, at, index: event[3] });
     else if (what === APPLIED) lane.applied.push({ t, at, index: event[3] });
     else if (what === INVOKED) {
-      const call = { id: event[3], lane: laneAt, t, until: end, outcome: null, words: event[4], result: "", at, ended: null };
+      const call = { id: event[3], lane: laneAt, t, until: end, outcome: null, description: event[4], result: "", at, ended: null };
       calls.set(call.id, call);
       lane.calls.push(call);
     } else if (what === RETURNED) {
@@ -101,9 +101,9 @@
   const lasted = (t) => (t < 1e6 ? Math.round(t / 1e3) + " µs" : (t / 1e6).toFixed(t < 1e7 ? 2 : 1) + " ms");
   const name = (lane) => lanes[lane].name;
   const kindOf = (message) => data.kinds[message.kind];
-  const about = (message) => `${kindOf(message)} in term ${message.term}${message.words ? " " + message.words : ""}`;
+  const about = (message) => `${kindOf(message)} in term ${message.term}${message.description ? " " + message.description : ""}`;
 
-  function words(event) {
+  function describeEvent(event) {
     const [, , what, a, b, c, d, e] = event;
     const message = what <= LOST ? messages.get(a) : null;
     switch (what) {
@@ -137,7 +137,7 @@
     return message ? kindOf(message) : "";
   };
   const haystacks = new Array(events.length);
-  const haystack = (at) => (haystacks[at] ??= `${name(events[at][1])} ${words(events[at])}`.toLowerCase());
+  const haystack = (at) => (haystacks[at] ??= `${name(events[at][1])} ${describeEvent(events[at])}`.toLowerCase());
 
   /** Parses `node:2`, `client:1`, `kind:append`, words and "several words". A minus sign negates a term. */
   function parse(text) {

@@ -11,28 +11,28 @@
     scale = fitScale();
     later();
   }
-  /** The last events before the promise was found broken, as wide as they need, with a little after it. */
+  /** Zooms to the last events before the violation, with a small margin after it. */
   function toViolation() {
     if (broken === null) { fit(); return; }
     const at = firstAt(events, broken + 1, timeOfEvent);
     const nodes = lanes.filter((lane) => lane.sort === 1).length;
     const first = events[Math.max(at - 26 * Math.max(nodes, 2), 0)];
-    // At least some rounds of messages, and not much more however little happened.
+    // Show at least a few rounds of messages, but not much more even if little happened.
     const span = Math.min(Math.max(first ? broken - first[0] : end, typical * 6), typical * 30);
-    scale = room() / (span * 1.12);
+    scale = plotWidth() / (span * 1.12);
     from = broken - span;
     later();
   }
   function bring(t, laneAt) {
     const x = pixel(t);
-    if (x < GUTTER + 20 || x > width - 20) from = t - room() / 2 / scale;
+    if (x < GUTTER + 20 || x > width - 20) from = t - plotWidth() / 2 / scale;
     const lane = lanes[laneAt];
     if (lane.top < stage.scrollTop) stage.scrollTop = lane.top;
     if (lane.top + lane.height > stage.scrollTop + stage.clientHeight) stage.scrollTop = lane.top + lane.height - stage.clientHeight;
     later();
   }
 
-  // ---- what lies under the pointer ----
+  // ---- the item under the pointer ----
 
   function under(px, py) {
     if (px < GUTTER) return null;
@@ -103,8 +103,8 @@
   });
 
   const overviewTo = (event) => {
-    const t = ((event.offsetX - GUTTER) / room()) * end * 1.02;
-    from = t - room() / 2 / scale;
+    const t = ((event.offsetX - GUTTER) / plotWidth()) * end * 1.02;
+    from = t - plotWidth() / 2 / scale;
     later();
   };
   overview.addEventListener("pointerdown", (event) => { overview.setPointerCapture(event.pointerId); overviewTo(event); });
@@ -112,11 +112,11 @@
 
   // ---- keys and buttons ----
 
-  const pan = (share) => { from += (room() * share) / scale; later(); };
+  const pan = (share) => { from += (plotWidth() * share) / scale; later(); };
   const KEYS = {
     ArrowLeft: () => pan(-0.15), ArrowRight: () => pan(0.15), ArrowUp: () => step(-1), ArrowDown: () => step(1),
     PageUp: () => pan(-0.9), PageDown: () => pan(0.9), Home: () => { from = 0; later(); }, End: () => { from = end; later(); },
-    "+": () => zoom(1.4, GUTTER + room() / 2), "=": () => zoom(1.4, GUTTER + room() / 2), "-": () => zoom(1 / 1.4, GUTTER + room() / 2),
+    "+": () => zoom(1.4, GUTTER + plotWidth() / 2), "=": () => zoom(1.4, GUTTER + plotWidth() / 2), "-": () => zoom(1 / 1.4, GUTTER + plotWidth() / 2),
     0: fit, f: fit, v: toViolation, Escape: () => choose(null, true), "/": () => $("filter").focus(),
   };
   document.addEventListener("keydown", (event) => {
@@ -129,12 +129,12 @@
   $("fit").addEventListener("click", fit);
   $("violation").addEventListener("click", toViolation);
   $("violation").hidden = broken === null;
-  $("closer").addEventListener("click", () => zoom(1.5, GUTTER + room() / 2));
-  $("farther").addEventListener("click", () => zoom(1 / 1.5, GUTTER + room() / 2));
+  $("closer").addEventListener("click", () => zoom(1.5, GUTTER + plotWidth() / 2));
+  $("farther").addEventListener("click", () => zoom(1 / 1.5, GUTTER + plotWidth() / 2));
   $("copy").addEventListener("click", async () => {
     const text = $("command").textContent;
     try { await navigator.clipboard.writeText(text); } catch {
-      // Without leave to write the clipboard, the command is marked, to be copied by hand.
+      // Without permission to write to the clipboard, select the command so that the user can copy it.
       getSelection().selectAllChildren($("command"));
       $("copy").textContent = "Marked";
       return;

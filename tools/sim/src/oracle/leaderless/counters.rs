@@ -76,12 +76,12 @@ impl Counters {
             let least = if may_lose { 0 } else { acknowledged.iter().filter(is_here).count() };
             let most = acknowledged.len() + unknown;
             if value.is_none_or(|value: usize| !(least..=most).contains(&value)) {
-                let words = format!(
+                let description = format!(
                     "At the end, {} on node {node} is {reply:?}, after {} acknowledged increments and {unknown} unknown ones.",
                     String::from_utf8_lossy(counter),
                     acknowledged.len()
                 );
-                return broken(Invariant::Convergence, words);
+                return broken(Invariant::Convergence, description);
             }
         }
         Ok(())

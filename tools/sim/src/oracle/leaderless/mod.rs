@@ -79,9 +79,9 @@ impl LeaderlessOracle {
 
     fn run_check(&mut self, now: Time, run_check: impl FnOnce(&mut Self) -> Check) {
         if self.violation.is_none()
-            && let Err(Broken { invariant, words }) = run_check(self)
+            && let Err(Broken { invariant, description }) = run_check(self)
         {
-            self.violation = Some(Violation { invariant, words, at: now });
+            self.violation = Some(Violation { invariant, description, at: now });
         }
     }
 

@@ -161,10 +161,10 @@ impl Requests {
             self.fewest = self.fewest.min(replicas.current.len()).min(replicas.next.len());
         }
         if let Some(dot) = self.late.take().filter(|dot| version.contains(*dot)) {
-            let words = format!(
+            let description = format!(
                 "Node {node} creates update {dot} for a request that was delayed in transit for more than {HELD_UP_MAX:?}."
             );
-            return broken(Invariant::History, words);
+            return broken(Invariant::History, description);
         }
         if let Some((request, dot)) = self.next.take()
             && let Some(open) = self.open.get_mut(&request)
@@ -176,10 +176,10 @@ impl Requests {
             open.shown = replica.shown_version();
             let made = replica.core().next_dot().sequence.saturating_sub(dot.sequence);
             if made > 1 && matches!(open.body, Request::Transaction { .. }) {
-                let words = format!(
+                let description = format!(
                     "Node {node} splits a transaction into {made} updates, so other nodes can show a part of it."
                 );
-                return broken(Invariant::History, words);
+                return broken(Invariant::History, description);
             }
         }
         let mut waiting = self.open.values_mut().filter(|open| open.node == node).peekable();
@@ -212,12 +212,12 @@ impl Requests {
     ) -> Check {
         let node = open.executor.unwrap_or(open.node);
         if let Err(failure) = response {
-            let is_promised = self.terms.is_available && !open.is_hindered;
-            if is_promised && now.since(open.at) > TIMEOUT {
-                let words = format!(
+            let must_respond = self.terms.is_available && !open.is_hindered;
+            if must_respond && now.since(open.at) > TIMEOUT {
+                let description = format!(
                     "Node {node} did not respond to a request to a causal keyspace in time: {failure}."
                 );
-                return broken(Invariant::Availability, words);
+                return broken(Invariant::Availability, description);
             }
             return Ok(());
         }
@@ -225,18 +225,18 @@ impl Requests {
         let has = if open.executor.is_some() { updates.ever(node) } else { updates.now(node) };
         // A removed node that does not know of its removal can still accept writes. Other nodes do not wait for them.
         if let Some(dot) = missing(&open.floor, has, updates, keeping) {
-            let words = format!(
+            let description = format!(
                 "Node {node} serves a read with the updates {has}, but without {dot}, which was acknowledged before."
             );
-            return broken(Invariant::FreshReads, words);
+            return broken(Invariant::FreshReads, description);
         }
         if !self.terms.from_memory && open.executor.is_none() && !updates.stored(node).includes(&open.shown) {
-            let words = format!(
+            let description = format!(
                 "Node {node} shows the updates {}, but only {} is on its disk.",
                 open.shown,
                 updates.stored(node)
             );
-            return broken(Invariant::Sessions, words);
+            return broken(Invariant::Sessions, description);
         }
         open.written.map_or(Ok(()), |dot| self.on_acknowledged(dot, open, updates))
     }
@@ -249,11 +249,11 @@ impl Requests {
             _ => declared.min(open.reachable),
         };
         if copies < needed && !self.has_reverted {
-            let words = format!(
+            let description = format!(
                 "Node {} acknowledges the update {dot}, which has {copies} of {needed} copies.",
                 open.node
             );
-            return broken(Invariant::Durability, words);
+            return broken(Invariant::Durability, description);
         }
         if copies >= declared {
             self.acknowledged.raise(dot.replica, dot.sequence);
@@ -274,17 +274,17 @@ impl Requests {
         };
         let version = replica.core().version();
         if let Some(dot) = missing(&self.acknowledged, version, updates, healed) {
-            let words =
+            let description =
                 format!("At the end, node {node} has {version}, but {dot} was acknowledged and is lost.");
-            return broken(Invariant::Durability, words);
+            return broken(Invariant::Durability, description);
         }
         Ok(())
     }
 }
 
-/// An update that is in `promised` but not in `version`, although one of `nodes` had it on its disk.
+/// An update that is in `required` but not in `version`, although one of `nodes` had it on its disk.
 fn missing(
-    promised: &VersionVector,
+    required: &VersionVector,
     version: &VersionVector,
     updates: &Updates,
     nodes: &[NodeId],
@@ -292,5 +292,5 @@ fn missing(
     let lacks = |(replica, upto)| {
         (version.get(replica).unwrap_or(0) + 1..=upto).map(move |sequence| Dot { replica, sequence })
     };
-    promised.iter().flat_map(lacks).find(|dot| updates.were_copied_to(*dot, nodes))
+    required.iter().flat_map(lacks).find(|dot| updates.were_copied_to(*dot, nodes))
 }

@@ -28,20 +28,20 @@ struct KnownUpdate {
 /// The updates of a node, as sets.
 #[derive(Default)]
 pub(super) struct Held {
-    /// In its replica.
+    /// The updates in its replica now.
     now: VersionVector,
-    /// Ever in its replica, at least in memory.
+    /// The updates that were ever in its replica, at least in memory.
     ever: VersionVector,
-    /// Ever on its disk.
+    /// The updates that were ever on its disk.
     copied: VersionVector,
-    /// Must be there after a crash: everything on its disk since it last started to store the data.
+    /// The updates that must survive a crash: everything on its disk since it last started to store the data.
     stored: VersionVector,
     /// The part of `stored` that its synced log contains or refers to.
     logged: VersionVector,
     /// Whether the node stores the data.
     keeps_data: bool,
     left_at: LogIndex,
-    /// In the rows that have just become durable.
+    /// The updates in the rows that have just become durable.
     rows: Option<VersionVector>,
 }
 
@@ -106,8 +106,9 @@ impl Updates {
         let (version, me) = (replica.core().version(), replica.core().replica());
         let held = self.nodes.entry(node).or_default();
         if !version.includes(&held.stored) {
-            let words = format!("Node {node} starts with {version}, but {} was on its disk.", held.stored);
-            return broken(Invariant::DiskDurability, words);
+            let description =
+                format!("Node {node} starts with {version}, but {} was on its disk.", held.stored);
+            return broken(Invariant::DiskDurability, description);
         }
         held.now.clone_from(version);
         held.ever.merge(version);
@@ -121,10 +122,10 @@ impl Updates {
             if let Some((other, _)) =
                 self.nodes.iter().find(|(id, held)| **id != node && held.ever.contains(dot))
             {
-                let words = format!(
+                let description = format!(
                     "Node {node} has lost its update {dot} and will use this number again, but node {other} has the update."
                 );
-                return broken(Invariant::Convergence, words);
+                return broken(Invariant::Convergence, description);
             }
             self.made.remove(&dot);
             let has = |updates: &[(ReplicaId, u64)]| {
@@ -157,8 +158,9 @@ impl Updates {
             return Ok(());
         }
         if !held.now.includes(version) {
-            let words = format!("Node {node} has the updates {version}, but it delivered only {}.", held.now);
-            return broken(Invariant::Causality, words);
+            let description =
+                format!("Node {node} has the updates {version}, but it delivered only {}.", held.now);
+            return broken(Invariant::Causality, description);
         }
         self.check_shown(node, replica)
     }
@@ -185,9 +187,9 @@ impl Updates {
         let (dot, held) = (update.dot, self.nodes.entry(node).or_default());
         match self.made.get(&dot) {
             Some(made) if made.update != update => {
-                let words =
+                let description =
                     format!("Two different updates have the number {dot}. Node {node} has the second one.");
-                return broken(Invariant::Convergence, words);
+                return broken(Invariant::Convergence, description);
             }
             Some(made) if !held.now.includes(&made.causes) => {
                 return without_causes(node, dot, &made.causes, &held.now);
@@ -215,10 +217,10 @@ impl Updates {
             // replica has stopped.
             _ if replica.status().is_merging_rows || replica.core().next_deadline().is_none() => Ok(()),
             Some((other, _)) => {
-                let words = format!(
+                let description = format!(
                     "Nodes {other} and {node} have the same updates {version}, but show different data."
                 );
-                broken(Invariant::Convergence, words)
+                broken(Invariant::Convergence, description)
             }
             None => {
                 self.shown.insert(updates, (node, hash));
@@ -296,15 +298,15 @@ impl Updates {
             replica.check_invariants();
             let (ours, theirs) = (replica.core().version(), other.core().version());
             if !(ours.includes(theirs) && theirs.includes(ours)) {
-                let words =
+                let description =
                     format!("At the end, node {first} has the updates {theirs}, and node {node} has {ours}.");
-                return broken(Invariant::Convergence, words);
+                return broken(Invariant::Convergence, description);
             }
             self.check_merged(*node, replica)?;
             let tombstones = replica.data().tombstones();
             if is_whole && tombstones > 0 {
-                let words = format!("At the end, node {node} still has {tombstones} tombstones.");
-                return broken(Invariant::Convergence, words);
+                let description = format!("At the end, node {node} still has {tombstones} tombstones.");
+                return broken(Invariant::Convergence, description);
             }
         }
         Ok(())
@@ -314,9 +316,9 @@ impl Updates {
     pub(super) fn check_left(&self, replicas: &[(NodeId, &Replica)]) -> Check {
         match replicas.iter().find(|(_, replica)| replica.data().registers() > 0) {
             Some((node, _)) => {
-                let words =
+                let description =
                     format!("At the end, node {node} still has data that only other nodes should store.");
-                broken(Invariant::Convergence, words)
+                broken(Invariant::Convergence, description)
             }
             None => Ok(()),
         }
@@ -329,6 +331,7 @@ fn keeps_data(replica: &Replica) -> bool {
 }
 
 fn without_causes(node: NodeId, dot: Dot, causes: &VersionVector, version: &VersionVector) -> Check {
-    let words = format!("Node {node} has the update {dot} without its causes {causes}: it has {version}.");
-    broken(Invariant::Causality, words)
+    let description =
+        format!("Node {node} has the update {dot} without its causes {causes}: it has {version}.");
+    broken(Invariant::Causality, description)
 }

@@ -1,7 +1,7 @@
 //! Starts and ends faults, and heals the core for phase two.
 
 use super::{Event, MS, World};
-use crate::explain::fault_words;
+use crate::explain::describe_fault;
 use crate::protocols::Core;
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
@@ -26,8 +26,8 @@ impl<C: Core> World<'_, C> {
             },
         };
         *self.counts.faults.entry(planned.kind.name()).or_default() += 1;
-        let words = if self.trace.keeps() { fault_words(&planned.kind) } else { String::new() };
-        self.happened(node.map_or(Actor::World, Actor::Node), EventKind::FaultBegan { fault, words });
+        let description = if self.trace.keeps() { describe_fault(&planned.kind) } else { String::new() };
+        self.happened(node.map_or(Actor::World, Actor::Node), EventKind::FaultBegan { fault, description });
         let all: Vec<u64> = (1..=self.scenario.nodes).collect();
         let links = planned.kind.cut_links(node.map(|id| id.0), &all);
         self.network.cut(&links);
@@ -46,7 +46,7 @@ impl<C: Core> World<'_, C> {
         }
     }
 
-    /// The member that leads. If several ones do, the one with the highest number.
+    /// The leader. If there are several, the one with the highest leadership number.
     fn leader(&self) -> Option<NodeId> {
         let leaders = self.hosts.iter().filter(|host| host.led > 0);
         leaders.max_by_key(|host| host.led).map(|host| host.id)
@@ -107,7 +107,7 @@ impl<C: Core> World<'_, C> {
             (FaultKind::Pause { .. }, Some(id)) => self.resume(id),
             (FaultKind::SlowDisk { .. }, Some(id)) => drop(self.host(id).disk.slow_us.remove(&fault)),
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).crash_after = None,
-            // The clock jumps back, and then continues to jump no more.
+            // The clock jumps back once, and does not strobe.
             (FaultKind::ClockStrobe { by_ms, .. }, Some(id)) => {
                 self.host(id).clock.jump(now, by_ms.saturating_neg());
                 self.schedule_tick(id);
@@ -120,7 +120,7 @@ impl<C: Core> World<'_, C> {
         }
     }
 
-    /// What arrived during the pause is handled now, in order.
+    /// Handles the events that arrived during the pause, in order.
     fn resume(&mut self, id: NodeId) {
         let now = self.now;
         for event in self.host(id).held.take().unwrap_or_default() {
@@ -130,11 +130,11 @@ impl<C: Core> World<'_, C> {
 
     /// Ends all faults in the core. The other members stay broken and isolated.
     pub(super) fn heal(&mut self) {
-        let words = "phase two: all faults in the core end".to_owned();
-        self.happened(Actor::World, EventKind::Note { words });
+        let description = "phase two: all faults in the core end".to_owned();
+        self.happened(Actor::World, EventKind::Note { description });
         self.queue.retain(|event| !matches!(event, Event::BeginFault { .. } | Event::EndFault { .. }));
         let all: Vec<u64> = (1..=self.scenario.nodes).collect();
-        // Those that lie continue to do so.
+        // Byzantine members stay Byzantine.
         let healed = [&self.scenario.core[..], &self.scenario.liars].concat();
         self.network.heal(&healed, &all);
         self.clients.use_only(&healed);

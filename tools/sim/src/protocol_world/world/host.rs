@@ -18,7 +18,7 @@ pub struct Host<C: Core> {
     pub applied: Position,
     /// The commands that clients have requested from it since it started.
     pub requested: BTreeSet<Command>,
-    /// What happens after the pause, while it is paused.
+    /// The events that wait until the member resumes. `Some` while it is paused.
     pub held: Option<Vec<Event<C::Message>>>,
     pub tick_at: Option<Time>,
     /// The member stops after this many more effects. With true, because of a power failure.

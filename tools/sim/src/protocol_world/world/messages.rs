@@ -22,10 +22,10 @@ impl<C: Core> World<'_, C> {
         let (kind, len_bytes) = C::describe(&message);
         self.counts.message_bytes += len_bytes as u64;
         let term = self.host(from).core.as_ref().map_or(0, Core::leadership);
-        let words = if self.trace.keeps() { C::words(&message) } else { String::new() };
+        let description = if self.trace.keeps() { C::contents(&message) } else { String::new() };
         self.happened(
             Actor::Node(from),
-            EventKind::Sent { message: number, to, kind, term: Term(term), words },
+            EventKind::Sent { message: number, to, kind, term: Term(term), description },
         );
         let fate = if C::USES_CONNECTIONS {
             self.fate_of_packet(from, to)
@@ -84,7 +84,7 @@ impl<C: Core> World<'_, C> {
         self.step(to, Input::Message { from, message });
     }
 
-    /// Whether a message arrives on the present connection. If a connection has ended, both ends learn of it.
+    /// Whether a message arrives on the current connection. If a connection has ended, both ends learn of it.
     fn is_connected(&mut self, to: NodeId, from: NodeId, place: MessagePosition) -> bool {
         let arrival = self.connections.receive(to, from, place);
         if self.bug == Some(Bug::ConnectionForgotten) {

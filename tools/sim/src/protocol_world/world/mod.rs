@@ -27,7 +27,7 @@ const MS: u64 = 1_000_000;
 /// Far more than any correct run takes.
 const MAX_STEPS: u64 = 2_000_000;
 
-/// The number of members without which nothing can be decided.
+/// The number of members that a decision needs.
 fn quorum(scenario: &Scenario) -> u64 {
     match scenario.protocol {
         Some(Protocol::Pbft) => (scenario.nodes + (scenario.nodes - 1) / 3 + 2) / 2,
@@ -35,7 +35,7 @@ fn quorum(scenario: &Scenario) -> u64 {
     }
 }
 
-/// A client believes a response if one of its senders does not lie.
+/// The number of equal responses that a client needs, so that at least one sender is honest.
 fn replies_needed(scenario: &Scenario) -> usize {
     match scenario.protocol {
         Some(Protocol::Pbft) => (scenario.nodes as usize - 1) / 3 + 1,
@@ -280,19 +280,19 @@ impl<'a, C: Core> World<'a, C> {
         if host.disk.is_damaged && damage_counts {
             host.has_refused = true;
             self.counts.refused_starts += 1;
-            let words = "a part of its disk is unreadable".to_owned();
-            return self.happened(Actor::Node(id), EventKind::Refused { words });
+            let description = "a part of its disk is unreadable".to_owned();
+            return self.happened(Actor::Node(id), EventKind::Refused { description });
         }
         host.incarnation += 1;
         self.connections.restart(id);
         let host = self.host(id);
         let (incarnation, local) = (host.incarnation, host.clock.local(now));
         let records = host.disk.records();
-        let words = format!("{} records on its disk", records.len());
+        let description = format!("{} records on its disk", records.len());
         let seed = self.noise.of(Topic::Start, id.0, incarnation).next_u64();
         self.host(id).core = Some(C::start(config, records, local, seed));
         self.counts.starts += 1;
-        self.happened(Actor::Node(id), EventKind::Started { words });
+        self.happened(Actor::Node(id), EventKind::Started { description });
         self.schedule_tick(id);
     }
 
@@ -389,7 +389,7 @@ impl<'a, C: Core> World<'a, C> {
         if number > 0 {
             self.counts.elections += 1;
             let incarnation = if C::LEADS_AGAIN { 0 } else { host.incarnation };
-            // Nothing can be expected from a leader that lies.
+            // A Byzantine leader is not checked.
             let keeps = |position, chosen| lies || core.keeps(position, chosen);
             let led = self.agreed.on_leader(id, incarnation, number, keeps);
             led.unwrap_or_else(|wrong| self.fail(wrong));
@@ -444,8 +444,8 @@ impl<'a, C: Core> World<'a, C> {
         })
     }
 
-    fn fail(&mut self, (invariant, words): Wrong) {
-        self.violation.get_or_insert(Violation { invariant, words, at: self.now });
+    fn fail(&mut self, (invariant, description): Wrong) {
+        self.violation.get_or_insert(Violation { invariant, description, at: self.now });
     }
 
     fn happened(&mut self, actor: Actor, what: EventKind) {

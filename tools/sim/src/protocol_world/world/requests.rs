@@ -2,7 +2,7 @@
 //! crashes lose them.
 
 use super::{Event, World};
-use crate::client::call_words;
+use crate::client::describe_call;
 use crate::protocol_world::agreed::{Reply, name};
 use crate::protocol_world::clients::Request;
 use crate::protocols::{Command, Core, Input, Position};
@@ -37,9 +37,9 @@ impl<C: Core> World<'_, C> {
 
     pub(super) fn note_call(&mut self, client: u64, operation: usize) {
         let Operation { node, call, .. } = &self.scenario.operations[operation];
-        let words =
-            if self.trace.keeps() { format!("node {node}: {}", call_words(call)) } else { String::new() };
-        self.happened(Actor::Client(client), EventKind::Invoked { operation, words });
+        let description =
+            if self.trace.keeps() { format!("node {node}: {}", describe_call(call)) } else { String::new() };
+        self.happened(Actor::Client(client), EventKind::Invoked { operation, description });
     }
 
     pub(super) fn on_request(&mut self, id: NodeId, command: Command) {
@@ -71,23 +71,23 @@ impl<C: Core> World<'_, C> {
         let position = self.agreed.position(command).unwrap_or_default();
         let Some(ended) = self.clients.on_reply(client, command, from, reply, position) else { return };
         self.counts.done += 1;
-        let words = format!("{} at position {position}", ended.reply);
+        let description = format!("{} at position {position}", ended.reply);
         let operation = command.0 as usize;
         self.happened(
             Actor::Client(client),
-            EventKind::Returned { operation, outcome: CallOutcome::Done, words },
+            EventKind::Returned { operation, outcome: CallOutcome::Done, description },
         );
         if self.agreed.result(command, Position::MAX) != Some(ended.reply) {
-            let words = format!("the client of {} gets a wrong response", name(Some(command)));
-            return self.fail((Invariant::TrueResponses, words));
+            let description = format!("the client of {} gets a wrong response", name(Some(command)));
+            return self.fail((Invariant::TrueResponses, description));
         }
         if position <= ended.after {
-            let words = format!(
+            let description = format!(
                 "{} has position {position}, but it began when a client already had the response of position {}",
                 name(Some(command)),
                 ended.after
             );
-            self.fail((Invariant::FreshReads, words));
+            self.fail((Invariant::FreshReads, description));
         }
         self.schedule_client(client);
     }

@@ -1,8 +1,8 @@
-//! Members of PBFT that lie.
+//! Byzantine members of PBFT, called liars here.
 //!
-//! **Idea:** a liar runs the protocol, and changes what it sends. It agrees with everybody: whoever votes for a value
-//! gets its votes for the same value. As a primary, it proposes different values to different members. With f liars,
-//! the others still agree. With f + 1 of them, two quorums can have only liars in common, and the others execute
+//! **Idea:** a liar runs the protocol, and changes what it sends. It echoes every vote: a member that votes for a value
+//! gets the liar's votes for the same value. As a primary, it proposes different values to different members. With f
+//! liars, the others still agree. With f + 1 of them, two quorums can have only liars in common, and the others execute
 //! different values.
 
 use super::{Message, NewView, Pbft, Proposal, Signed, ViewChange};
@@ -15,7 +15,7 @@ const SILENT_ONE_OF: u64 = 16;
 const HIDING_ONE_OF: u64 = 2;
 
 impl Pbft {
-    /// Votes for whatever the sender of a message has voted for, whatever the own view is.
+    /// Echoes the vote in a message, regardless of this member's view.
     pub(super) fn respond_falsely(&mut self, input: &Input<Message>, out: &mut Effects<Self>) {
         let Input::Message { from, message } = input else { return };
         let vote = match message {
@@ -23,7 +23,7 @@ impl Pbft {
             Message::Prepare(vote) => vote.said,
             _ => return,
         };
-        // Only sometimes, because another liar would answer again.
+        // Only sometimes, because another liar would respond again.
         if *from != self.config.id && self.rng.chance(1, 2) {
             let votes = [Message::Prepare(self.signer.sign(vote)), Message::Commit(vote)];
             out.extend(votes.map(|message| Effect::Send { to: *from, message }));
@@ -49,7 +49,7 @@ impl Pbft {
         }
     }
 
-    /// What this member says instead, if anything.
+    /// The message that this member sends instead, if any.
     fn lie(&mut self, to: NodeId, message: Message) -> Option<Message> {
         if to == self.config.id {
             return Some(message);

@@ -7,7 +7,7 @@
 use crate::protocols::{COMMAND_BYTES, Command, NUMBER, Position, Value};
 use quorate_types::NodeId;
 
-/// Something that a member has said, which others can show to third members.
+/// A signed statement of a member, which the receiver can forward to others as proof.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Signed<T> {
     pub by: NodeId,

@@ -1,4 +1,4 @@
-//! PBFT: agreement although some members lie.
+//! PBFT: agreement although some members are Byzantine (they lie).
 //!
 //! Source: Castro, Liskov, "Practical Byzantine Fault Tolerance" (1999). Section 4.2 (normal case), 4.3 (checkpoints),
 //! 4.4 (view changes).
@@ -18,9 +18,9 @@
 //! **Why three phases:** a primary that lies can propose different values to different members. The second phase finds
 //! out. The third one makes sure that the next primary knows.
 //!
-//! **Differences to the paper:**
-//! - A member that is behind asks for what others have executed, and believes f + 1 equal responses. The paper
-//!   transfers the state of a checkpoint.
+//! **Differences from the paper:**
+//! - A member that is behind requests the values that others have executed, and accepts f + 1 equal responses. The
+//!   paper transfers the state of a checkpoint.
 //! - All votes are signed, as in the version of 1999. With message authentication codes (2002), a proof cannot be
 //!   passed on, and view changes need another rule.
 //! - Every command is ordered, also reads. The paper's shortcut for reads can block clients forever.
@@ -38,7 +38,7 @@ use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Posit
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A checkpoint is made after each so many requests.
+/// The number of requests between two checkpoints.
 const CHECKPOINT_INTERVAL: Position = 8;
 /// The primary assigns at most this many positions after the stable checkpoint.
 const WINDOW: Position = 2 * CHECKPOINT_INTERVAL;
@@ -89,7 +89,7 @@ pub struct Pbft {
     changes: BTreeMap<NodeId, Signed<ViewChange>>,
     /// The start of the current view, for members that have missed it.
     new_view: Option<NewView>,
-    /// What other members say that they have executed, after the own position.
+    /// The values that other members report as executed, after this member's position.
     reports: BTreeMap<Position, BTreeMap<NodeId, Value>>,
     /// When to give up the primary, if requests wait or a view change is in progress. The request is the one that this
     /// member waits for. Others do not count as progress: a primary could ignore one client forever.
@@ -271,7 +271,7 @@ impl Pbft {
             return;
         }
         if self.has_started {
-            self.be_patient();
+            self.start_timer();
         }
         if self.is_leader() {
             self.propose_waiting(out);
@@ -328,7 +328,7 @@ impl Pbft {
         if let Some(command) = proposal.said.value.filter(|command| !self.executed.contains(&Some(*command)))
         {
             self.waiting.insert(command);
-            self.be_patient();
+            self.start_timer();
         }
         // The proposal itself is the vote of the primary.
         let vote = Message::Prepare(self.signer.sign(proposal.said.vote()));
@@ -374,7 +374,7 @@ impl Pbft {
         (slot.commits.values().filter(agrees).count() >= self.quorum()).then_some(proposal.value)
     }
 
-    /// What f + 1 members have executed at a position. One of them does not lie.
+    /// The value that f + 1 members have executed at a position. At least one of them is honest.
     fn reported(&self, number: Position) -> Option<Value> {
         let reports = self.reports.get(&number)?;
         if let Some(own) = reports.get(&self.config.id) {
@@ -404,7 +404,7 @@ impl Pbft {
         }
         match (self.has_started, self.waiting.is_empty()) {
             (true, true) => self.timeout = None,
-            (true, false) => self.be_patient(),
+            (true, false) => self.start_timer(),
             (false, _) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! What PBFT does when messages are lost, members are behind, or the primary does not respond.
+//! Recovery in PBFT when messages are lost, members are behind, or the primary does not respond.
 
 use super::{EXECUTED_MAX, Message, Pbft};
 use crate::protocols::{Core, Effect, Effects, Position};
@@ -28,8 +28,8 @@ impl Pbft {
         }
     }
 
-    /// Repeats what this member has said about the next position, because it may have been lost. The records are
-    /// written already, but not necessarily durable.
+    /// Repeats this member's votes for the next position, because they may have been lost. The records are written
+    /// already, but not necessarily durable.
     fn repeat_votes(&self, out: &mut Effects<Self>) {
         let Some(slot) = self.slots.get(&(self.done() + 1)) else { return };
         let Some(proposal) = slot.proposal.filter(|proposal| proposal.said.view == self.view) else { return };
@@ -54,8 +54,8 @@ impl Pbft {
         }
     }
 
-    /// Starts to wait for the primary, unless this member is waiting already.
-    pub(super) fn be_patient(&mut self) {
+    /// Starts the timer for the primary, unless it is running.
+    pub(super) fn start_timer(&mut self) {
         if self.timeout.is_none() {
             let doubled = 1 << self.failures.min(6);
             let until = self.now + 2 * doubled * self.config.timeout(&mut self.rng);

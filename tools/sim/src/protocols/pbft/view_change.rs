@@ -42,7 +42,7 @@ impl Pbft {
         }
         // Now enough members wait for a new primary, of this view or of a later one.
         let is_elected = views().filter(|view| *view == self.view).count() >= self.quorum();
-        self.be_patient();
+        self.start_timer();
         if is_elected && self.primary(self.view) == self.config.id {
             self.start_view(out);
         }

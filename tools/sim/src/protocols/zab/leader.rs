@@ -20,10 +20,10 @@ pub struct Leadership {
     pub(super) phase: Phase,
     /// 0 until a quorum follows.
     epoch: u64,
-    /// The accepted epochs of those that follow, before there is a new one.
+    /// The accepted epochs of the followers, until there is a new epoch.
     accepted: BTreeMap<NodeId, u64>,
     /// The members that have promised to follow in the new epoch, with their histories.
-    invariants: BTreeMap<NodeId, (u64, Vec<Proposal>)>,
+    promises: BTreeMap<NodeId, (u64, Vec<Proposal>)>,
     /// The members that have accepted the epoch and must get the history.
     joined: BTreeSet<NodeId>,
     /// The members that were sent the history. They get all later proposals.
@@ -48,7 +48,7 @@ impl Zab {
             Message::AcceptEpoch { epoch, promised, current_epoch, history } if epoch == leadership.epoch => {
                 leadership.joined.insert(from);
                 if promised {
-                    leadership.invariants.insert(from, (current_epoch, history));
+                    leadership.promises.insert(from, (current_epoch, history));
                 }
                 self.synchronize(out);
             }
@@ -62,7 +62,7 @@ impl Zab {
                     self.advance(out);
                 }
             }
-            // What this member sends to itself as a follower.
+            // The messages that this member sends to itself as a follower.
             Message::NewEpoch { epoch } if from == self.config.id => self.on_new_epoch(from, epoch, out),
             _ => {}
         }
@@ -91,14 +91,14 @@ impl Zab {
         }
     }
 
-    /// Phase 2: sends the newest history of a quorum to all that have accepted the epoch, or the own history to one
-    /// that has joined later.
+    /// Phase 2: sends the newest history of a quorum to all members that have accepted the epoch, or the leader's
+    /// history to one that has joined later.
     fn synchronize(&mut self, out: &mut Effects<Self>) {
         let by_zxid = self.config.has(Bug::ZxidBeforeEpoch);
         let Some(leadership) = &mut self.leadership else { return };
         let epoch = leadership.epoch;
         if leadership.phase == Phase::Discovery {
-            if leadership.invariants.len() < self.config.majority() {
+            if leadership.promises.len() < self.config.majority() {
                 return;
             }
             leadership.phase = Phase::Synchronization;
@@ -106,8 +106,8 @@ impl Zab {
                 let last = history.last().map_or(Zxid::default(), |(zxid, _)| *zxid);
                 (if by_zxid { 0 } else { *current_epoch }, last)
             };
-            let invariants = std::mem::take(&mut leadership.invariants).into_values();
-            let newest = invariants.max_by_key(age).map(|(_, history)| history).unwrap_or_default();
+            let promises = std::mem::take(&mut leadership.promises).into_values();
+            let newest = promises.max_by_key(age).map(|(_, history)| history).unwrap_or_default();
             self.adopt(epoch, newest, out);
         }
         let Some(leadership) = &mut self.leadership else { return };
@@ -137,7 +137,7 @@ impl Zab {
         out.extend(others.map(|to| Effect::Send { to, message: Message::UpToDate { committed } }));
     }
 
-    /// Phase 3. Those that were sent the history also get all later proposals, even if they have not stored it yet.
+    /// Phase 3. Members that were sent the history also get all later proposals, even if they have not stored it yet.
     pub(super) fn propose(&mut self, command: Command, out: &mut Effects<Self>) {
         let Some(leadership) = &self.leadership else { return };
         let (epoch, last) = (leadership.epoch, self.last());

@@ -20,12 +20,12 @@
 //! **Invariant:** a history is on disk before the current epoch that names it. So of a quorum of histories, the one
 //! with the highest current epoch and then the highest zxid contains everything that is committed.
 //!
-//! **Channels:** unlike its relatives, ZAB needs connections that deliver everything in order. When one ends, the
+//! **Channels:** unlike the other protocols, ZAB needs connections that deliver everything in order. When one ends, the
 //! follower begins again with phase 0, and its leader forgets it.
 //!
-//! **Differences to the paper:** phase 0 is a simple vote, which the paper leaves open. A leader that hears of a higher
-//! accepted epoch steps down, because the member that has it could never follow. ZooKeeper sends only the differences
-//! between histories.
+//! **Differences from the paper:** phase 0 is a simple vote, which the paper leaves open. A leader that hears of a
+//! higher accepted epoch steps down, because the member that has it could never follow. ZooKeeper sends only the
+//! differences between histories.
 
 mod leader;
 mod message;
@@ -179,7 +179,7 @@ impl Zab {
         match message {
             Message::Request { command } if self.is_leader() => self.propose(command, out),
             Message::Vote { candidate, leader } => self.on_vote(from, candidate, leader, out),
-            // A leader ignores those that follow it before it leads. So they try again.
+            // A member ignores followers until it leads, so they try again.
             Message::Leads if self.leader.is_none_or(|leader| leader == from && !self.is_synchronized) => {
                 self.follow(from, out);
             }
@@ -211,7 +211,7 @@ impl Zab {
             out.push(Effect::Send { to: from, message: Message::Leads });
         }
         if self.leader == Some(from) && self.is_synchronized {
-            // It leads no more.
+            // That member is no longer the leader.
             self.elect(out);
         }
         if self.leader.is_none() {

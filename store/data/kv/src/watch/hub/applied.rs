@@ -67,7 +67,7 @@ impl WatchHub {
         true
     }
 
-    /// Delivers the events at `hits` to one group. Adds members without room to `stalled`.
+    /// Delivers the events at `hits` to one group. Adds members whose streams have no capacity to `stalled`.
     fn deliver_to_group(
         &mut self,
         hits: &[(GroupSlot, u32)],

@@ -55,7 +55,7 @@ impl WatchHub {
         self.send(stream_slot, last, Some(run), out);
     }
 
-    /// Sends a message after the caller has checked that there is room. `run` contains its events, if it has any.
+    /// Sends a message after the caller has checked the capacity. `run` contains its events, if it has any.
     pub(super) fn send(
         &mut self,
         slot: StreamSlot,
@@ -70,7 +70,7 @@ impl WatchHub {
         self.requeue(slot);
     }
 
-    /// Sends a message that does not wait for room: a response to a request, or the last message to a watcher.
+    /// Sends a message that does not wait for capacity: a response to a request, or the last message to a watcher.
     pub(super) fn respond(
         &mut self,
         slot: StreamSlot,

@@ -58,7 +58,7 @@ impl Client {
     }
 
     /// Checks that all events up to `revision` were sent.
-    fn on_promise(&mut self, log: &Log, revision: Revision) {
+    fn check_sent_upto(&mut self, log: &Log, revision: Revision) {
         assert!(revision <= log.revision(), "the revision exists");
         if let Some((missing, ..)) = self.missing(log) {
             assert!(missing > revision, "revision {missing} was not sent before progress {revision}");
@@ -78,7 +78,7 @@ pub(super) struct Model {
 struct Stream {
     clients: BTreeMap<i64, Client>,
     unread: VecDeque<usize>,
-    asked: VecDeque<WatchSpec>,
+    requested: VecDeque<WatchSpec>,
 }
 
 impl Model {
@@ -95,7 +95,7 @@ impl Model {
     }
 
     pub(super) fn send_request(&mut self, stream: StreamId, spec: WatchSpec) {
-        self.stream(stream).asked.push_back(spec);
+        self.stream(stream).requested.push_back(spec);
     }
 
     /// Reads the oldest messages and returns their size.
@@ -126,7 +126,7 @@ impl Model {
         match message {
             WatchMessage::Created { id, revision } => stream.on_created(*id, *revision),
             WatchMessage::Refused { .. } => {
-                assert!(stream.asked.pop_front().is_some(), "a rejection belongs to a request");
+                assert!(stream.requested.pop_front().is_some(), "a rejection belongs to a request");
                 seen.refused += 1;
             }
             WatchMessage::Events { id, revision, events, fragment } => {
@@ -140,7 +140,7 @@ impl Model {
                 events.iter().for_each(|event| client.on_event(log, event));
                 client.in_fragment = *fragment;
                 if !fragment {
-                    client.on_promise(log, *revision);
+                    client.check_sent_upto(log, *revision);
                 }
                 seen.events += events.len();
                 seen.fragments += usize::from(*fragment);
@@ -164,7 +164,7 @@ impl Model {
                         *revision >= client.start || client.spec.start_revision == 0,
                         "there is no progress before the start"
                     );
-                    client.on_promise(log, *revision);
+                    client.check_sent_upto(log, *revision);
                 }
                 seen.progress += usize::from(id.is_some());
                 seen.stream_progress += usize::from(id.is_none());
@@ -179,7 +179,7 @@ impl Model {
     /// Checks that all clients have received all events.
     pub(super) fn check_complete(&self, log: &Log) {
         for (id, stream) in &self.streams {
-            assert!(stream.asked.is_empty(), "all requests got a response");
+            assert!(stream.requested.is_empty(), "all requests got a response");
             for (watcher, client) in &stream.clients {
                 let missing = client.missing(log).map(|(revision, ..)| revision);
                 assert_eq!(missing, None, "stream {}, watcher {watcher} never gets its events", id.0);
@@ -191,7 +191,7 @@ impl Model {
 
 impl Stream {
     fn on_created(&mut self, id: i64, revision: Revision) {
-        let spec = self.asked.pop_front().expect("a new watcher belongs to a request");
+        let spec = self.requested.pop_front().expect("a new watcher belongs to a request");
         let start = if spec.start_revision == 0 { revision.next() } else { Revision(spec.start_revision) };
         let client = Client { spec, start, next: (start, 0), in_fragment: false };
         assert!(self.clients.insert(id, client).is_none(), "ids are unique");

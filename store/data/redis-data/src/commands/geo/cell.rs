@@ -1,8 +1,8 @@
 //! Positions on the earth as sorted set scores, and the cells that a search has to look at.
 //!
-//! A position is halved 26 times in both directions, and the 52 answers are the score. So all positions in a cell have
-//! scores between two bounds. A search selects cells that are a little larger than its area, and looks at the one in
-//! its center and up to eight around it.
+//! A position is halved 26 times in both directions, and the 52 resulting bits are the score. So all positions in a
+//! cell have scores between two bounds. A search selects cells that are a little larger than its area, and scans the
+//! one in its center and up to eight around it.
 //!
 //! **Source.** The layout of Redis, so that scores and the order of results are the same.
 
@@ -25,7 +25,7 @@ pub(super) struct Position {
     pub(super) latitude: Number,
 }
 
-/// The bits of both numbers in turn, those of `even` at the even places.
+/// Interleaves the bits of both numbers, with those of `even` at the even positions.
 fn interleave(even: u64, odd: u64) -> u64 {
     (0..STEPS_MAX)
         .fold(0, |all, bit| all | (even >> bit & 1) << (2 * bit) | (odd >> bit & 1) << (2 * bit + 1))
@@ -203,7 +203,7 @@ impl Cell {
         bounds(self.longitude, LONGITUDE_MAX, self.steps)
     }
 
-    /// A neighbor. Behind the edge, the map begins again.
+    /// A neighbor. The map wraps around at its edges.
     fn moved(self, east: i64, north: i64) -> Cell {
         let last = (1u64 << self.steps) - 1;
         let latitude = self.latitude.wrapping_add_signed(north) & last;

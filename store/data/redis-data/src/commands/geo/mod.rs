@@ -94,7 +94,7 @@ pub(crate) fn geodist(view: &View<'_>) -> CommandResult {
     Ok(distance.map_or(Reply::Null, distance_reply))
 }
 
-/// What `reply` makes of each member's position.
+/// Converts each member's position with `reply`.
 fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Reply) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     view.budget().allocate_elements(2 * view.count())?;

@@ -202,7 +202,7 @@ impl<'a> Query<'a> {
         });
         let mut found = budget.collect(inside.take(enough))?;
         budget.sort(found.len(), 0)?;
-        // Without an order, the nearest members are meant.
+        // `COUNT` without an order selects the nearest members.
         let is_descending = self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false));
         if let Some(is_descending) = is_descending {
             found.sort_by(|one, other| {

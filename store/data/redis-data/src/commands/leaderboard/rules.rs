@@ -11,7 +11,8 @@ use std::fmt::{self, Display, Formatter};
 /// The maximum number of past seasons.
 const KEEP_MAX: u16 = 1000;
 const KEEP_DEFAULT: u16 = 4;
-/// The number of shards of a leaderboard, unless `SHARDS` says otherwise. Each rank needs an answer from all of them.
+/// The number of shards of a leaderboard, unless `SHARDS` says otherwise. Each rank query needs a response from all of
+/// them.
 const SHARDS_DEFAULT: u16 = 16;
 
 const NOT_A_NUMBER: Failure = Failure::fixed("ERR resulting score is not a number (NaN)");
@@ -55,7 +56,7 @@ pub(super) struct Rules {
     pub(super) period: Period,
     /// The number of past seasons that are kept.
     pub(super) keep: u16,
-    /// Among how many shards the players are distributed. `None`: all are under the name of the leaderboard.
+    /// The number of shards that hold the players. `None`: all are under the name of the leaderboard.
     pub(super) shards: Option<u16>,
 }
 

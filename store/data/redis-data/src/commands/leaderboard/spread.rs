@@ -80,8 +80,7 @@ mod tests {
         }
     }
 
-    /// However many shards a keyspace has, and however many nodes lead them in turn, none has much more than the
-    /// others.
+    /// For any number of shards and of nodes that lead them round-robin, none gets many more keys than the others.
     #[test]
     fn the_keys_of_a_leaderboard_are_distributed_evenly() {
         let spread = Spread::declared(&NAME, &[], true).expect("it has shards");

@@ -168,7 +168,7 @@ impl<'a> Combination<'a> {
         Ok(())
     }
 
-    /// Members that are in all inputs, as far as the request has steps.
+    /// Members that are in all inputs. Stops early if the request runs out of steps.
     fn common(&self) -> Members<'_> {
         let ((smallest, weight), others) = self.sources.split_first().expect("there is a key");
         Box::new(self.budget.metered(smallest.members(), |_| 2).filter_map(move |(member, score)| {

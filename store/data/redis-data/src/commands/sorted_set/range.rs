@@ -8,7 +8,7 @@ use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_bound;
 use crate::spec::CommandResult;
-use crate::value::{Cut, RankQuery, SortedSet};
+use crate::value::{LexBound, RankQuery, SortedSet};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
@@ -33,7 +33,7 @@ struct Edge {
 enum Ends<'a> {
     Ranks(i64, i64),
     Scores(Edge, Edge),
-    Lex(Cut<'a>, Cut<'a>),
+    Lex(LexBound<'a>, LexBound<'a>),
 }
 
 fn edge(text: &[u8], is_upper: bool) -> Result<Edge, Failure> {
@@ -42,13 +42,13 @@ fn edge(text: &[u8], is_upper: bool) -> Result<Edge, Failure> {
     Ok(Edge { score, is_behind: is_upper != is_exclusive })
 }
 
-fn cut(text: &[u8], is_upper: bool) -> Result<Cut<'_>, Failure> {
+fn lex_bound(text: &[u8], is_upper: bool) -> Result<LexBound<'_>, Failure> {
     match text {
-        [b'-', rest @ ..] if rest.first().is_none_or(|byte| *byte == 0) => Ok(Cut::Lowest),
-        [b'+', rest @ ..] if rest.first().is_none_or(|byte| *byte == 0) => Ok(Cut::Highest),
-        [b'[', bytes @ ..] if is_upper => Ok(Cut::After(bytes)),
-        [b'(', bytes @ ..] if !is_upper => Ok(Cut::After(bytes)),
-        [b'[' | b'(', bytes @ ..] => Ok(Cut::Before(bytes)),
+        [b'-', rest @ ..] if rest.first().is_none_or(|byte| *byte == 0) => Ok(LexBound::Lowest),
+        [b'+', rest @ ..] if rest.first().is_none_or(|byte| *byte == 0) => Ok(LexBound::Highest),
+        [b'[', bytes @ ..] if is_upper => Ok(LexBound::After(bytes)),
+        [b'(', bytes @ ..] if !is_upper => Ok(LexBound::After(bytes)),
+        [b'[' | b'(', bytes @ ..] => Ok(LexBound::Before(bytes)),
         _ => Err(Failure::fixed("ERR min or max not valid string range item")),
     }
 }
@@ -58,7 +58,7 @@ impl<'a> Ends<'a> {
         Ok(match by {
             By::Rank => Ends::Ranks(integer(low)?, integer(high)?),
             By::Score => Ends::Scores(edge(low, false)?, edge(high, true)?),
-            By::Lex => Ends::Lex(cut(low, false)?, cut(high, true)?),
+            By::Lex => Ends::Lex(lex_bound(low, false)?, lex_bound(high, true)?),
         })
     }
 

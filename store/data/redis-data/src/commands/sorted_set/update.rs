@@ -98,7 +98,7 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
     })
 }
 
-/// Whether a sorted set, or a new one, has room for these members.
+/// Whether these members fit into a sorted set, or into a new one.
 pub(crate) fn has_capacity<'a>(set: Option<&SortedSet>, members: impl Iterator<Item = &'a Bytes>) -> bool {
     let lens = members.map(Bytes::len);
     match set {

@@ -11,7 +11,7 @@ use crate::value::{Stream, StreamChange, StreamCounters, StreamId, Trim, TrimTo}
 use bytes::Bytes;
 use quorate_resp::Reply;
 
-/// With `~`, so many entries are removed at once, unless `LIMIT` says otherwise.
+/// With `~`, the maximum number of entries removed at once, unless `LIMIT` says otherwise.
 const TRIMMED_AT_ONCE: u64 = 10_000;
 const TWO_LIMITS: Failure =
     Failure::fixed("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
@@ -45,16 +45,16 @@ impl Options {
                     if options.trim.is_some() {
                         return Err(TWO_LIMITS);
                     }
-                    let has_savepoint = more.len() >= 2 && (more[0] == "~" || more[0] == "=");
-                    let text = &more[usize::from(has_savepoint)];
+                    let has_operator = more.len() >= 2 && (more[0] == "~" || more[0] == "=");
+                    let text = &more[usize::from(has_operator)];
                     let to = if is(arg, "maxlen") {
                         TrimTo::Len(positive(text, "MAXLEN")?)
                     } else {
                         TrimTo::Id(id(text, 0)?)
                     };
-                    let whole_blocks = (has_savepoint && more[0] == "~").then_some(TRIMMED_AT_ONCE);
+                    let whole_blocks = (has_operator && more[0] == "~").then_some(TRIMMED_AT_ONCE);
                     options.trim = Some(Trim { to, whole_blocks });
-                    at += 1 + usize::from(has_savepoint);
+                    at += 1 + usize::from(has_operator);
                 }
                 [text, ..] if is(arg, "limit") => {
                     limit = Some(positive(text, "LIMIT")?);
@@ -136,12 +136,12 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     ))?;
     let change = StreamChange::Add { id, pairs: pairs.to_vec() };
     edit.make(Change::Stream { key: key.clone(), change });
-    options.trim.map(|trim| cut(edit, &key, &trim)).transpose()?;
+    options.trim.map(|trim| trim_stream(edit, &key, &trim)).transpose()?;
     Ok(shown_id(id))
 }
 
 /// Trims an existing stream. Returns how many entries were removed.
-fn cut(edit: &mut Edit<'_>, key: &Bytes, trim: &Trim) -> Result<usize, Failure> {
+fn trim_stream(edit: &mut Edit<'_>, key: &Bytes, trim: &Trim) -> Result<usize, Failure> {
     let upto = edit.view().stream(key)?.and_then(|stream| stream.trim_end(trim));
     let change = |upto| Change::Stream { key: key.clone(), change: StreamChange::Trim { upto } };
     Ok(upto.map_or(0, |upto| edit.make(change(upto)).count))
@@ -150,7 +150,7 @@ fn cut(edit: &mut Edit<'_>, key: &Bytes, trim: &Trim) -> Result<usize, Failure> 
 pub(crate) fn xtrim(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, false)?;
     let trim = options.trim.ok_or(Failure::SYNTAX)?;
-    Ok(Reply::count(cut(edit, &edit.argument(1).clone(), &trim)?))
+    Ok(Reply::count(trim_stream(edit, &edit.argument(1).clone(), &trim)?))
 }
 
 pub(crate) fn xdel(edit: &mut Edit<'_>) -> CommandResult {
@@ -167,7 +167,7 @@ pub(crate) fn xlen(view: &View<'_>) -> CommandResult {
     Ok(Reply::count(view.stream(view.argument(1))?.map_or(0, Stream::len)))
 }
 
-/// Sets what a stream remembers about its entries.
+/// Sets a stream's counters.
 pub(crate) fn xsetid(edit: &mut Edit<'_>) -> CommandResult {
     let last = id(edit.argument(2), 0)?;
     let (mut added, mut last_deleted) = (None, StreamId::MIN);

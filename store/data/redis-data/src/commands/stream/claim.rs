@@ -21,7 +21,7 @@ const COUNT_MAX: i64 = i64::MAX / 16;
 /// An entry's id, when it was delivered, and how often.
 type Delivery = (StreamId, i64, u64);
 
-/// Entries that change hands.
+/// Entries that move to another consumer.
 struct Claims<'a> {
     budget: &'a RequestBudget,
     stream: &'a Stream,
@@ -148,7 +148,7 @@ pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
     let mut claimed = std::collections::BTreeMap::new();
     for id in ids {
         charge_delivery(edit.budget(), edit.argument(3))?;
-        // An id can be there twice.
+        // An id can occur twice.
         let known = claimed
             .get(&id)
             .copied()

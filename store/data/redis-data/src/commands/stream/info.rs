@@ -1,4 +1,4 @@
-//! `XINFO`: what there is to know about a stream, its groups and their consumers.
+//! `XINFO`: information about a stream, its groups and their consumers.
 
 use super::group::{subcommand, unknown_options};
 use super::{all_shown, naming, pending_from, shown, shown_id};
@@ -81,7 +81,7 @@ fn about_group(stream: &Stream, (name, group): (&Bytes, &StreamGroup)) -> Reply 
     ])
 }
 
-/// What both forms of `XINFO STREAM` show first.
+/// The fields that both forms of `XINFO STREAM` show first.
 fn head(stream: &Stream) -> Vec<(Reply, Reply)> {
     let (counters, blocks) = (stream.counters(), stream.blocks().len());
     let Reply::Map(fields) = map([

@@ -27,9 +27,9 @@ use crate::value::{GroupChange, PendingEntry, StreamChange, StreamEntry, StreamG
 use bytes::Bytes;
 use quorate_resp::Reply;
 
-/// The work to find an entry by its id,
+/// The work to find an entry by its id.
 const FIND_STEPS: usize = 100;
-/// and to put it into a reply.
+/// The work to put an entry into a reply.
 const ENTRY_STEPS: usize = 20;
 
 fn shown_id(id: StreamId) -> Reply {
@@ -60,7 +60,7 @@ fn charge_delivery(budget: &RequestBudget, consumer: &[u8]) -> Result<(), Failur
     budget.spend(FIND_STEPS)
 }
 
-/// The pending entries from `first` on, as far as the request has steps to compare their consumers.
+/// The pending entries from `first` on. Stops early if the request runs out of steps to compare their consumers.
 fn pending_from<'a>(
     budget: &'a RequestBudget,
     group: &'a StreamGroup,

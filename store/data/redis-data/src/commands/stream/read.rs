@@ -74,7 +74,7 @@ fn tried(found: Vec<(Reply, Reply)>, wanted: &ReadArguments<'_>) -> Tried {
     }
 }
 
-/// What a consumer reads of a stream.
+/// The entries that a consumer reads from a stream.
 enum Wanted {
     /// Entries that no consumer of the group has got.
     New,
@@ -125,7 +125,7 @@ pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
         }
         Ok(tried(found, &arguments))
     };
-    // The budget can end at a later stream.
+    // The budget can run out at a later stream.
     if is_single { read_all(edit) } else { edit.atomically(read_all) }
 }
 

@@ -10,10 +10,10 @@ const COUNT_AFTER_BLOCKING: &str = "1000";
 /// The last entry at this moment.
 pub(crate) const LAST: &str = "$";
 
-/// See the module.
+/// The parsed arguments of `XREAD` or `XREADGROUP`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadArguments<'a> {
-    /// `Some` if the client blocks: forever, or for so many milliseconds.
+    /// `Some` if the client blocks, with the timeout in milliseconds (`None` means forever).
     pub(crate) block: Option<Option<u64>>,
     pub(super) count: Option<usize>,
     /// A group and one of its consumers.

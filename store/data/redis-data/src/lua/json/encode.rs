@@ -7,7 +7,7 @@ use mlua::{Function, LuaString, Number, Table, Value};
 
 /// Whole numbers below this have no more digits than the default precision.
 const WHOLE_MAX: u64 = 100_000_000_000_000;
-/// How much of a text is written between two looks at the length of the result.
+/// How much of a text is written between two checks of the result's length.
 const PART_LEN_BYTES: usize = 64 << 10;
 
 pub(super) struct Writer<'a> {

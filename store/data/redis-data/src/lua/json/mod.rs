@@ -27,18 +27,18 @@ pub(crate) struct Settings {
     accepts_invalid: bool,
 }
 
-/// What happens to a table with few elements and large indices.
+/// How to encode a sparse array: a table with few elements and large indices.
 #[derive(Clone, Copy, Debug)]
 struct Sparse {
     /// Whether it becomes an object; otherwise, it is an error.
     is_object: bool,
-    /// It is such a table if its largest index is above this many times the number of elements,
+    /// A table is sparse if its largest index exceeds `safe`, and this many times the number of elements.
     ratio: usize,
-    /// and above this.
+    /// A table whose largest index is at most this is never sparse.
     safe: usize,
 }
 
-/// What infinite numbers become.
+/// How to encode infinite numbers.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Invalid {
     Refused,

@@ -10,7 +10,7 @@ use std::ops::Range;
 const CAPTURES_MAX: usize = 32;
 /// Parts of a pattern that can be matched inside each other.
 const DEPTH_MAX: usize = 200;
-/// How many bytes are touched between two looks at the budget.
+/// How many bytes are touched between two checks of the budget.
 const TOUCHED_MAX: usize = 256 * STEP_LEN_BYTES;
 
 /// What is wrong with a pattern.
@@ -69,7 +69,7 @@ pub(super) struct Pattern<'a> {
     items: &'a [u8],
     is_anchored: bool,
     budget: &'a Budget,
-    /// The bytes of the text and of the pattern that were read since the last look at the budget.
+    /// The bytes of the text and of the pattern that were read since the last check of the budget.
     touched: Cell<usize>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Pattern<'a> {
         Pattern { items, is_anchored, budget, touched: Cell::new(0) }
     }
 
-    /// Counts bytes that are read. All that can take long does.
+    /// Counts bytes that are read. Every step that can take long calls this.
     fn touch(&self, count: usize) -> Result<(), Wrong> {
         let touched = self.touched.get() + count;
         if touched < TOUCHED_MAX {

@@ -10,25 +10,25 @@ use quorate_ranking::{Ranking, Score};
 
 /// A position between names.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Cut<'a> {
+pub(crate) enum LexBound<'a> {
     /// Before all.
     Lowest,
     /// Before these bytes.
     Before(&'a [u8]),
-    /// Behind these bytes.
+    /// After these bytes.
     After(&'a [u8]),
-    /// Behind all.
+    /// After all.
     Highest,
 }
 
-impl Cut<'_> {
+impl LexBound<'_> {
     /// Whether `member` is after this position.
     fn precedes(self, member: &[u8]) -> bool {
         match self {
-            Cut::Lowest => true,
-            Cut::Before(bytes) => member >= bytes,
-            Cut::After(bytes) => member > bytes,
-            Cut::Highest => false,
+            LexBound::Lowest => true,
+            LexBound::Before(bytes) => member >= bytes,
+            LexBound::After(bytes) => member > bytes,
+            LexBound::Highest => false,
         }
     }
 
@@ -37,12 +37,12 @@ impl Cut<'_> {
         let first = ranking.select(0).map(|(_, score)| score);
         let before = |bytes| first.map_or(0, |score| ranking.count_before(score, bytes));
         match self {
-            Cut::Lowest => 0,
-            Cut::Before(bytes) => before(bytes),
-            Cut::After(bytes) => {
+            LexBound::Lowest => 0,
+            LexBound::Before(bytes) => before(bytes),
+            LexBound::After(bytes) => {
                 before(bytes) + usize::from(first.is_some() && ranking.score(bytes) == first)
             }
-            Cut::Highest => ranking.len(),
+            LexBound::Highest => ranking.len(),
         }
     }
 }
@@ -52,8 +52,8 @@ impl SortedSet {
     /// member, or from the last if `from_end`, and their number.
     pub(crate) fn between(
         &self,
-        low: Cut<'_>,
-        high: Cut<'_>,
+        low: LexBound<'_>,
+        high: LexBound<'_>,
         from_end: bool,
         skipped: usize,
     ) -> (usize, usize) {

@@ -101,7 +101,7 @@ mod tests {
 
     /// Most changes are below the top, some are in it, and a copy has no cached reply.
     #[test]
-    fn what_is_kept_is_what_would_be_answered() {
+    fn a_cached_reply_equals_a_new_one() {
         let (mut kept, none) = (0, Score::new(0.0).expect("a number"));
         for seed in 0..20 {
             let mut rng = Rng::new(seed);
@@ -131,6 +131,6 @@ mod tests {
                 assert_eq!(reply_to(&set, query), reply_to(&set.clone(), query), "seed {seed}");
             }
         }
-        assert!(kept > 10_000, "{kept} of 40,000 answers were kept");
+        assert!(kept > 10_000, "{kept} of 40,000 replies were cached");
     }
 }

@@ -83,7 +83,7 @@ impl<B> NameTable<B> {
     }
 }
 
-/// See the module.
+/// Blocks in the order of their first ids.
 #[derive(Clone, Debug)]
 pub(super) struct Blocks<B> {
     all: VecDeque<NameTable<B>>,
@@ -162,7 +162,7 @@ impl<B: Block> Blocks<B> {
         self.all.iter().filter(|named| named.row.is_left).count()
     }
 
-    /// See `Parts::carry`.
+    /// As `Parts::carry`, for the rows of these blocks.
     pub fn carry(&mut self, capacity: &mut usize) {
         for named in self.all.iter_mut().filter(|named| named.row.is_left) {
             if *capacity == 0 {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::layout;
 
-/// No client can set a higher one, and nobody counts that far.
+/// No client can set a higher count, and increments never reach it.
 const COUNT_MAX: u64 = 3 << 62;
 
 /// What changes.
@@ -22,7 +22,7 @@ pub enum StreamChange {
     Trim { upto: StreamId },
     /// Removes these entries.
     Delete { ids: Vec<StreamId> },
-    /// Sets what the stream remembers. Creates the stream if it does not exist.
+    /// Sets the stream's counters. Creates the stream if it does not exist.
     SetCounters(StreamCounters),
     /// Changes a group.
     Group { group: Bytes, change: GroupChange },

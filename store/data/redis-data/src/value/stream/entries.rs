@@ -24,7 +24,7 @@ pub(super) const ENTRIES_MAX: u32 = 100;
 /// The maximum length of a block in Redis: one long entry can follow others.
 const PACKED_LEN_MAX_BYTES: usize = 1 << 40;
 
-/// See the module.
+/// A block of consecutive entries.
 #[derive(Clone, Debug)]
 pub(super) struct Entries {
     first: StreamId,
@@ -61,7 +61,7 @@ impl<'a> StreamEntry<'a> {
         })
     }
 
-    /// Of all names and values together.
+    /// The total size of all names and values.
     pub(super) fn len_bytes(&self) -> usize {
         self.pairs().map(|(name, value)| name.len() + value.len()).sum()
     }
@@ -104,7 +104,7 @@ fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-/// What undoing an addition needs.
+/// The information that is needed to undo an addition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Size {
     last: StreamId,
@@ -114,13 +114,13 @@ pub(super) struct Size {
 
 /// Entries that were removed from a block.
 #[derive(Clone, Debug)]
-pub(super) struct Cut {
+pub(super) struct Drained {
     offset: usize,
     bytes: Vec<u8>,
     count: u32,
 }
 
-impl Cut {
+impl Drained {
     pub fn count(&self) -> usize {
         self.count as usize
     }
@@ -193,7 +193,7 @@ impl Entries {
     }
 
     /// Removes the entries in a range of ids. The caller must remove the block if it is empty then.
-    pub fn cut(&mut self, ids: &RangeInclusive<StreamId>) -> Option<Cut> {
+    pub fn drain(&mut self, ids: &RangeInclusive<StreamId>) -> Option<Drained> {
         let inside = self.located().filter(|(_, entry)| ids.contains(&entry.id));
         let (range, count) =
             inside.fold((None, 0), |(range, count): (Option<Range<usize>>, u32), (at, _)| {
@@ -201,11 +201,11 @@ impl Entries {
             });
         let range = range?;
         (self.len, self.removed) = (self.len - count, self.removed + count);
-        Some(Cut { offset: range.start, bytes: self.bytes.drain(range).collect(), count })
+        Some(Drained { offset: range.start, bytes: self.bytes.drain(range).collect(), count })
     }
 
     /// Undoes a removal.
-    pub fn put_back(&mut self, Cut { offset, bytes, count }: Cut) {
+    pub fn put_back(&mut self, Drained { offset, bytes, count }: Drained) {
         self.bytes.splice(offset..offset, bytes);
         (self.len, self.removed) = (self.len + count, self.removed - count);
     }

@@ -28,7 +28,7 @@ pub enum GroupChange {
         /// Milliseconds since 1970.
         now_ms: i64,
         position: GroupPosition,
-        /// What it has not acknowledged: the id, when it was delivered, and how often.
+        /// The unacknowledged entries: the id, when it was delivered, and how often.
         entries: Vec<(StreamId, i64, u64)>,
     },
     /// These entries are no longer pending.
@@ -205,13 +205,13 @@ fn name(letter: u8, number: u64) -> Vec<u8> {
     name
 }
 
-/// The letter and the number in a row's name, and what is behind them.
+/// The letter and the number in a row's name, and the bytes after them.
 fn parse(name: &[u8]) -> Option<(u8, u64, &[u8])> {
     let (head, rest) = name.split_at_checked(NAME_LEN_BYTES)?;
     Some((head[0], u64::from_be_bytes(head[1..].try_into().ok()?), rest))
 }
 
-/// The rows; see `Parts`.
+/// The rows of the groups. These methods correspond to those of `Parts`.
 impl Groups {
     pub fn renew(&mut self) {
         self.gone.clear();

@@ -27,11 +27,11 @@ use super::digest;
 use crate::incarnation::Incarnation;
 use blocks::{Blocks, NameTable};
 use bytes::Bytes;
-use entries::{Cut, Entries, Size};
+use entries::{Drained, Entries, Size};
 use groups::Groups;
 use std::ops::RangeInclusive;
 
-/// What a stream remembers about all its entries, including removed ones.
+/// A stream's counters, which cover all its entries, including removed ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct StreamCounters {
     /// The highest id so far. New entries have higher ones.
@@ -54,12 +54,12 @@ pub struct Stream {
     generation: u64,
 }
 
-/// What changes with each entry.
+/// The totals that change with each entry.
 #[derive(Clone, Copy, Default, Debug)]
 struct Totals {
     counters: StreamCounters,
     len: usize,
-    /// Of all names and values together.
+    /// The total size of all names and values.
     len_bytes: usize,
     /// The sum over all entries.
     digest: u64,
@@ -69,7 +69,7 @@ struct Totals {
 #[derive(Clone, Debug)]
 struct Removed {
     at: usize,
-    cut: Cut,
+    drained: Drained,
     block: Option<NameTable<Entries>>,
 }
 
@@ -126,7 +126,7 @@ impl Stream {
         self.totals.counters
     }
 
-    /// All entries. Those that are next to each other in memory are together.
+    /// All entries, grouped by block.
     pub fn blocks(&self) -> impl ExactSizeIterator<Item = impl Iterator<Item = StreamEntry<'_>>> {
         self.entries.iter().map(Entries::iter)
     }
@@ -208,9 +208,9 @@ impl Stream {
         self.totals.len_bytes -= len_bytes;
         self.totals.digest = self.totals.digest.wrapping_sub(digest);
         let block = self.entries.at_mut(at);
-        let cut = block.cut(ids)?;
+        let drained = block.drain(ids)?;
         let is_empty = block.len == 0;
-        Some(Removed { at, cut, block: is_empty.then(|| self.entries.remove(at)) })
+        Some(Removed { at, drained, block: is_empty.then(|| self.entries.remove(at)) })
     }
 
     /// Removes all entries up to `upto`.
@@ -268,7 +268,7 @@ impl Stream {
         };
         let count = match &parts {
             BeforeParts::Longer(removed) if removed.is_empty() => return None,
-            BeforeParts::Longer(removed) => removed.iter().map(|removed| removed.cut.count()).sum(),
+            BeforeParts::Longer(removed) => removed.iter().map(|removed| removed.drained.count()).sum(),
             BeforeParts::Group(_, groups::Before::Pending(gone, _)) => gone.len(),
             _ => 1,
         };
@@ -283,9 +283,9 @@ impl Stream {
             BeforeParts::Shorter(None) => drop(self.entries.remove(self.entries.len() - 1)),
             BeforeParts::Shorter(Some(size)) => self.entries.at_mut(self.entries.len() - 1).take_back(size),
             BeforeParts::Longer(all) => {
-                for Removed { at, cut, block } in all.into_iter().rev() {
+                for Removed { at, drained, block } in all.into_iter().rev() {
                     block.into_iter().for_each(|block| self.entries.insert(at, block));
-                    self.entries.at_mut(at).put_back(cut);
+                    self.entries.at_mut(at).put_back(drained);
                 }
             }
             BeforeParts::Group(name, before) => self.groups.restore(&name, before),

@@ -1,16 +1,17 @@
-//! How long Redis would store an entry.
+//! The size that an entry would have in Redis.
 //!
 //! Redis keeps up to 4096 bytes of entries together, and `MAXLEN ~` removes only whole groups of them. Which entries
 //! are together depends on their length in Redis' memory, so it is computed here.
 
 use quorate_resp::parse_integer;
 
-/// The length in Redis' memory from which on entries are not stored together.
+/// The size in Redis' memory at which a new block of entries begins.
 pub(super) const TOGETHER_MAX_BYTES: usize = 4096;
 /// The length of a list without elements.
 const EMPTY_LEN_BYTES: usize = 7;
 
-/// The length of an element with the length behind it, which needs one more byte from each of these lengths on.
+/// The length of an element including its trailing length field, which needs one more byte from each of these lengths
+/// on.
 fn with_length(len_bytes: usize) -> usize {
     len_bytes + 1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|more| len_bytes >= **more).count()
 }
@@ -47,8 +48,8 @@ pub(super) fn of_shared<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> u
     EMPTY_LEN_BYTES + numbers + names.map(of_text).sum::<usize>()
 }
 
-/// The length of an entry whose id is so much higher than that of the first one. `pairs` are names and values, `shares`
-/// whether the names are not stored again.
+/// The length of an entry whose id is `above` that of the first one. `pairs` are names and values, `shares` whether the
+/// names are not stored again.
 pub(super) fn of_entry(above: (u64, u64), pairs: &[impl AsRef<[u8]>], shares: bool) -> usize {
     let count = (pairs.len() / 2) as i64;
     let texts = |skip, step| -> usize {

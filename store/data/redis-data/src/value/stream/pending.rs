@@ -68,7 +68,7 @@ impl Block for PendingBlock {
     }
 }
 
-/// See the module.
+/// The pending entries of a group.
 #[derive(Clone, Default, Debug)]
 pub(super) struct PendingEntries {
     pub blocks: Blocks<PendingBlock>,

@@ -71,7 +71,7 @@ impl SectorFile {
         SectorFile { visible: content.to_vec(), durable_len: content.len(), ..SectorFile::default() }
     }
 
-    /// What programs see, even where the disk cannot read it.
+    /// The content that programs see, even where the disk cannot read it.
     pub(super) fn content(&self) -> &[u8] {
         &self.visible
     }

@@ -12,11 +12,11 @@ fn half_written(seed: u64) -> FaultyDisk {
     let disk = FaultyDisk::new(seed);
     disk.create_dir(Path::new(DIR)).expect("power is on");
     let file = disk.create(Path::new(FILE)).expect("the directory exists");
-    file.write_at(0, &[b'a'; 2 * SECTOR_BYTES]).expect("room");
+    file.write_at(0, &[b'a'; 2 * SECTOR_BYTES]).expect("the disk has space");
     file.sync().expect("the disk works");
     disk.sync_dir(Path::new(DIR)).expect("the disk works");
-    file.write_at(0, &[b'b'; SECTOR_BYTES]).expect("room");
-    file.write_at(0, &[b'c'; SECTOR_BYTES]).expect("room");
+    file.write_at(0, &[b'b'; SECTOR_BYTES]).expect("the disk has space");
+    file.write_at(0, &[b'c'; SECTOR_BYTES]).expect("the disk has space");
     disk
 }
 
@@ -57,7 +57,7 @@ fn a_failed_sync_is_never_made_up_for() {
     let file = disk.open(Path::new(FILE)).expect("it exists");
     disk.fail_sync_at(0);
     file.sync().expect_err("as planned");
-    file.write_at(1, b"d").expect("room");
+    file.write_at(1, b"d").expect("the disk has space");
     file.sync().expect("the sector was written again");
     disk.power_cycle(Survivors::Nothing);
     assert_eq!(content(&disk)[..3], *b"cdc");
@@ -143,7 +143,7 @@ fn faults_can_be_planned_for_the_next_write_and_sync() {
     let file = disk.open(Path::new(FILE)).expect("it exists");
     disk.misdirect_next_write(SECTOR_BYTES as u64);
     file.write_at(0, b"xyz").expect("it says so");
-    file.write_at(3, b"d").expect("room");
+    file.write_at(3, b"d").expect("the disk has space");
     let found = content(&disk);
     assert_eq!((&found[..4], &found[SECTOR_BYTES..SECTOR_BYTES + 4]), (&b"cccd"[..], &b"xyza"[..]));
     disk.fail_next_sync();
@@ -196,7 +196,7 @@ fn a_file_lives_as_long_as_its_last_name_or_handle() {
     drop(file);
     assert_eq!(disk.state().file_count(), 0, "it went with its last handle");
     for _ in 0..3 {
-        replace_file(&disk, Path::new(FILE), b"new").expect("room");
+        replace_file(&disk, Path::new(FILE), b"new").expect("the disk has space");
         disk.remove(Path::new(FILE)).expect("it exists");
         assert_eq!(disk.state().file_count(), 1, "a power failure can bring it back");
     }

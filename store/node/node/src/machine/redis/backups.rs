@@ -1,4 +1,5 @@
-//! Keeps the rows of a shard as they were at the cut of a backup, and sends them to the node that writes the backup.
+//! Keeps the rows of a shard as they were at the barrier of a backup, and sends them to the node that writes the
+//! backup.
 //!
 //! Kept rows take space on disk, because the tables cannot drop what has changed since. So the end of a backup is in
 //! the log, too. If its node dies before that, the rows are dropped after an hour.
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 /// How long a backup can take.
 const KEPT_FOR: Duration = Duration::from_secs(3_600);
-/// How many cuts are kept. A further one replaces the oldest.
+/// Maximum number of barriers that are kept. A further one replaces the oldest.
 const BARRIERS_MAX: usize = 4;
 
 struct Barrier {
@@ -25,14 +26,14 @@ struct Barrier {
     reader: SnapshotReader,
 }
 
-/// The cuts of this replica, oldest first.
+/// The barriers of this replica, oldest first.
 #[derive(Default)]
 pub(super) struct Backups {
     barriers: VecDeque<Barrier>,
 }
 
 impl Backups {
-    /// Keeps the rows after the entry of a cut.
+    /// Keeps the rows as they are after a barrier entry.
     pub fn keep(&mut self, now: Time, backup: u64, state: StoredState) {
         if self.barriers.len() == BARRIERS_MAX {
             self.barriers.pop_front();
@@ -45,7 +46,7 @@ impl Backups {
         });
     }
 
-    /// Drops the cuts of a backup. It has several if its request was repeated.
+    /// Drops the barriers of a backup. It has several if its request was repeated.
     pub fn end(&mut self, backup: u64) {
         self.barriers.retain(|barrier| barrier.backup != backup);
     }
@@ -59,7 +60,7 @@ impl Backups {
         self.barriers.retain(|barrier| barrier.until > now);
     }
 
-    /// The response, if the request reads a cut that is kept here. Otherwise, it is left to the leader.
+    /// The response, if the request reads at a barrier that is kept here. Otherwise, it is left to the leader.
     pub fn read(&mut self, request: &Request) -> Option<Result<RedisResponse, RequestFailure>> {
         let &Request::Barrier(BarrierRequest::Read { barrier: index, reader, chunk }) = request else {
             return None;
@@ -87,7 +88,7 @@ mod tests {
     use quorate_types::{LogIndex, Time};
 
     #[test]
-    fn a_few_cuts_are_kept_until_their_backups_end() {
+    fn a_few_barriers_are_kept_until_their_backups_end() {
         let mut backups = Backups::default();
         let kept = |backups: &mut Backups| {
             let read = |barrier| {

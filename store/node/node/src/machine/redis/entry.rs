@@ -22,13 +22,13 @@ const HEAD_LEN_BYTES: usize = 32;
 /// The approximate size of an effect. A wrong guess costs an allocation.
 const EFFECT_LEN_BYTES: usize = 48;
 
-/// What an entry means besides its effects. All kinds except the first wait for the disks of a quorum, even with
+/// The meaning of an entry besides its effects. All kinds except the first wait for the disks of a quorum, even with
 /// durability in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum EntryKind {
     #[default]
     Plain,
-    /// It contains a step of a transaction across shards, which other shards rely on.
+    /// It contains a step of a cross-shard transaction, which other shards rely on.
     Synced,
     /// Each replica keeps its rows as they are after this entry, for the backup with this number.
     Barrier(u64),
@@ -143,7 +143,7 @@ mod tests {
             assert_eq!(RedisEntry::needs_disk(&bytes), kind != EntryKind::Plain);
             assert_eq!(peek(&bytes), Ok((kind, at)));
             for len in 0..bytes.len() {
-                assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "cut at {len}");
+                assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "truncated at {len}");
             }
             assert_eq!(RedisEntry::decode(bytes).as_ref(), Ok(&entry));
         }

@@ -19,7 +19,7 @@ const WITHOUT_BOUND: Duration = Duration::from_secs(1);
 
 pub struct LocalReads {
     level: Level,
-    /// What the keyspace declares: nothing in a linearizable keyspace, and `None` if there is no limit.
+    /// The bound that the keyspace declares: zero in a linearizable keyspace, and `None` if there is no limit.
     max_staleness: Option<Duration>,
     staleness: Staleness,
     /// When a proof was requested last.

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `speculative_replica` | owns the data, executes commands, and knows how much of it is committed |
 //! | `local_reads` | says whether a replica that does not lead can serve reads |
-//! | `used_keys` | tells the leader of a cache what they read |
+//! | `used_keys` | reports the keys that such replicas read to the leader of a cache |
 //! | `entry` | encodes the effects for the log |
-//! | `outcomes` | tells members what became of their requests, if the leader was lost |
+//! | `outcomes` | gives members the outcomes of their requests, if the leader was lost |
 //! | `rows` | writes the data to tables about once a second; the log contains everything since then |
 //! | `backups` | keeps the rows of a shard for a backup |
 //! | `restored` | writes data from a backup to the tables of a new cluster |
@@ -34,7 +34,7 @@ pub(crate) use entry::without_effects;
 pub use entry::{EntrySequence, RedisEntry};
 pub use local_reads::LocalReads;
 pub(crate) use outcomes::take_senders;
-pub(crate) use reply_limit::PASSED_ON_LEN_MAX_BYTES;
+pub(crate) use reply_limit::FORWARDED_LEN_MAX_BYTES;
 pub use restored::{RestoredRedis, RestoredRedisError};
 pub use rows::{is_deleted, wall_clock_ahead_ms};
 pub use script_supervisor::{CONFIRMATION_INTERVAL, EndedScript, ScriptSupervisor, WhileBusy};
@@ -104,13 +104,13 @@ impl RedisMachine {
         Ok(RedisMachine { group, space, tables, replica, configuration, stored, backups: Backups::default() })
     }
 
-    /// Sets the receivers of published messages, and what measures the memory for large data. Without these, nothing is
+    /// Sets the receivers of published messages, and the memory meter for large data. Without these, nothing is
     /// published, and the memory is not limited.
     pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
         self.replica.set_up(interest, meter);
     }
 
-    /// Sets who watches scripts. Without a supervisor, only their instructions are limited.
+    /// Sets the supervisor of scripts. Without one, only their instructions are limited.
     pub fn set_supervisor(&mut self, supervisor: Arc<dyn ScriptSupervisor>) {
         self.replica.set_supervisor(supervisor);
     }
@@ -215,8 +215,8 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a cut, or because short entries have created long strings.
-    /// Returns the backup of the cut.
+    /// Applies entries until rows must be written: at a barrier, or because short entries have created long strings.
+    /// Returns the backup of the barrier.
     fn on_apply(
         &mut self,
         now: Time,

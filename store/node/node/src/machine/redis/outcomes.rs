@@ -1,4 +1,4 @@
-//! What became of requests whose leader was lost before it responded.
+//! The outcomes of requests whose leader was lost before it responded.
 //!
 //! **Problem:** a member forwards a write, and the leader dies. The write may be in the log or not, so neither the
 //! member nor its client may repeat it. **Idea:** an entry also contains the responses to the forwarded requests that
@@ -148,7 +148,7 @@ impl KeptResponses {
             all.entry(member).or_default().unknown_upto = unknown_upto;
         }
         for (member, number, response) in before.responses {
-            // The last response to a request counts: what was taken for a client that has disconnected is put back.
+            // The last response to a request counts: elements that were popped for a disconnected client are put back.
             let response = decode_whole(response).ok();
             all.entry(member).or_default().responses.insert(number, response);
         }
@@ -218,8 +218,8 @@ mod tests {
         assert_eq!(kept.enter(Term(3)), Some((Outcomes::default(), None)));
     }
 
-    /// A new leader tells nodes without a copy what became of their requests, but only if it has applied all entries of
-    /// the term before.
+    /// A new leader sends nodes without a copy the outcomes of their requests, but only if it has applied all entries
+    /// of the previous term.
     #[test]
     fn a_member_that_has_applied_a_whole_term_knows_the_outcomes_of_all() {
         let (me, other) = (NodeId(2), NodeId(3));

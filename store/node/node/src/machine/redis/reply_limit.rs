@@ -12,7 +12,7 @@ use quorate_resp::Reply;
 /// The maximum size of a reply, which is also that of a string.
 const REPLY_LEN_MAX_BYTES: usize = 512 << 20;
 /// The maximum size of a response to another member, which accepts messages of up to 64 MiB.
-pub(crate) const PASSED_ON_LEN_MAX_BYTES: usize = 48 << 20;
+pub(crate) const FORWARDED_LEN_MAX_BYTES: usize = 48 << 20;
 /// The replies to a request are long if they have this size together.
 const LONG_LEN_BYTES: usize = 4 << 20;
 
@@ -48,7 +48,7 @@ impl ReplyLimit {
     /// The maximum size of the next reply.
     pub fn len_max_bytes(&self) -> usize {
         if self.is_forwarded {
-            PASSED_ON_LEN_MAX_BYTES.saturating_sub(self.taken_len_bytes)
+            FORWARDED_LEN_MAX_BYTES.saturating_sub(self.taken_len_bytes)
         } else {
             REPLY_LEN_MAX_BYTES
         }
@@ -57,7 +57,7 @@ impl ReplyLimit {
     /// Reserves the space for a reply.
     ///
     /// # Errors
-    /// What replaces it, if it is too long.
+    /// The error reply that replaces it, if it is too long.
     pub fn take(&mut self, reply: &Reply, dataset: &Dataset) -> Result<(), Reply> {
         let len_bytes = reply.len_bytes();
         if len_bytes > self.len_max_bytes() {

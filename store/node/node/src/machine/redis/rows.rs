@@ -18,11 +18,11 @@ const TABLE: TableId = TableId(27);
 const POSITION: &[u8] = b"standing";
 /// The row that says that the data was deleted, because other nodes keep the group.
 const DELETED: &[u8] = b"deleted";
-/// Rows are written after this many effects: writing them delays everything else for a millisecond or two,
+/// Rows are written after this many effects. Writing them delays everything else for a millisecond or two.
 const EFFECTS_MAX: usize = 4_096;
-/// or when the changed strings have this size, because their rows are copies,
+/// Rows are also written when the changed strings have this size, because their rows are copies.
 pub(super) const UNWRITTEN_LEN_BYTES: usize = 32 << 20;
-/// or after this time.
+/// Rows are written at the latest after this time.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while old pages are being freed, and clients write little.
 const CLEANUP_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,9 +32,9 @@ pub(super) struct Rows {
     /// Since rows were written last.
     effects: usize,
     due_at: Option<Time>,
-    /// See [`Position::is_deleted`].
+    /// The value for [`Position::is_deleted`].
     is_deleted: bool,
-    /// The last valid entry that was applied, if it is the cut of a backup.
+    /// The last valid entry that was applied, if it is the barrier of a backup.
     barrier: Option<LogIndex>,
 }
 
@@ -79,7 +79,7 @@ impl Rows {
         self.effects >= EFFECTS_MAX || self.due_at.is_some_and(|at| at <= now)
     }
 
-    /// Everything that changed, and its position. The disk has room for a cleanup of `spare_bytes`.
+    /// Everything that changed, and its position. The disk has space for a cleanup of `spare_bytes`.
     pub fn stage(
         &mut self,
         now: Time,
@@ -96,7 +96,7 @@ impl Rows {
     }
 }
 
-/// What is stored beside the data, in one row.
+/// The metadata that is stored beside the data, in one row.
 pub(super) struct Position {
     /// The last entry that the rows contain, and the members as of then. No members if no entry has ever changed them.
     pub at: SnapshotMeta,

@@ -1,4 +1,4 @@
-//! Who decides how long the scripts of a leader may run, and what other clients see meanwhile.
+//! The interface that decides how long the scripts of a leader may run, and what other clients see meanwhile.
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Request, Response, Supervisor};
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Watches the scripts of a leader, and handles other requests while one of them runs for long.
 pub trait ScriptSupervisor: Supervisor {
     /// A request with scripts begins. With `others`, it runs alone and may take as long as it needs. These are the
-    /// requests that wait for its end. The member of its client must then hear
+    /// requests that wait for its end. The member of its client must then receive
     /// [`ToGroup::ScriptRuns`](crate::ToGroup::ScriptRuns) at least every [`CONFIRMATION_INTERVAL`].
     fn begin(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>);
 
@@ -20,7 +20,7 @@ pub trait ScriptSupervisor: Supervisor {
 /// How often a leader confirms that it still runs a script.
 pub const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What happened while a request with scripts was executed.
+/// The result of supervising a request with scripts.
 #[derive(Default)]
 pub struct EndedScript {
     /// Its short time was not enough. It must run again, alone.
@@ -30,7 +30,7 @@ pub struct EndedScript {
     pub took: Duration,
 }
 
-/// What a leader that is busy with a script does with another request.
+/// How a leader that is busy with a script handles another request.
 #[derive(PartialEq, Debug)]
 pub enum WhileBusy {
     Wait,

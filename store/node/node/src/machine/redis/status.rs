@@ -9,13 +9,13 @@ use std::ops::Add;
 pub struct RedisStatus {
     /// Requests that wait for their execution.
     pub queued: usize,
-    /// Responses that wait until what they show is committed, and reads that wait until this node has caught up.
+    /// Responses that wait until the data in them is committed, and reads that wait until this node has caught up.
     pub held: usize,
     /// Clients of blocking commands that wait for elements.
     pub waiting: usize,
-    /// Requests that wait until a transaction across shards unlocks their keys. They count as `queued`, too.
+    /// Requests that wait until a cross-shard transaction unlocks their keys. They count as `queued`, too.
     pub locked_out: usize,
-    /// Transactions across shards that this node has committed as their coordinator.
+    /// Cross-shard transactions that this node has committed as their coordinator.
     pub transactions: u64,
     /// How often one of them had to begin again, because a key was locked.
     pub conflicts: u64,

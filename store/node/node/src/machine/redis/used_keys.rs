@@ -16,9 +16,9 @@ use std::time::Duration;
 
 /// How often keys are reported.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// They are reported earlier if there are this many,
+/// Keys are reported earlier if there are this many.
 const KEYS_MAX: usize = 4_096;
-/// or if they have this size.
+/// Keys are also reported earlier if they have this total size.
 const LEN_MAX_BYTES: usize = 256 << 10;
 /// Longer keys are not reported.
 const KEY_LEN_MAX_BYTES: usize = 4 << 10;

@@ -48,8 +48,8 @@ impl ReadQueue {
         self.queued.extend(reads);
     }
 
-    /// Puts all queued reads into a batch, and returns the id to ask with. `None` if there are no reads, or too many
-    /// unanswered batches.
+    /// Puts all queued reads into a batch, and returns the id for its request. `None` if there are no reads, or too
+    /// many unanswered batches.
     pub(super) fn send_request(&mut self, now: Time) -> Option<ReadId> {
         if self.queued.is_empty() || self.in_flight.len() >= MAX_SENT_BATCHES {
             return None;
@@ -115,7 +115,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn reads_are_asked_in_batches_and_confirmed_once() {
+    fn reads_are_requested_in_batches_and_confirmed_once() {
         let mut reads = ReadQueue::new(&mut Rng::new(1));
         assert_eq!(reads.send_request(Time(0)), None);
         reads.push([ReadId(1), ReadId(2)]);

@@ -1,6 +1,6 @@
-//! A snapshot that this member receives, one piece at a time.
+//! A snapshot that this member receives, one chunk at a time.
 //!
-//! **Invariant:** each piece is stored once, and in order. From the last piece on, the installation cannot be aborted.
+//! **Invariant:** each chunk is stored once, and in order. From the last chunk on, the installation cannot be aborted.
 
 use crate::raft::coverage_points;
 use crate::raft::message::SnapshotMeta;
@@ -8,17 +8,17 @@ use quorate_types::{LogIndex, NodeId, Term};
 
 struct Incoming {
     meta: SnapshotMeta,
-    /// The term of the sender. Another leader may divide the snapshot differently.
+    /// The term of the sender. Another leader may split the snapshot differently.
     term: Term,
-    /// The next piece to receive.
+    /// The next chunk to receive.
     next: u64,
-    /// Whether that piece is being stored.
+    /// Whether that chunk is being stored.
     is_storing: bool,
     /// Whether it is the last one.
     is_installing: bool,
 }
 
-/// What to do with a piece.
+/// What to do with a chunk.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Received {
     Store,
@@ -28,7 +28,7 @@ pub(super) enum Received {
     Wanted(u64),
 }
 
-/// What to do after a piece was stored.
+/// What to do after a chunk was stored.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Stored {
     Wanted(u64),
@@ -50,12 +50,12 @@ impl IncomingSnapshot {
         installing.flat_map(|incoming| incoming.meta.configuration.members())
     }
 
-    /// The pieces so far are not needed.
+    /// The chunks so far are not needed.
     pub(in crate::raft) fn abort(&mut self) {
         self.0 = None;
     }
 
-    /// A piece has arrived from the leader of `term`.
+    /// A chunk has arrived from the leader of `term`.
     pub(super) fn on_chunk(
         &mut self,
         meta: &SnapshotMeta,
@@ -83,7 +83,7 @@ impl IncomingSnapshot {
         Received::Store
     }
 
-    /// A piece is stored. `None` if it belongs to a snapshot that was aborted.
+    /// A chunk is stored. `None` if it belongs to a snapshot that was aborted.
     pub(super) fn on_stored(&mut self, index: LogIndex, sequence: u64) -> Option<Stored> {
         let is_this = |incoming: &&mut Incoming| {
             (incoming.meta.index, incoming.next) == (index, sequence) && incoming.is_storing
@@ -110,7 +110,7 @@ mod tests {
         SnapshotMeta { index: LogIndex(index), ..SnapshotMeta::default() }
     }
 
-    /// Sends a snapshot over a network that loses half of all messages. Returns the stored pieces.
+    /// Sends a snapshot over a network that loses half of all messages. Returns the stored chunks.
     fn transfer(seed: u64) -> Vec<u64> {
         let mut rng = Rng::new(seed);
         let (mut sender, mut receiver) = (OutgoingSnapshot::default(), IncomingSnapshot::default());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn each_piece_is_stored_once_although_messages_are_lost() {
+    fn each_chunk_is_stored_once_although_messages_are_lost() {
         for seed in 0..50 {
             assert_eq!(transfer(seed), (0..CHUNKS).collect::<Vec<_>>(), "{seed}");
         }

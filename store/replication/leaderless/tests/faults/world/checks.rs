@@ -1,4 +1,4 @@
-//! What must hold after each step.
+//! The invariants that must hold after each step.
 
 use super::super::state::Registers;
 use super::World;
@@ -27,7 +27,7 @@ impl World {
         }
     }
 
-    /// A replica has no effect without its causes, and shows what its updates come to.
+    /// A replica has no effect without its causes, and its state is the merge of its updates.
     pub(super) fn check(&self, node: NodeId) {
         let member = &self.members[&node];
         assert!(

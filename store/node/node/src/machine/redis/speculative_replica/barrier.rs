@@ -3,11 +3,12 @@
 //! **Problem:** the shards have logs of their own. Saved one after the other, they could show a write without an
 //! earlier one, or half of a transaction.
 //!
-//! **Idea:** two rounds. First, each leader logs a *cut*, and pauses. All replicas keep their rows as they are at this
-//! entry (`backups`). When all shards have done that, each leader confirms that it has logged nothing since, and
-//! resumes. So all shards had exactly these rows at the moment between the rounds (ADR 0031).
+//! **Idea:** two rounds. First, each leader logs a *barrier* entry, and pauses. All replicas keep their rows as they
+//! are at this entry (`backups`). When all shards have done that, each leader confirms that it has logged nothing
+//! since, and resumes. So all shards had exactly these rows at the moment between the rounds (ADR 0031).
 //!
-//! **Invariant:** only the confirmation decides whether a cut counts. The pause makes it likely, and ends by itself.
+//! **Invariant:** only the confirmation decides whether a barrier counts. The pause makes it likely, and ends by
+//! itself.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
@@ -18,11 +19,11 @@ use quorate_resp::Reply;
 use quorate_types::{LogIndex, Time, bug};
 use std::time::Duration;
 
-/// How long a shard waits for the cuts of the others.
+/// How long a shard waits for the barriers of the others.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl SpeculativeReplica {
-    /// The log index of the cut, if it is the last entry that the data contains.
+    /// The log index of the barrier, if it is the last entry that the data contains.
     pub(super) fn barrier(&self) -> Option<LogIndex> {
         self.rows.barrier().filter(|_| self.in_flight.is_empty())
     }
@@ -34,7 +35,7 @@ impl SpeculativeReplica {
             BarrierRequest::Begin { backup } => EntryKind::Barrier(*backup),
             BarrierRequest::End { backup } => EntryKind::EndBarrier(*backup),
             BarrierRequest::Resume { upto } => return Some(self.confirm_barrier(*upto)),
-            // The machine has looked for the rows.
+            // The machine has already searched its backups for these rows.
             BarrierRequest::Read { .. } => return Some(Reply::Null),
         };
         Some(Reply::OK)

@@ -1,7 +1,7 @@
 //! Keeps a cache within its limit, which is lower than the declared one while a replica is short of memory.
 //!
-//! Only the leader evicts keys, but each replica must have room for them. So a replica that is short of memory reports
-//! its share (see [`quorate_redis_data::CacheBudget`]), and the leader uses the lowest recent one.
+//! Only the leader evicts keys, but each replica must have memory for them. So a replica that is short of memory
+//! reports its share (see [`quorate_redis_data::CacheBudget`]), and the leader uses the lowest recent one.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;

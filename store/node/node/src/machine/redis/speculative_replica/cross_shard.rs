@@ -1,21 +1,22 @@
-//! Transactions across the shards of a keyspace.
+//! Cross-shard transactions within a keyspace.
 //!
-//! **Problem:** each shard has its own log, but a transaction must take effect in all of its shards, or in none, at one
-//! moment. **Idea:** two-phase commit. The last shard decides, and its leader coordinates:
+//! **Problem:** each shard has its own log, but a transaction must take effect atomically: in all of its shards or in
+//! none, at one moment. **Idea:** two-phase commit. The last shard decides, and its leader is the coordinator:
 //!
-//! 1. **Prepare.** It asks the other shards to promise their effects. A promise is in the log of its shard, and locks
-//!    the keys. They are asked at the same time, and none of them waits for a lock. If one is locked, they are asked
-//!    again, one after the other in the order of their numbers, and wait.
-//! 2. **Decide.** With all promises, it executes its own commands. Their effects and the decision are one entry. Once
-//!    that is committed, the client gets its response.
-//! 3. **Finish.** It tells the others, which carry out what they have promised. Then the decision is forgotten.
+//! 1. **Prepare.** The coordinator sends a prepare request to each other shard. A prepared transaction is in the log of
+//!    its shard, and locks its keys. The requests are sent in parallel, and none of them waits for a lock. If a key is
+//!    locked, they are sent again, one after the other in the order of the shard numbers, and wait for locks.
+//! 2. **Decide.** When all other shards have prepared, the coordinator executes its own commands. Their effects and the
+//!    decision are one entry. Once that is committed, the client gets its response.
+//! 3. **Finish.** The coordinator notifies the other shards, which apply their prepared effects. Then the decision is
+//!    forgotten.
 //!
-//! **Invariant:** only the leader that has begun a transaction can decide to commit it. So a leader knows everything
-//! about all transactions of its shard: what is neither in its log nor in its memory was aborted. A shard that waits
-//! for long with a promise asks it ([`ShardRequest::Query`]). So a transaction stays open only while one of its shards
-//! has no leader.
+//! **Invariant:** only the leader that has begun a transaction can decide to commit it. So a leader knows the state of
+//! all transactions of its shard: a transaction that is neither in its log nor in its memory was aborted. A shard whose
+//! prepared transaction stays open for long queries that leader ([`ShardRequest::Query`]). So a transaction stays open
+//! only while one of its shards has no leader.
 //!
-//! **Invariant:** who waits for a lock has locked only keys in lower shards. So there are no deadlocks.
+//! **Invariant:** a waiting transaction holds locks only on lower-numbered shards. So there are no deadlocks.
 
 mod reading;
 mod steps;
@@ -49,21 +50,21 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A transaction that this leader has not decided yet.
 struct Attempt {
     id: TransactionId,
-    /// `None` once it is in the queue, because all others have promised.
+    /// `None` once it is in the queue, because all other shards have prepared.
     request: Option<RedisRequest>,
     /// When the client stops waiting. It is never decided later.
     deadline: Time,
-    /// What is left for the replies of all shards.
+    /// The remaining space for the replies of all shards.
     reply_limit: ReplyLimit,
-    /// What this shard does.
+    /// The step of this shard.
     own: Step,
-    /// The other shards that were not asked yet.
+    /// The other shards that have not been sent a prepare request yet.
     left: BTreeMap<usize, Step>,
     /// Whether it waits for locks.
     waits: bool,
     /// How many responses are missing.
     missing: usize,
-    /// The replies of the shards that have promised.
+    /// The replies of the shards that have prepared.
     prepared: BTreeMap<usize, Vec<Reply>>,
     refusal: Option<Refusal>,
 }
@@ -76,7 +77,7 @@ enum Refusal {
     Final(Result<Reply, RequestFailure>),
 }
 
-/// What a message to another shard is about.
+/// The subject of a message to another shard.
 enum Subject {
     Prepare(Origin, usize),
     Commit(usize),
@@ -89,7 +90,7 @@ enum Subject {
 #[derive(Default)]
 pub(super) struct CrossShard {
     place: Option<ShardPosition>,
-    /// The kind of the entries with promises, decisions and their ends.
+    /// The kind of the entries that prepare, decide and finish transactions.
     kind: EntryKind,
     /// The last number of a transaction or a message.
     last: u64,
@@ -99,17 +100,17 @@ pub(super) struct CrossShard {
     attempts: BTreeMap<Origin, Attempt>,
     /// Requests that only read.
     readings: BTreeMap<Origin, Reading>,
-    /// Those whose decision is in the next entry.
+    /// The requests whose decision is in the next entry.
     deciding: Vec<Origin>,
     /// Decisions in flight, with the numbers of their entries.
     decided: VecDeque<(u64, TransactionId)>,
     /// Committed decisions, with the shards that have not finished.
     unfinished: BTreeMap<TransactionId, BTreeSet<usize>>,
-    /// Decisions that all shards have carried out.
+    /// Decisions that all shards have applied.
     finished: BTreeSet<TransactionId>,
     /// Whether the next entry is only for forgetting these.
     must_forget: bool,
-    /// When to ask about a promise, or to remind others of a decision.
+    /// When to query the outcome of a prepared transaction, or to resend a decision.
     query_at: BTreeMap<TransactionId, Time>,
     /// Messages without a response, and when to stop waiting for one.
     sent: BTreeMap<u64, (TransactionId, Subject, Time)>,
@@ -126,7 +127,7 @@ impl CrossShard {
         self.must_forget
     }
 
-    /// What this shard does for a request, if all others have promised.
+    /// The step of this shard for a request, if all other shards have prepared.
     pub fn own_step(&self, request: &RedisRequest) -> Option<&Step> {
         let attempt = self.attempts.get(&request.origin)?;
         attempt.request.is_none().then_some(&attempt.own)
@@ -171,13 +172,13 @@ impl CrossShard {
 }
 
 impl SpeculativeReplica {
-    /// Whether there is anything to do about transactions across shards, sooner or later.
+    /// Whether cross-shard transactions need any work, now or later.
     pub(super) fn has_transactions(&self) -> bool {
         let is_coordinating = !self.cross_shard.attempts.is_empty() || !self.cross_shard.readings.is_empty();
         is_coordinating || self.leads() && self.dataset.has_prepared()
     }
 
-    /// Executes a request across shards, or the step of one.
+    /// Executes a cross-shard request, or a step of one.
     pub(super) fn execute_cross_shard(
         &mut self,
         now: Time,
@@ -245,7 +246,7 @@ impl SpeculativeReplica {
         self.continue_attempt(now, origin, out);
     }
 
-    /// Asks the next shards for their promises. Once all have responded, decides how to go on.
+    /// Sends prepare requests to the next shards. Once all have responded, decides how to continue.
     fn continue_attempt(&mut self, now: Time, origin: Origin, out: &mut Vec<MachineEffect>) {
         let Some(attempt) = self.cross_shard.attempts.get_mut(&origin) else { return };
         if attempt.missing > 0 {
@@ -287,7 +288,7 @@ impl SpeculativeReplica {
         RedisResponse { body: Response::Replies(vec![reply]), seen: self.applied().0 }
     }
 
-    /// Tells the shards that have promised that this attempt will never be decided.
+    /// Notifies the shards that have prepared that this attempt is aborted.
     fn abort(&mut self, now: Time, attempt: &Attempt, out: &mut Vec<MachineEffect>) {
         let id = attempt.id;
         for shard in attempt.prepared.keys() {
@@ -417,12 +418,12 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) {
         let attempt = self.cross_shard.attempts.get_mut(&origin).filter(|attempt| attempt.id == id);
-        // If it has ended, a shard with a promise will ask.
+        // If the attempt has ended, a shard that has prepared will query its outcome.
         let Some(attempt) = attempt else { return };
         attempt.missing -= 1;
         assert!(
             !attempt.waits || attempt.prepared.keys().all(|other| *other < shard),
-            "who waits for a lock has locked only keys in lower shards"
+            "a waiting transaction holds locks only on lower-numbered shards"
         );
         let too_long =
             reply.as_ref().ok().and_then(|reply| attempt.reply_limit.take(reply, &self.dataset).err());
@@ -439,20 +440,21 @@ impl SpeculativeReplica {
             }
             Ok(Reply::Null) => _ = attempt.refusal.get_or_insert(Refusal::Locked),
             Ok(refusal) => attempt.refusal = Some(Refusal::Final(Ok(refusal))),
-            // Even if it has promised: nothing is decided, so nothing will be done.
+            // The shard may have prepared, but nothing is decided, so nothing will be applied.
             Err(_) => attempt.refusal = Some(Refusal::Final(Err(RequestFailure::NotApplied))),
         }
         self.continue_attempt(now, origin, out);
     }
 }
 
-/// When a shard first asks what became of its promise, and the time between two such questions or reminders.
+/// The time until a shard first queries the outcome of a prepared transaction, and between two such queries or resent
+/// decisions.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Ends transactions: sends decisions to the other shards until they have carried them out, and asks about old
-/// promises.
+/// Ends transactions: sends decisions to the other shards until they have applied them, and queries the outcomes of old
+/// prepared transactions.
 impl SpeculativeReplica {
-    /// Tells other shards what was decided, once that is committed.
+    /// Sends decisions to the other shards, once they are committed.
     pub(super) fn announce_decisions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         let mut committed = self.in_flight.committed();
         bug!(DecisionAnnouncedEarly, committed = u64::MAX);
@@ -466,7 +468,7 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Tells the other shards of a committed decision to carry it out.
+    /// Sends a committed decision to the other shards, so that they apply it.
     fn remind(&mut self, now: Time, id: TransactionId, out: &mut Vec<MachineEffect>) {
         let shards = self.dataset.decisions().find(|(other, _)| *other == id).map(|(_, shards)| shards);
         let all = || shards.into_iter().flatten().map(|shard| usize::from(*shard)).collect();
@@ -484,7 +486,7 @@ impl SpeculativeReplica {
         bug!(DecisionForgottenEarly, _ = self.cross_shard.finished.insert(id));
     }
 
-    /// Effects that forget the decisions which all shards have carried out.
+    /// Effects that forget the decisions which all shards have applied.
     pub(super) fn forget_decisions(&mut self, batch: &mut Batch) {
         if !batch.effects.is_empty() || self.cross_shard.must_forget {
             for id in std::mem::take(&mut self.cross_shard.finished) {
@@ -515,7 +517,8 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Asks about old promises, and reminds others of decisions. What an earlier leader has begun is in the data.
+    /// Queries the outcomes of old prepared transactions, and resends decisions. The transactions of an earlier leader
+    /// are in the data.
     pub(super) fn check_transactions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         self.end_late(now, out);
         bug!(AbortAfterDecision, {
@@ -560,7 +563,7 @@ impl SpeculativeReplica {
     }
 }
 
-/// What a request does with keys.
+/// How a request uses keys.
 struct Uses<'a> {
     /// Databases and keys whose versions it needs.
     watched: Vec<(u16, &'a Bytes)>,
@@ -583,7 +586,7 @@ fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
         Request::Watch(keys) => {
             Uses { watched: keys.iter().map(|(database, key)| (*database, key)).collect(), commands: &[] }
         }
-        // It first needs the promises of others.
+        // The other shards must prepare first.
         Request::CrossShard(_) => own_step.map_or(of(&[], &[]), |step| of(&step.watched, &step.commands)),
         Request::Shard(_)
         | Request::Barrier(_)
@@ -594,7 +597,7 @@ fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
     }
 }
 
-/// Lets requests wait until a transaction across shards is finished, because it has locked their keys.
+/// Lets requests wait until a cross-shard transaction is finished, because it has locked their keys.
 impl SpeculativeReplica {
     /// Returns the request if it can be executed now. Otherwise it waits, or is refused because it does not wait.
     pub(super) fn pass_locks(

@@ -15,9 +15,9 @@ use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time};
 use std::time::Duration;
 
-/// An entry is closed after this many effects,
+/// An entry is closed after this many effects.
 const EFFECTS_PER_ENTRY: usize = 8_192;
-/// or this many bytes of requests.
+/// An entry is also closed after this many bytes of requests.
 const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
 /// After this much work for one entry, the replica first handles its other inputs: about ten milliseconds.
 pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
@@ -32,7 +32,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// may take.
 const LAST_CHECK: Duration = Duration::from_secs(1);
 
-/// When there is regular work.
+/// The deadlines of periodic work.
 #[derive(Default)]
 pub(super) struct Timers {
     /// When this node last proposed an entry. Each entry contains the time.
@@ -42,11 +42,11 @@ pub(super) struct Timers {
 }
 
 impl SpeculativeReplica {
-    /// Does what can be done now. To be called after every input.
+    /// Does all work that is possible now. Call this after every input.
     pub fn work(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         self.clock.begin(now);
         self.queue.wake(now);
-        // First puts back what was taken for clients that have disconnected.
+        // First puts back the elements that were popped for disconnected clients.
         let ready = out.len();
         self.release(out);
         if self.queue.must_be_alone() && out.len() > ready {
@@ -340,7 +340,7 @@ impl SpeculativeReplica {
         if self.timers.sweep_at.is_some_and(|at| at <= now) {
             let is_late = |request: &RedisRequest| {
                 let last_check = if request.may_wait() { LAST_CHECK } else { Duration::ZERO };
-                // What was taken for a client that has disconnected must be put back, however long that takes.
+                // Elements that were popped for a disconnected client must be put back, however long that takes.
                 !request.is_canceled()
                     && request.deadline.0 != u64::MAX
                     && request.deadline + last_check <= now
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_all_keys_waits_for_promises_and_delays_only_new_ones() {
+    fn a_read_of_all_keys_waits_for_prepared_transactions_and_delays_only_new_ones() {
         let (mut leader, now, other) = (Leader::new(), Time(1), Origin::Member(NodeId(2), 9));
         let id = |number| TransactionId { decider: 1, term: Term(1), number };
         let prepare = |leader: &mut Leader, number, key| {
@@ -670,7 +670,7 @@ mod tests {
         assert!(matches!(&waited[..], [None, Some(others)] if others.len() == 2));
     }
 
-    /// What was taken for it is put back once that is committed.
+    /// The popped element is put back once the pop is committed.
     #[test]
     fn a_client_that_disconnects_gets_a_response_nevertheless() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
@@ -695,7 +695,7 @@ mod tests {
 
     /// The script does not declare its key, so it needs all.
     #[test]
-    fn scripts_and_commands_wait_for_a_promised_key() {
+    fn scripts_and_commands_wait_for_a_key_of_a_prepared_transaction() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         let (id, other) =
             (TransactionId { decider: 1, term: Term(1), number: 1 }, Origin::Member(NodeId(2), 7));
@@ -733,7 +733,7 @@ mod tests {
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(1))]);
     }
 
-    /// Its node may know from the log what was taken, and have put it back.
+    /// Its node may know the popped element from the log, and have put it back.
     #[test]
     fn a_client_that_disconnects_gets_its_response_from_an_earlier_leader() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));

@@ -12,7 +12,7 @@ use quorate_redis_data::{
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
 
-/// The maximum size of what a dry run would change, and of its replies.
+/// The maximum size of the changes of a dry run, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
 const TOO_LARGE: &str = "ERR nothing was done: the keys are in several shards of this keyspace, and their values are too large (16 MiB in \
                          total). Put the same {tag} into the names of all keys";
@@ -39,7 +39,7 @@ impl Batch {
     }
 }
 
-/// What a request is executed on.
+/// The state that a request is executed on.
 pub(super) struct Execution<'a> {
     pub dataset: &'a mut Dataset,
     pub waiters: &'a mut Waiters,
@@ -169,7 +169,7 @@ impl Execution<'_> {
                     None => Reply::error(TOO_LARGE),
                 }
             }
-            OptimisticRequest::Write { .. } => unreachable!("`across` executes it"),
+            OptimisticRequest::Write { .. } => unreachable!("`cross_shard` executes it"),
         };
         Response::Replies(vec![refusal])
     }
@@ -184,7 +184,7 @@ impl Execution<'_> {
         keys.iter().map(watched).collect()
     }
 
-    /// The reply to a transaction. With an id, its effects are only promised.
+    /// The reply to a transaction. With an id, it is only prepared, and its effects are not applied yet.
     pub fn run_transaction(
         &mut self,
         prepared: Option<TransactionId>,

@@ -59,7 +59,7 @@ impl FreshReads {
         FreshReads { local, used_keys, rounds: VecDeque::new(), is_behind: false, proof: None }
     }
 
-    /// See [`LocalReads::up_to_date_at`].
+    /// The value of [`LocalReads::up_to_date_at`].
     pub fn up_to_date_at(&self) -> Option<Time> {
         self.local.up_to_date_at()
     }

@@ -1,4 +1,4 @@
-//! Responses and published messages that wait until what they show is committed.
+//! Responses and published messages that wait until the data in them is committed.
 //!
 //! **Invariant:** they leave in the order in which their requests were executed.
 
@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 
 /// How many responses can wait at a time. While there are more, nothing is executed.
 const COUNT_MAX: usize = 65_536;
-/// The same for the work of their requests. It stands for at most 64 MiB of replies and new data.
+/// The same limit for the work of their requests, in steps. It corresponds to at most 64 MiB of replies and new data.
 const STEPS_MAX: u64 = 2 << 20;
 
-/// What must happen before something leaves.
+/// The condition for releasing a response or a message.
 #[derive(Clone, Copy)]
 pub(super) struct Condition {
     /// The last entry that was in flight when the request was executed. It must be committed.
@@ -49,7 +49,7 @@ pub(super) struct HeldResponse {
 #[derive(Default)]
 pub(super) struct HeldResponses {
     responses: VecDeque<HeldResponse>,
-    /// What commands have published.
+    /// The messages that commands have published.
     messages: VecDeque<(Vec<Message>, Condition)>,
     /// The work of all batches so far.
     steps: u64,
@@ -74,7 +74,7 @@ impl HeldResponses {
         self.steps += steps;
     }
 
-    /// Adds the responses to requests that were executed together in `term`, and what they have published.
+    /// Adds the responses to requests that were executed together in `term`, and the messages that they have published.
     pub fn hold(
         &mut self,
         responses: Vec<(RedisRequest, Response)>,

@@ -8,9 +8,9 @@ use quorate_redis_data::Savepoint;
 use quorate_types::{Bytes, StateHash, Term};
 use std::collections::VecDeque;
 
-/// How many entries can be in flight at a time,
+/// Maximum number of entries in flight.
 const COUNT_MAX: usize = 32;
-/// and how many bytes of them. More would only wait for disks and networks, and the core would reject them.
+/// Maximum size of the entries in flight. More would only wait for disks and networks, and the core would reject them.
 const LEN_MAX_BYTES: usize = 16 << 20;
 
 /// An entry that was proposed and is not known to be committed.
@@ -37,7 +37,7 @@ pub(super) enum Committed {
     Void,
 }
 
-/// See the module.
+/// The entries in flight, in the order in which they were proposed.
 pub(super) struct InFlight {
     entries: VecDeque<InFlightEntry>,
     len_bytes: usize,

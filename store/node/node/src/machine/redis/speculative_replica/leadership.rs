@@ -14,7 +14,7 @@ pub(super) struct Leadership {
     sole: SoleLeader,
 }
 
-/// What has changed since the last look.
+/// The change since the last call of [`Leadership::poll`].
 #[derive(PartialEq, Debug)]
 pub(super) enum Evaluation {
     /// This node executes commands from now on, in a new term.

@@ -1,4 +1,4 @@
-//! Requests that wait until a transaction across shards is finished, because it has locked their keys.
+//! Requests that wait until a cross-shard transaction is finished, because it has locked their keys.
 //!
 //! **Invariant:** a later request for one of these keys waits behind them, so nobody waits forever.
 
@@ -15,7 +15,7 @@ pub(super) struct LockQueue {
     keys: BTreeSet<Bytes>,
     /// Whether one of them needs all keys.
     needs_all: bool,
-    /// Whether one of them has a command such as `DBSIZE`, which waits until no promise writes.
+    /// Whether one of them has a command such as `DBSIZE`, which waits until no prepared transaction writes.
     needs_no_prepare: bool,
 }
 
@@ -33,7 +33,7 @@ impl LockQueue {
         self.needs_all || self.keys.contains(key)
     }
 
-    /// Whether new promises must wait, because a request would never get its turn otherwise.
+    /// Whether new prepare requests must wait, because a waiting request would starve otherwise.
     pub fn holds_back_prepares(&self) -> bool {
         self.needs_no_prepare
     }

@@ -1,4 +1,4 @@
-//! Scripts that run for long.
+//! Long-running scripts.
 //!
 //! **Problem.** The leader executes one request at a time. While a script runs for a minute, nobody else would get a
 //! response, not even clients whose commands were executed before it. **Idea.** A script gets a short time first. If
@@ -18,18 +18,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl SpeculativeReplica {
-    /// Sets who watches scripts.
+    /// Sets the supervisor of scripts.
     pub fn set_supervisor(&mut self, supervisor: Arc<dyn ScriptSupervisor>) {
         self.dataset.set_supervisor(Some(supervisor.clone()));
         self.supervisor = Some(supervisor);
     }
 
-    /// Whether the next request has a script that needs long.
+    /// Whether the next request has a long-running script.
     pub fn has_long_script(&self) -> bool {
         self.queue.must_be_alone()
     }
 
-    /// Whether a script that needs long can run now: all earlier responses are sent.
+    /// Whether a long-running script can run now: all earlier responses are sent.
     pub(super) fn is_alone(&self) -> bool {
         self.in_flight.is_empty() && self.held.is_empty()
     }
@@ -54,14 +54,14 @@ impl SpeculativeReplica {
         self.execute(now, request, batch, out);
         let ended = supervisor.end();
         if ended.is_postponed {
-            // It will meet it again.
+            // The script will run into the same lock again.
             let _ = self.dataset.take_met_lock();
             let mut undone = before.undo(&mut self.dataset, batch);
             // The responses to the blocking commands that it served are before its own.
             undone.rotate_right(1);
             self.requeue(undone.into_iter());
             self.queue.set_alone();
-            // The thread of this step may have other duties.
+            // The thread of this step may have other work.
             self.queue.pause_until(now + Duration::from_nanos(1));
             return false;
         }
@@ -78,8 +78,8 @@ impl SpeculativeReplica {
         !runs_alone
     }
 
-    /// A script can use keys that it does not declare. If a transaction across shards has locked one of them, undoes
-    /// the script, which then waits.
+    /// A script can use keys that it does not declare. If a cross-shard transaction has locked one of them, undoes the
+    /// script, which then waits.
     fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
         if self.dataset.take_met_lock() {
             coverage_points::SCRIPT_MET_LOCK.reach();

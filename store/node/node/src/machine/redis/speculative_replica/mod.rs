@@ -15,9 +15,9 @@
 //! |---|---|
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
 //! | `fresh_reads` | executes reads on other replicas |
-//! | `long_scripts` | runs scripts that need long |
-//! | `across`, `lock_queue` | execute transactions across the shards of a keyspace, and let requests wait for them |
-//! | `cut` | finds one moment for a backup of all shards |
+//! | `long_scripts` | runs long-running scripts |
+//! | `cross_shard`, `lock_queue` | execute cross-shard transactions, and let requests wait for them |
+//! | `barrier` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
@@ -134,7 +134,7 @@ impl SpeculativeReplica {
         })
     }
 
-    /// Sets the receivers of published messages, and what measures the memory for large data.
+    /// Sets the receivers of published messages, and the memory meter for large data.
     pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
         self.dataset.set_interest(Some(interest));
         self.dataset.set_memory_meter(meter);
@@ -339,7 +339,7 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Undoes the entries from this one on, and returns their requests. What they have published is published again.
+    /// Undoes this entry and all later ones, and returns their requests. Their messages are published again.
     fn undo(&mut self, (number, before): (u64, Savepoint)) -> impl Iterator<Item = RedisRequest> + use<> {
         bug!(LostEffectsKept, return self.held.take_from(number));
         self.dataset.retract(before);
@@ -349,7 +349,7 @@ impl SpeculativeReplica {
         self.held.take_from(number)
     }
 
-    /// Tells the group what became of requests to earlier leaders, once an entry of a later term is applied.
+    /// Reports the outcomes of requests to earlier leaders to the group, once an entry of a later term is applied.
     fn report_outcomes(&mut self, out: &mut Vec<MachineEffect>) {
         if let Some((outcomes, of_others)) = self.kept_responses.enter(self.applied().1) {
             let (seen, term) = self.applied();

@@ -15,7 +15,7 @@ pub(super) struct RequestQueue {
     requests: VecDeque<RedisRequest>,
     /// This many requests get an entry each, because together they were too large for one.
     one_by_one: usize,
-    /// The next request has a script that needs long, and waits until it is alone.
+    /// The next request has a long-running script, and waits until it can run alone.
     runs_alone: bool,
     /// Nothing is executed before this time.
     paused_until: Option<Time>,

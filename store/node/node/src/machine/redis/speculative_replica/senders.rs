@@ -28,8 +28,8 @@ impl SpeculativeReplica {
         MachineEffect::ToNode(Input::FromMachine { group: self.group, message })
     }
 
-    /// Returns requests that were not executed, because this leadership is over. Those of this node come first here.
-    /// Other members send theirs to the next leader.
+    /// Returns requests that were not executed, because this leadership is over. Requests of this node's clients go to
+    /// the front of the queue. Other members send theirs to the next leader.
     pub(super) fn return_requests(
         &mut self,
         requests: impl Iterator<Item = RedisRequest>,

@@ -63,7 +63,7 @@ impl SpeculativeReplica {
         (position.at, batch)
     }
 
-    /// See [`quorate_redis_data::Dataset::sweep`].
+    /// Runs [`quorate_redis_data::Dataset::sweep`].
     pub fn sweep_pages(&mut self, tables: &dyn Read, spare_bytes: u64) -> Result<(), TableError> {
         self.dataset.sweep(tables, spare_bytes)
     }
@@ -79,7 +79,7 @@ impl SpeculativeReplica {
         self.position(now, SnapshotMeta { index, term, configuration }).without_data()
     }
 
-    /// See [`Position::is_deleted`].
+    /// Whether the data was deleted here, as in [`Position::is_deleted`].
     pub fn is_deleted(&self) -> bool {
         self.rows.is_deleted()
     }

@@ -1,6 +1,6 @@
 //! Reads keys in several shards at one moment, without log entries and locks.
 //!
-//! **Idea:** first, all shards say which versions their keys have. Then each one returns the values, unless a version
+//! **Idea:** first, all shards report the versions of their keys. Then each one returns the values, unless a version
 //! has changed. So all keys had these values at the moment between the two rounds. If they change too often, the
 //! request locks them. Every node can do this for its clients, not only a leader.
 
@@ -25,9 +25,9 @@ pub(super) struct Reading {
     id: TransactionId,
     pub request: RedisRequest,
     tries: u8,
-    /// What is left for the replies of all shards.
+    /// The remaining space for the replies of all shards.
     reply_limit: ReplyLimit,
-    /// What each shard reads. In the second round with the versions of its keys.
+    /// The reads of each shard. In the second round, they include the versions of its keys.
     steps: BTreeMap<usize, Step>,
     knows_versions: bool,
     /// How many responses of this round are missing.
@@ -36,7 +36,7 @@ pub(super) struct Reading {
     refusal: Option<Refusal>,
 }
 
-/// Whether a request across shards only reads, and has not watched any key before.
+/// Whether a cross-shard request only reads, and has not watched any key before.
 fn only_reads(body: &Request) -> bool {
     let Request::CrossShard(request) = body else { return false };
     request.is_read() && !matches!(&**request, Request::Transaction { watched, .. } if !watched.is_empty())

@@ -1,4 +1,4 @@
-//! Divides a request among the shards of a keyspace, and merges their replies.
+//! Splits a request among the shards of a keyspace, and merges their replies.
 
 use crate::fan_out::{FanOut, ShardMap};
 use quorate_redis_data::{Command, OptimisticRequest, Request, ResourceLimit, Response, Watched};
@@ -7,20 +7,20 @@ use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What one shard does.
+/// The work of one shard in a cross-shard request.
 #[derive(Clone, Default)]
 pub(in super::super) struct Step {
     pub watched: Vec<Watched>,
     pub commands: Vec<Command>,
 }
 
-/// The place of this shard in its keyspace.
+/// The position of this shard in its keyspace.
 pub(in super::super) struct ShardPosition {
     position: usize,
     groups: Arc<[GroupId]>,
 }
 
-/// The watched keys and the commands of a request across shards.
+/// The watched keys and the commands of a cross-shard request.
 fn content(body: &Request) -> (&[Watched], &[Command]) {
     match body {
         Request::CrossShard(request) => content(request),
@@ -49,7 +49,7 @@ impl ShardPosition {
         ShardMap { count: self.groups.len(), have_leaders: true }
     }
 
-    /// What each shard does.
+    /// The step of each shard.
     pub fn steps(&self, body: &Request) -> BTreeMap<usize, Step> {
         let (watched, commands) = content(body);
         let mut steps: BTreeMap<usize, Step> = BTreeMap::new();

@@ -31,7 +31,7 @@ pub fn text(history: &History, violation: &Violation) -> String {
         let _ = writeln!(text, "\n  The operations, in the order of their calls:");
     }
     for (id, name) in names.listed.iter().take(MAX_LISTED) {
-        let op = cut(&history.describe(*id));
+        let op = truncate(&history.describe(*id));
         paragraph(&mut text, "  ", &format!("{name:>4}  {op}"));
     }
     if let Some(more) = names.listed.len().checked_sub(MAX_LISTED).filter(|more| *more > 0) {
@@ -98,7 +98,7 @@ fn letter(at: usize) -> String {
 fn cycle(text: &mut String, names: &Names, edges: &[Edge]) {
     let _ = writeln!(text, "\n  Each must come before the next:");
     for edge in edges {
-        let why = if edge.why.is_empty() { in_words(edge.relation) } else { &edge.why };
+        let why = if edge.why.is_empty() { describe_relation(edge.relation) } else { &edge.why };
         let (from, to) = (names.name(edge.from), names.name(edge.to));
         paragraph(text, "    ", &format!("{from} < {to} because {why} ({})", edge.relation));
     }
@@ -106,7 +106,7 @@ fn cycle(text: &mut String, names: &Names, edges: &[Edge]) {
 }
 
 /// Explains an edge.
-pub fn in_words(relation: Relation) -> &'static str {
+pub fn describe_relation(relation: Relation) -> &'static str {
     match relation {
         Relation::Session => "the first was before the second in the same session",
         Relation::RealTime => "the first had returned before the second was called",
@@ -138,7 +138,7 @@ fn dead_end(text: &mut String, history: &History, names: &Names, stuck: &Stuck) 
     }
 }
 
-fn cut(long: &str) -> String {
+fn truncate(long: &str) -> String {
     match long.char_indices().nth(MAX_OP_CHARS) {
         Some((at, _)) => format!("{}…", &long[..at]),
         None => long.to_owned(),
@@ -146,13 +146,13 @@ fn cut(long: &str) -> String {
 }
 
 /// Adds a paragraph with line breaks between words. Lines after the first one are indented further.
-fn paragraph(text: &mut String, indent: &str, words: &str) {
+fn paragraph(text: &mut String, indent: &str, content: &str) {
     // Leading spaces of the first line, such as those before a right-aligned name, do not change.
-    let lead = words.len() - words.trim_start_matches(' ').len();
-    let mut line = format!("{indent}{}", &words[..lead]);
+    let lead = content.len() - content.trim_start_matches(' ').len();
+    let mut line = format!("{indent}{}", &content[..lead]);
     let mut width = line.chars().count();
     let mut is_first = true;
-    for word in words[lead..].split([' ', '\n']) {
+    for word in content[lead..].split([' ', '\n']) {
         let len = word.chars().count();
         if !is_first && width + 1 + len > WIDTH {
             text.push_str(line.trim_end());

@@ -103,10 +103,10 @@ pub fn raft_message(body: &Body) -> String {
         Body::Heartbeat { commit, round } => format!("commit {commit}, round {round}"),
         Body::HeartbeatReply { round } => format!("round {round}"),
         Body::SnapshotChunk { meta, sequence, last, .. } => {
-            format!("piece {sequence} of {}{}", meta.index, if *last { ", the last" } else { "" })
+            format!("chunk {sequence} of {}{}", meta.index, if *last { ", the last" } else { "" })
         }
         Body::SnapshotProgress { index, next } if *next == u64::MAX => format!("{index} is installed"),
-        Body::SnapshotProgress { index, next } => format!("{index}, next piece: {next}"),
+        Body::SnapshotProgress { index, next } => format!("{index}, next chunk: {next}"),
         Body::Forward { proposals, .. } => format!("{} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("{} proposals: {reason:?}", ids.len()),
         Body::ReadIndex { .. } | Body::Retain { .. } | Body::TimeoutNow => String::new(),
@@ -124,7 +124,7 @@ fn about_replicas(message: &leaderless::Message) -> String {
         leaderless::Body::Acknowledge(has) => has.version.to_string(),
         leaderless::Body::Query { .. } => String::new(),
         leaderless::Body::Fetch(fetch) => format!("beyond {}", fetch.version),
-        leaderless::Body::Rows(rows) => format!("piece {} of {}", rows.sequence, rows.version),
+        leaderless::Body::Rows(rows) => format!("chunk {} of {}", rows.sequence, rows.version),
     }
 }
 

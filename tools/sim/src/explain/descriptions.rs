@@ -9,11 +9,13 @@ const MAX_LINKS: usize = 12;
 
 /// Describes what a fault does.
 #[must_use]
-pub fn fault_words(kind: &FaultKind) -> String {
+pub fn describe_fault(kind: &FaultKind) -> String {
     match kind {
-        FaultKind::Cut { shape, links } => format!("{} everything ({})", losing(links), shape_words(*shape)),
+        FaultKind::Cut { shape, links } => {
+            format!("{} everything ({})", losing(links), describe_shape(*shape))
+        }
         FaultKind::Isolate { target, direction } => {
-            format!("everything {} {} is lost", way_words(*direction), whom(*target))
+            format!("everything {} {} is lost", describe_direction(*direction), whom(*target))
         }
         FaultKind::Clog { links } => {
             format!("messages on {} are delayed, and arrive together afterwards", named(links))
@@ -56,7 +58,7 @@ pub fn fault_words(kind: &FaultKind) -> String {
             format!("a sector in the log of {} becomes unreadable while it is down", whom(*target))
         }
         FaultKind::Wipe { target, what } => {
-            format!("{} loses {} while it is down", whom(*target), wiped_words(*what))
+            format!("{} loses {} while it is down", whom(*target), describe_wiped(*what))
         }
         FaultKind::OldCopy { target } => {
             format!(
@@ -71,7 +73,7 @@ pub fn fault_words(kind: &FaultKind) -> String {
 }
 
 /// The time and duration of a fault, and its description.
-pub(super) fn timed_words(fault: &Fault) -> (String, String) {
+pub(super) fn describe_timed_fault(fault: &Fault) -> (String, String) {
     let from = Time(fault.at_us.saturating_mul(1000));
     let when = if fault.for_us == 0 {
         format!("at {from}")
@@ -79,7 +81,7 @@ pub(super) fn timed_words(fault: &Fault) -> (String, String) {
         let until = Time(fault.at_us.saturating_add(fault.for_us).saturating_mul(1000));
         format!("{from} to {until}")
     };
-    (when, fault_words(&fault.kind))
+    (when, describe_fault(&fault.kind))
 }
 
 /// For example `node 3` or `the leader`.
@@ -91,7 +93,7 @@ fn whom(target: Target) -> String {
     }
 }
 
-fn wiped_words(what: Wiped) -> &'static str {
+fn describe_wiped(what: Wiped) -> &'static str {
     match what {
         Wiped::All => "everything on its disk",
         Wiped::Log => "its log",
@@ -99,7 +101,7 @@ fn wiped_words(what: Wiped) -> &'static str {
     }
 }
 
-fn way_words(direction: Direction) -> &'static str {
+fn describe_direction(direction: Direction) -> &'static str {
     match direction {
         Direction::Both => "to and from",
         Direction::In => "to",
@@ -126,18 +128,18 @@ fn named(links: &[Link]) -> String {
     if links.is_empty() {
         return "no links".to_owned();
     }
-    let mut words = if links.len() == 1 { "link ".to_owned() } else { "links ".to_owned() };
+    let mut description = if links.len() == 1 { "link ".to_owned() } else { "links ".to_owned() };
     for (at, (from, to)) in links.iter().take(MAX_LINKS).enumerate() {
         let comma = if at == 0 { "" } else { ", " };
-        write!(words, "{comma}{from}→{to}").expect("a string takes everything");
+        write!(description, "{comma}{from}→{to}").expect("a string takes everything");
     }
     if links.len() > MAX_LINKS {
-        write!(words, " and {} more", links.len() - MAX_LINKS).expect("a string takes everything");
+        write!(description, " and {} more", links.len() - MAX_LINKS).expect("a string takes everything");
     }
-    words
+    description
 }
 
-fn shape_words(shape: Shape) -> &'static str {
+fn describe_shape(shape: Shape) -> &'static str {
     match shape {
         Shape::Halves => "halves",
         Shape::RandomHalves => "random halves",
@@ -258,16 +260,16 @@ mod tests {
             ),
             (FaultKind::Transfer { to: 4 }, "an operator transfers the leadership to node 4"),
         ];
-        for (kind, words) in cases {
-            assert_eq!(fault_words(&kind), words);
+        for (kind, description) in cases {
+            assert_eq!(describe_fault(&kind), description);
         }
     }
 
     #[test]
     fn the_time_of_a_fault_is_shown() {
         let mut fault = Fault { at_us: 1500, for_us: 0, kind: FaultKind::Transfer { to: 1 } };
-        assert_eq!(timed_words(&fault).0, "at 1.500ms");
+        assert_eq!(describe_timed_fault(&fault).0, "at 1.500ms");
         fault.for_us = 500;
-        assert_eq!(timed_words(&fault).0, "1.500ms to 2.000ms");
+        assert_eq!(describe_timed_fault(&fault).0, "1.500ms to 2.000ms");
     }
 }

@@ -14,22 +14,22 @@ const SHOWN_ELEMENTS: usize = 8;
 /// `[(2 more) 3 4 5 6 7 8 9 10]`.
 pub fn list(elements: &[Value]) -> String {
     let hidden = elements.len().saturating_sub(SHOWN_ELEMENTS);
-    let mut words: Vec<String> = elements[hidden..].iter().map(Value::to_string).collect();
+    let mut shown: Vec<String> = elements[hidden..].iter().map(Value::to_string).collect();
     if hidden > 0 {
-        words.insert(0, format!("({hidden} more)"));
+        shown.insert(0, format!("({hidden} more)"));
     }
-    format!("[{}]", words.join(" "))
+    format!("[{}]", shown.join(" "))
 }
 
 #[derive(Clone, Copy)]
-pub struct Words<'a> {
+pub struct Describer<'a> {
     pub txns: &'a Txns,
     pub inference: &'a Inference,
     /// For processes and lines.
     pub history: &'a History,
 }
 
-impl Words<'_> {
+impl Describer<'_> {
     /// Whether the history orders operations of different sessions.
     pub fn has_real_time(&self) -> bool {
         self.history.order == Order::RealTime

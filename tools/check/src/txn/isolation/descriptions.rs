@@ -9,8 +9,8 @@ use super::cycle::Why;
 use super::included::{INITIAL, Included};
 use super::segments::Contradiction;
 use crate::history::{History, OpId};
+use crate::txn::descriptions::list;
 use crate::txn::parse::list_seen;
-use crate::txn::words::list;
 use crate::txn::{Kind, Mop};
 use crate::verdict::{Edge, Refutation, Relation, Violation};
 
@@ -25,13 +25,13 @@ pub struct Step {
 }
 
 /// Describes transactions.
-pub struct Words<'a> {
+pub struct Describer<'a> {
     pub included: &'a Included<'a>,
     /// For processes and lines.
     pub history: &'a History,
 }
 
-impl Words<'_> {
+impl Describer<'_> {
     /// A transaction's process and lines.
     pub fn name(&self, txn: u32) -> String {
         let op = self.history.op(self.op(txn));

@@ -6,7 +6,7 @@ fn joined<T>(all: &[T], word: impl Fn(&T) -> String) -> String {
     all.iter().map(word).collect::<Vec<_>>().join(", ")
 }
 
-pub fn words(call: &ApiCall) -> String {
+pub fn describe_call(call: &ApiCall) -> String {
     match call {
         ApiCall::Get { key } => format!("read register {key}"),
         ApiCall::GetLocal { key } => format!("read register {key} locally"),

@@ -1,26 +1,27 @@
-//! Shares repeated strings.
+//! Interns keywords and other short strings.
 //!
-//! **Idea.** A history may contain `:append` a million times. Short words are looked up in a table, so that equal words
-//! share one allocation. The size of the table is limited, because some histories contain many different values.
+//! **Idea.** A history may contain `:append` a million times. Short strings are looked up in a table, so that equal
+//! strings share one allocation. The size of the table is limited, because some histories contain many different
+//! values.
 
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
-/// Longer words are not shared.
+/// Longer strings are not shared.
 const MAX_LENGTH: usize = 32;
-/// Maximum number of words in the table.
-const MAX_WORDS: usize = 1 << 14;
+/// Maximum number of strings in the table.
+const MAX_ENTRIES: usize = 1 << 14;
 /// Names of processes with smaller numbers are kept in an array.
 const MAX_NUMBER: usize = 1 << 12;
 
 #[derive(Debug, Default)]
-pub struct Words {
+pub struct Keywords {
     table: FxHashMap<Arc<str>, ()>,
     numbers: Vec<Option<Arc<str>>>,
 }
 
-impl Words {
-    /// The word, shared with earlier occurrences.
+impl Keywords {
+    /// Returns the string. It shares its allocation with earlier occurrences, if possible.
     pub fn share(&mut self, word: &str) -> Arc<str> {
         if word.len() > MAX_LENGTH {
             return word.into();
@@ -29,7 +30,7 @@ impl Words {
             return Arc::clone(known);
         }
         let fresh: Arc<str> = word.into();
-        if self.table.len() < MAX_WORDS {
+        if self.table.len() < MAX_ENTRIES {
             self.table.insert(Arc::clone(&fresh), ());
         }
         fresh
