@@ -1,6 +1,6 @@
 //! The tables in memory and the overlay on them, against plain maps.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use proptest::prelude::*;
 use quorate_table::{Batch, Direction, MemoryTables, Overlay, Read, TableId, Tables};

@@ -1,6 +1,6 @@
 //! Both sides, on a connection in memory.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod pki;
 

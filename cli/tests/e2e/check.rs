@@ -1,6 +1,6 @@
 //! `quorate check` as scripts use it: exit codes, formats of output, limits.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use crate::process::take_turn;
 use serde_json::Value;

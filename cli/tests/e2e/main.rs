@@ -7,7 +7,7 @@
 //! Each test takes seconds, and mostly waits. So they run at the same time, except those that measure.
 //! `cargo test -p quorate-cli --test e2e -- --nocapture` shows what they measured, and which tools are missing.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod caches;
 mod check;

@@ -1,6 +1,6 @@
 //! `quorate sim` as scripts use it: exit codes, formats of output, files.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use crate::process::take_turn;
 use serde_json::Value;
@@ -83,7 +83,7 @@ fn a_build_without_bugs_says_which_one_has_them() {
 fn a_seed_does_the_same_every_time() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second] = [0, 1].map(|_| json(dir.path(), &["--seed", "3"]));
-    for field in ["answer", "digest", "events", "marks"] {
+    for field in ["answer", "digest", "events", "coverage"] {
         assert_eq!(first[field], second[field], "{field}");
     }
     assert_eq!(first["digest"].as_str().unwrap().len(), 16);
@@ -101,7 +101,7 @@ fn a_saved_scenario_replays_its_seed() {
 fn a_campaign_does_not_depend_on_threads() {
     let dir = tempfile::tempdir().unwrap();
     let [one, three] = ["1", "3"].map(|threads| json(dir.path(), &["--seeds", "0..4", "--threads", threads]));
-    for field in ["answer", "marks", "never_met", "failures"] {
+    for field in ["answer", "coverage", "never_met", "failures"] {
         assert_eq!(one[field], three[field], "{field}");
     }
     for field in ["seeds", "simulated_s", "calls", "messages", "steps", "faults"] {
@@ -123,7 +123,7 @@ fn a_violation_is_minimized_saved_and_drawn() {
     assert_eq!(failure["size"]["operations"], 0);
     assert_eq!(failure["size"]["nodes"], 2);
     let again = json(dir.path(), &["--scenario", "small.toml"]);
-    for field in ["invariant", "words", "at_ns", "size"] {
+    for field in ["invariant", "description", "at_ns", "size"] {
         assert_eq!(again["failure"][field], failure[field], "{field}");
     }
     let page = std::fs::read_to_string(dir.path().join("why.html")).unwrap();

@@ -6,7 +6,7 @@
 //! when a call, stream or watcher ends, however it ends.
 
 use crate::options::ServerOptions;
-use crate::secure::PeerIdentity;
+use crate::tls::PeerIdentity;
 use quorate_types::Lock;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -161,7 +161,7 @@ impl Clients {
 mod tests {
     use super::{Clients, Origin};
     use crate::options::ServerOptions;
-    use crate::secure::PeerIdentity;
+    use crate::tls::PeerIdentity;
     use std::net::{IpAddr, Ipv4Addr};
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -9,7 +9,7 @@
 //! (`budget`).
 
 use crate::flag::Flag;
-use crate::slow::Limit;
+use crate::slow_log::Limit;
 use quorate_tls::Incomplete;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

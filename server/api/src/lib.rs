@@ -47,11 +47,11 @@ mod request_body;
 mod request_trace;
 mod response;
 mod sagas;
-mod secure;
 mod server;
 mod session;
-mod slow;
+mod slow_log;
 mod staleness;
+mod tls;
 mod write_batching;
 
 pub use access::{AuthOptions, AuthOptionsError, JwtKeys, TokenKind};

@@ -4,7 +4,7 @@ use crate::access::AuthOptions;
 use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::sagas::Sagas;
-use crate::slow::SLOW_CALL;
+use crate::slow_log::SLOW_CALL;
 use quorate_redis_server::Memory;
 use quorate_tls::Acceptor;
 use std::sync::Arc;

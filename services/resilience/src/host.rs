@@ -9,7 +9,7 @@ use crate::operations::{Evidence, OperationPass, Operations};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::Policy;
 use crate::request::Request;
-use crate::silence::Silence;
+use crate::unresponsive::Silence;
 use quorate_types::{Rng, Time};
 use std::sync::Arc;
 

@@ -19,7 +19,7 @@ mod policy;
 mod quantile;
 mod refresh;
 mod request;
-mod silence;
+mod unresponsive;
 mod upstream;
 mod window;
 

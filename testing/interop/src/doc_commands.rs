@@ -15,7 +15,7 @@
 mod document;
 
 use crate::cluster::{self, empty_dir};
-use crate::enclosure::{self, INSIDE};
+use crate::namespaces::{self, INSIDE};
 use document::{Block, Run, blocks};
 use std::ffi::OsString;
 use std::fs::File;
@@ -62,14 +62,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         only => (binary::build(root)?, only),
     };
     if is_inside {
-        enclosure::furnish()?;
-    } else if let Some(reason) = enclosure::obstacle() {
+        namespaces::furnish()?;
+    } else if let Some(reason) = namespaces::obstacle() {
         println!("the usual ports must be free, because {reason}");
     } else {
         // In new namespaces, the usual ports are free.
         let mut all: Vec<OsString> = vec!["--binary".into(), binary.into()];
         all.extend(only.iter().map(OsString::from));
-        return match enclosure::enter("doc-commands", &all)? {
+        return match namespaces::enter("doc-commands", &all)? {
             0 => Ok(()),
             _ => Err("a command block failed; see above".to_owned()),
         };

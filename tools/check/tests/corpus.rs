@@ -4,7 +4,7 @@
 //! A header line is `;; LEVEL: VERDICT (ANOMALY)` with an optional anomaly, `;; model: NAME`, or `;; finding: ANOMALY`.
 //! The independent verifier checks each proof.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_check::explain::verify::Check;
 use quorate_check::format;

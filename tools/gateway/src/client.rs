@@ -1,8 +1,8 @@
 //! A connected client.
 
 use crate::headers::Origin;
-use crate::place::ConnectionSlot;
 use crate::proxy::Proxy;
+use crate::slots::ConnectionSlot;
 use crate::tunnel::Tunnel;
 use std::sync::{Arc, OnceLock};
 

@@ -120,7 +120,7 @@ impl Campaign<'_> {
             "failures": failures,
             "failure": failing.map(Failing::json),
             "inconclusive": summary.inconclusive.iter().map(|(seed, why)| json!({ "seed": seed, "why": why })).collect::<Vec<_>>(),
-            "marks": summary.coverage,
+            "coverage": summary.coverage,
             "never_met": self.never_reached(),
         })
     }

@@ -102,8 +102,8 @@ impl Failing {
         });
         json!({
             "invariant": self.violation.invariant,
-            "promise": self.violation.invariant.guarantee(),
-            "words": self.violation.description,
+            "guarantee": self.violation.invariant.guarantee(),
+            "description": self.violation.description,
             "at_ns": self.violation.at.0,
             "size": size(&Size::of(&self.scenario)),
             "shrunk": shrunk,

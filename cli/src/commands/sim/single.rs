@@ -62,7 +62,7 @@ fn held(
     if args.json {
         print_json(&json!({
             "answer": ending.name(), "run": work.json(), "digest": digest, "events": outcome.trace.count(),
-            "marks": outcome.coverage, "inconclusive": outcome.inconclusive,
+            "coverage": outcome.coverage, "inconclusive": outcome.inconclusive,
         }))?;
         return Ok(ending);
     }

@@ -3,7 +3,7 @@
 //! It builds requests from the lists of methods and routes, and sends them to a node with some data. For each one, it
 //! counts the most bytes that the process has allocated at once, and the steps of reading tables. Time is not measured.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod messages;
 mod node;

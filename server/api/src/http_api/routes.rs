@@ -6,7 +6,7 @@
 use super::extract::{Authenticated, Node, Page};
 use super::{console, health, keys, leaderboards, locks, metrics, services, status, vars};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
-use crate::slow;
+use crate::slow_log;
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodRouter, any, get};
@@ -25,7 +25,10 @@ pub(crate) fn all() -> Vec<(&'static str, MethodRouter)> {
         ("/v1/limits/*", any(services::limit)),
         ("/v1/locks", page(locks::locks)),
         ("/v1/status", page(async |Authenticated(server)| json(status::status(&server)))),
-        ("/v1/slow-requests", page(async |Authenticated(server)| json(slow::recent_json(&server.handle)))),
+        (
+            "/v1/slow-requests",
+            page(async |Authenticated(server)| json(slow_log::recent_json(&server.handle))),
+        ),
         ("/v1/overview", page(overview)),
         // `console::stream` takes the `GET` requests of authenticated clients before they get here.
         (console::STREAM, page(overview)),

@@ -10,11 +10,11 @@ mod rights;
 mod seen;
 mod sentinel;
 mod session;
-mod spread;
+mod sharded_leaderboards;
 mod waiting;
 
 use crate::passwords::Passwords;
-use crate::slow::{SLOW_CALL, SlowLog};
+use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
 use quorate_driver::{Handle, Keyspace, MemberState};
@@ -28,7 +28,7 @@ use quorate_redis_server::{
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, NodeId};
-use spread::RankHistograms;
+use sharded_leaderboards::RankHistograms;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 use super::Inner;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
-use super::spread::{self, ScatterGather};
+use super::sharded_leaderboards::{self, ScatterGather};
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
-use crate::redis::spread::{Databases, RankHistograms};
+use crate::redis::sharded_leaderboards::{Databases, RankHistograms};
 use crate::session::Seen;
 use futures_util::future::join_all;
 use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, SeenUpdates};
@@ -183,7 +183,7 @@ impl RedisSession {
             while let Some(next) = rest.next_if(belongs) {
                 chunk.push(next);
             }
-            let (chunk_len, leaderboards) = (chunk.len(), spread::leaderboards(&chunk));
+            let (chunk_len, leaderboards) = (chunk.len(), sharded_leaderboards::leaderboards(&chunk));
             match self.execute_in(keyspace_index, Request::Commands(chunk)).await {
                 Ok(Response::Replies(mut some)) => {
                     if rest.peek().is_some() || !leaderboards.is_empty() {

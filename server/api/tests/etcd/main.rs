@@ -1,6 +1,6 @@
 //! The front end on a real port, with clients that were generated from the protocol's definitions.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod auth;
 mod budget;

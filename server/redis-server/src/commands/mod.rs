@@ -1,6 +1,5 @@
 //! The implementation of the connection and server commands.
 
-pub(crate) mod absent;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod command;
@@ -11,6 +10,7 @@ mod manual;
 pub(crate) mod pubsub;
 pub(crate) mod sentinel;
 pub(crate) mod server;
+pub(crate) mod unsupported;
 
 use bytes::Bytes;
 use quorate_resp::Reply;

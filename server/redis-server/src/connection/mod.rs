@@ -12,7 +12,7 @@ mod tracking;
 mod waiting;
 
 use crate::client_memory::Held;
-use crate::commands::{absent, client, cluster, config, is};
+use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::state::{ConnectionState, Wanted};
@@ -206,7 +206,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 if ["post", "host:"].iter().any(|name| is(&request[0], name)) {
                     return self.end_attack().await;
                 }
-                if let Some(absent) = absent::respond(&request[0]) {
+                if let Some(absent) = unsupported::respond(&request[0]) {
                     return self.refuse(&absent).await;
                 }
                 let Err(unknown) = Command::parse(request, 0) else {

@@ -1,6 +1,6 @@
 //! The front end with a dataset in memory, as its clients see it.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod administration;
 mod amplification;

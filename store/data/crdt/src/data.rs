@@ -2,10 +2,10 @@
 
 use crate::codec::{self, Encoder};
 use crate::delta::{Delta, Key, Kind, Part, RegisterId};
-use crate::honored::refusal;
 use crate::show::{effect, registers};
 use crate::stamp::Stamp;
 use crate::state::{Changed, MergedState};
+use crate::supported::refusal;
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::Value;
 use crate::write::Writer;

@@ -41,19 +41,19 @@
 mod codec;
 mod data;
 mod delta;
-mod honored;
 mod register;
 mod rows;
 mod show;
 mod stamp;
 mod state;
 mod strings;
+mod supported;
 mod update_size;
 mod value;
 mod write;
 
 pub use codec::EMPTY_UPDATE;
 pub use data::{DecodedUpdate, Evaluated, MergedData, Update};
-pub use honored::refusal;
 pub use rows::{Chunk, TABLES, rows_since};
+pub use supported::refusal;
 pub use update_size::{UPDATE_LEN_MAX_BYTES, update_len_bytes};

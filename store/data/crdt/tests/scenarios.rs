@@ -4,7 +4,7 @@
 //! milliseconds, `sync` delivers all updates, and `#` starts a comment. Indented lines are the replies. `UPDATE=1`
 //! rewrites them.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts, and read files")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic, and read files")]
 
 use quorate_crdt::{MergedData, Update};
 use quorate_redis_data::Command;

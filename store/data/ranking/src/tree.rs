@@ -20,9 +20,9 @@
 
 mod arena;
 mod balance;
-mod cut;
 mod keys;
 mod node;
+mod remove_range;
 
 use crate::score::Score;
 use crate::slab::{Slab, Slot};

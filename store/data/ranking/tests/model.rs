@@ -3,7 +3,7 @@
 //! The default run takes a few seeds and well under a second. `QUORATE_RANKING_SEED=7 cargo test -p quorate-ranking
 //! --test all model` runs one seed again; `QUORATE_RANKING_SEEDS=10000` runs many, each over more operations.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_ranking::{Ranking, Score};
 use quorate_types::Rng;

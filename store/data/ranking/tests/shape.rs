@@ -1,6 +1,6 @@
 //! Properties of the structure beyond correct results: memory, full nodes, whole-node removal, scans, equal replicas.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_ranking::{NotSorted, Ranking, Score};
 use quorate_types::Rng;

@@ -1,6 +1,6 @@
 //! The encoding of effects in the log: it round-trips, rejects noise, and never changes the meaning of released bytes.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use proptest::prelude::*;

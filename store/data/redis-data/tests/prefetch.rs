@@ -1,6 +1,6 @@
 //! A prefetched batch of commands has the same result as the commands one by one.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_redis_data::{Command, Dataset, Evaluated, UnixMs};
 use quorate_types::Rng;

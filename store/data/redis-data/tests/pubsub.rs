@@ -1,6 +1,6 @@
 //! Nodes that lose messages, lose connections and restart, and what their clients receive.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use proptest::prelude::*;
 use quorate_redis_data::pubsub::{

@@ -1,6 +1,6 @@
 //! A replica that applies the effects has the same state as the one that evaluated the commands, for any time and seed.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use quorate_redis_data::{

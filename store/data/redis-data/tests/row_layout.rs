@@ -1,6 +1,6 @@
 //! Stored rows keep their meaning, and damaged rows are reported.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, UnixMs};

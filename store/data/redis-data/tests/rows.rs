@@ -1,6 +1,6 @@
 //! A dataset that is rebuilt from its rows and the later log equals the original.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_redis_data::{Command, Dataset, Effect, TABLES, UnixMs};
 use quorate_redis_oracle::{Step, sequence};

@@ -4,7 +4,7 @@
 //! comment. The indented lines below it are its result; `UPDATE=1` rewrites them. Files without times are compared with
 //! Redis, too, where one is installed (`tests/redis`).
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts, and read files")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic, and read files")]
 
 use quorate_redis_data::{Command, Dataset, Effect, Outcome, UnixMs};
 use quorate_resp::{Reply, split_inline};

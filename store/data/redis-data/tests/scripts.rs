@@ -1,6 +1,6 @@
 //! The limits of scripts. `scenarios/scripts.txt` shows what they do within them.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Evaluated, Outcome, STEPS_MAX, Supervisor, UnixMs};

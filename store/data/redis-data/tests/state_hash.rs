@@ -1,6 +1,6 @@
 //! Which differences between replicas change the state hash, and which do not.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_redis_data::{Command, Dataset, UnixMs};
 use quorate_types::StateHash;

@@ -1,6 +1,6 @@
 //! Transactions: lists of commands that are evaluated atomically, if no watched key has changed.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use quorate_redis_data::{

@@ -1,6 +1,6 @@
 //! A dataset that undoes effects is indistinguishable from one that never had them.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_redis_data::{Command, Dataset, Evaluated, Savepoint, Transaction, UnixMs};
 use quorate_redis_oracle::{Step, sequence};

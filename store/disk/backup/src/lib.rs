@@ -17,15 +17,15 @@ mod backup;
 pub mod bolt;
 mod export;
 mod file;
-mod fill;
 mod layout;
 mod redis;
+mod restore;
 mod sort;
 mod status;
 
 pub use backup::{Backup, BackupError, Origin};
 pub use export::{ExportError, Exported, export};
 pub use file::SUM_LEN_BYTES;
-pub use fill::{FillError, Filled, LEASE_OF_UNKNOWN_TTL_S};
 pub use redis::{MergedExport, ShardsExport, export_redis};
+pub use restore::{FillError, Filled, LEASE_OF_UNKNOWN_TTL_S};
 pub use status::BackupStatus;

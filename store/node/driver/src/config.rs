@@ -1,6 +1,6 @@
 //! The settings of a node.
 
-use crate::proof::PeerSecret;
+use crate::peer_auth::PeerSecret;
 use crate::tracer::Tracer;
 use quorate_membership::Member;
 use quorate_node::declaration::Declarations;

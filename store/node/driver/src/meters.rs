@@ -1,7 +1,7 @@
 //! Measured durations on this node, for operators.
 
 use crate::peer_clock::PeerClock;
-use crate::pressure::{Cause, Pressure};
+use crate::wait_times::{Cause, Pressure};
 use quorate_types::{Histogram, Lock, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -239,7 +239,7 @@ pub async fn bootstrap(hello: Hello, security: PeerSecurity, node: MembersChange
 mod tests {
     use super::protect;
     use crate::config::NodeConfig;
-    use crate::proof::PeerSecret;
+    use crate::peer_auth::PeerSecret;
     use crate::start_error::StartError;
     use quorate_tls::TlsOptions;
 

@@ -24,8 +24,8 @@ mod log;
 mod open;
 mod opened;
 mod restored;
+mod shard_tables;
 mod skipped;
-mod spaces;
 mod undeclared;
 
 pub use bootstrap::{Bootstrap, Registration};

@@ -1,7 +1,7 @@
 //! Opens the data of a node according to a plan.
 
 use crate::opened::{Opened, OpenedGroup, OpenedReplica};
-use crate::spaces::{self, Shard};
+use crate::shard_tables::{self, Shard};
 use crate::undeclared::{self, Known};
 use crate::{Bootstrap, Log, OpenError, databases, skipped};
 use quorate_consensus::raft::{
@@ -188,13 +188,13 @@ impl Opener<'_> {
             known.filter(|keyspace| !self.is_declared(keyspace)).cloned().collect();
         for keyspace in self.plan.declarations.iter().chain(&undeclared) {
             if keyspace.level.has_leader() {
-                for shard in spaces::of_groups(&self.engine, keyspace)? {
+                for shard in shard_tables::of_groups(&self.engine, keyspace)? {
                     groups.extend(self.group(keyspace, shard, &mut now, seed())?);
                 }
                 continue;
             }
             for (shard, tables) in
-                keyspace.shards().into_iter().zip(spaces::of_replicas(&self.engine, keyspace)?)
+                keyspace.shards().into_iter().zip(shard_tables::of_replicas(&self.engine, keyspace)?)
             {
                 replicas.push(self.replica(keyspace, shard, tables, &mut now, seed())?);
             }

@@ -21,8 +21,8 @@
 
 #![forbid(unsafe_code)]
 
+mod acknowledgments;
 mod config;
-mod copies;
 mod coverage_points;
 mod delivery;
 mod fetch;
@@ -43,7 +43,7 @@ pub use input::{Effect, Input, NewUpdate, ReadId, Recovered};
 pub use message::{Acknowledgment, Body, Fetch, Message, Record, RequestId, Rows, Update};
 pub use replicas::{Epoch, Members, Placement, Replicas};
 
-use copies::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, Stability};
+use acknowledgments::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, Stability};
 use delivery::CausalLog;
 use fetch::Fetcher;
 use membership::{Arrival, has_data};

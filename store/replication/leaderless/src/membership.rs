@@ -9,7 +9,7 @@
 //!
 //! **Invariant:** any two quorums have a replica in common, even if one of them does not know the newest set.
 
-use crate::copies::Peer;
+use crate::acknowledgments::Peer;
 use crate::input::Effect;
 use crate::message::{Body, Record};
 use crate::reads::Waiter;

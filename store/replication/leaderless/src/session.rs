@@ -10,7 +10,7 @@
 //! Source: Terry et al.: "Session guarantees for weakly consistent replicated data" (1994).
 
 use crate::Leaderless;
-use crate::copies::Peer;
+use crate::acknowledgments::Peer;
 use quorate_types::{NodeId, ReplicaId, VersionVector};
 
 /// The entry of a session's version that holds the epoch. No node has the id 0.

@@ -4,7 +4,7 @@
 //! from a file to the kernel's clocks. **Limitation.** etcd is statically linked and calls the kernel itself, so this
 //! does not work with etcd: its cells are skipped.
 
-use crate::enclosure::run;
+use crate::namespaces::run;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

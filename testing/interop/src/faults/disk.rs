@@ -3,7 +3,7 @@
 //! **Idea.** A small file system in memory for the data of each member fills up quickly. A slow disk is a real one
 //! whose operations per second the kernel limits, for a control group with one member; this works for any program.
 
-use crate::enclosure::run;
+use crate::namespaces::run;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;

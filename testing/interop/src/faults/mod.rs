@@ -26,8 +26,8 @@ mod transfers;
 mod workload;
 
 use crate::compare;
-use crate::enclosure::{self, INSIDE};
 use crate::etcd::{self, System};
+use crate::namespaces::{self, INSIDE};
 use cell::{Cell, Plan};
 use fault::Fault;
 use options::Options;
@@ -57,7 +57,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         return inside(root, &options::parse(&arguments[1..])?);
     }
     let options = options::parse(arguments)?;
-    if let Some(reason) = enclosure::obstacle() {
+    if let Some(reason) = namespaces::obstacle() {
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
@@ -78,7 +78,7 @@ fn outside(root: &Path, options: &Options, arguments: &[String]) -> Result<(), S
         all.extend(["--etcd".into(), etcd::fetch(root)?.into_os_string()]);
     }
     disk::SlowDisk::sweep();
-    let ended = enclosure::enter("faults", &all);
+    let ended = namespaces::enter("faults", &all);
     disk::SlowDisk::sweep();
     match ended? {
         0 => Ok(()),
@@ -89,7 +89,7 @@ fn outside(root: &Path, options: &Options, arguments: &[String]) -> Result<(), S
 }
 
 fn inside(root: &Path, options: &Options) -> Result<(), String> {
-    enclosure::furnish()?;
+    namespaces::furnish()?;
     let plans = plans(options);
     let members = plans.iter().map(|plan| plan.fault.member_count()).max().unwrap_or_default();
     network::build(members)?;

@@ -4,7 +4,7 @@
 //! host side of the bridge and can always reach all members, like the clients in a data center that is partitioned only
 //! internally. A cut is a packet filter at the receiving member: packets are silently dropped, in one direction.
 
-use crate::enclosure::run;
+use crate::namespaces::run;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::{Command, Stdio};

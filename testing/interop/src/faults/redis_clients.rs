@@ -9,8 +9,8 @@ use super::network::{self, address};
 use super::system::Programs;
 use super::workload::carts;
 use crate::cluster::empty_dir;
-use crate::enclosure::{self, INSIDE};
 use crate::etcd::System;
+use crate::namespaces::{self, INSIDE};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -74,12 +74,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [] => binary::build(root)?,
         _ => return Err("options: --binary FILE   test this binary (a new build)".to_owned()),
     };
-    if let Some(reason) = enclosure::obstacle() {
+    if let Some(reason) = namespaces::obstacle() {
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
     install(&libraries)?;
-    match enclosure::enter("redis-partition", &[OsString::from("--binary"), quorate.into()])? {
+    match namespaces::enter("redis-partition", &[OsString::from("--binary"), quorate.into()])? {
         0 => Ok(()),
         _ => Err("a client did not get what it should; see above".to_owned()),
     }
@@ -101,7 +101,7 @@ fn python(libraries: &Path) -> PathBuf {
 }
 
 fn test(root: &Path, libraries: &Path, quorate: PathBuf) -> Result<(), String> {
-    enclosure::furnish()?;
+    namespaces::furnish()?;
     network::build(MEMBERS)?;
     let dir = root.join("target/redis-partition");
     empty_dir(&dir)?;

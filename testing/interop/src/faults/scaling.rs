@@ -10,8 +10,8 @@ use super::network;
 use super::system::Programs;
 use super::transfers::{self, Load};
 use crate::cluster::{WITH_SHARDS, empty_dir};
-use crate::enclosure::{self, INSIDE};
 use crate::etcd::System;
+use crate::namespaces::{self, INSIDE};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs;
@@ -48,18 +48,18 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [] => binary::build(root)?,
         _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
     };
-    if let Some(reason) = enclosure::obstacle() {
+    if let Some(reason) = namespaces::obstacle() {
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
-    match enclosure::enter("scaling", &[OsString::from(quorate)])? {
+    match namespaces::enter("scaling", &[OsString::from(quorate)])? {
         0 => Ok(()),
         _ => Err("the test failed; the logs of the nodes are in target/scaling".to_owned()),
     }
 }
 
 fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
-    enclosure::furnish()?;
+    namespaces::furnish()?;
     network::build(INITIAL + ADDED)?;
     empty_dir(dir)?;
     make_dirs(dir, INITIAL + ADDED)?;

@@ -17,7 +17,7 @@ mod values;
 mod wait;
 
 use crate::cluster::empty_dir;
-use crate::enclosure::{self, INSIDE};
+use crate::namespaces::{self, INSIDE};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -56,12 +56,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             block_on(long_run::run(&binary, &dir, Duration::from_secs(60) * minutes))
         }
         None if is_inside => {
-            enclosure::furnish()?;
+            namespaces::furnish()?;
             block_on(smoke::run(&binary, &dir, None))
         }
-        None => match enclosure::obstacle() {
+        None => match namespaces::obstacle() {
             Some(reason) => block_on(smoke::run(&binary, &dir, Some(reason))),
-            None => match enclosure::enter("soak", &["--smoke".into(), "--binary".into(), binary.into()])? {
+            None => match namespaces::enter("soak", &["--smoke".into(), "--binary".into(), binary.into()])? {
                 0 => Ok(()),
                 code => return Err(format!("the run inside the namespaces ended with exit code {code}")),
             },

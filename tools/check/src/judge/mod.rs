@@ -8,11 +8,11 @@
 //!
 //! **Invariant:** the results in a report never contradict the lattice of [`Level::implies`].
 
-mod board;
 mod confirm;
 mod objects;
 mod project;
 mod transactions;
+mod verdict_table;
 
 use crate::history::{History, OpId};
 use crate::level::{Level, OBJECT_LEVELS, TXN_LEVELS};
@@ -22,8 +22,8 @@ use crate::subject::Subject;
 use crate::txn::BadTxn;
 use crate::verdict::{Answer, Cause, Report, Unknown, Verdict, Violation};
 use crate::workload;
-use board::VerdictTable;
 pub use confirm::confirm;
+use verdict_table::VerdictTable;
 
 /// Provides budgets for decisions and receives progress.
 pub trait Allowance {

@@ -9,18 +9,18 @@
 //! **Invariant:** the result does not depend on the order in which objects are decided. If several objects have
 //! violations, the first object's is reported.
 
-mod broad;
+mod breadth_first;
 mod configs;
-mod deep;
+mod depth_first;
 mod end;
 mod machine;
 mod moves;
 mod order;
+mod prefix_tree;
 mod search;
 mod spent;
 mod stuck;
 mod timeline;
-mod trail;
 pub mod unique;
 mod window;
 

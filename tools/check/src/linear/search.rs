@@ -5,8 +5,8 @@
 //! depth-first search continues. Each turn has four times the limit of the previous one. So the total cost is not much
 //! higher than that of the search that finishes first.
 
-use super::broad::Broad;
-use super::deep::Deep;
+use super::breadth_first::Broad;
+use super::depth_first::Deep;
 use super::end::End;
 use super::machine::Machine;
 use super::moves::Space;

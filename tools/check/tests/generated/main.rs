@@ -3,7 +3,7 @@
 //!
 //! A failing test prints its seed. `JUDGE_SEED=n cargo test --test generated` runs only this seed.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod brute;
 mod generate;

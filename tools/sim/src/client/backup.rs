@@ -1,6 +1,6 @@
 //! Reads keys from a backup of all shards, so that the history checks prove that a backup is a consistent snapshot.
 
-use super::course::{End, Knowledge, Next, Request, Why};
+use super::state::{End, Knowledge, Next, Request, Why};
 use quorate_node::ShardMap;
 use quorate_node::declaration::SELECT_END;
 use quorate_redis_data::{BarrierRequest, Command, Dataset, Request as RedisRequest, Response, UnixMs};

@@ -6,9 +6,9 @@
 
 use super::command;
 use super::command::{SeenList, Unreadable};
-use super::course::{End, Knowledge, Next, Request, Why, mops, value_of};
 use super::redis;
 use super::request::Response;
+use super::state::{End, Knowledge, Next, Request, Why, mops, value_of};
 use crate::scenario::{ApiCall, Keyspace};
 use crate::trace::CallOutcome;
 use quorate_check::history::Value;

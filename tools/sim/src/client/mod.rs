@@ -8,19 +8,19 @@
 
 mod backup;
 mod call;
+mod causal;
 mod command;
-mod course;
 mod coverage_points;
 mod descriptions;
 mod expiries;
-mod lagging;
-mod merged;
 mod numbered;
 mod process;
 mod recording;
 mod redis;
 mod replies;
 mod request;
+mod sequential;
+mod state;
 mod watching;
 
 pub(crate) use command::member;

@@ -7,9 +7,9 @@
 //! write. Only a response to the number itself settles an unknown result: an error from a later attempt says nothing
 //! about earlier attempts.
 
-use super::course::Why;
 use super::coverage_points;
 use super::request::Response;
+use super::state::Why;
 use quorate_kv::{Command, Envelope, Outcome, Refusal, SessionWrite};
 use quorate_types::SessionId;
 

@@ -1,11 +1,11 @@
 //! A client: its calls, one after another, and its watch.
 
 use super::call::{self, Step};
-use super::course::{End, Knowledge, Next, Request, Why};
 use super::descriptions::describe_call;
 use super::numbered::{self, Attempted, Numbers, Then};
 use super::recording::Recorder;
 use super::request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
+use super::state::{End, Knowledge, Next, Request, Why};
 use super::watching::{News, Watching};
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};

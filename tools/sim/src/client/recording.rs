@@ -5,11 +5,11 @@
 //! **Invariant:** the histories of a correct cluster satisfy their guarantees whatever fails. If a model cannot express
 //! a behavior of the store exactly, the history says less. For example, a lease can end a lock at any time.
 
+use super::causal::MergedRegisters;
 use super::command;
-use super::course::{End, mops, number};
 use super::expiries::Expiries;
-use super::lagging::Objects;
-use super::merged::MergedRegisters;
+use super::sequential::Objects;
+use super::state::{End, mops, number};
 use crate::scenario::{ApiCall, Keyspace, Scenario};
 use HistoryKind::Rankings;
 use quorate_check::history::{Builder, History, Invoke, Op, Order, Outcome, Return, Stamp, Value};

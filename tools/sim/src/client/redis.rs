@@ -8,8 +8,8 @@ mod lists;
 
 use super::backup::Backup;
 use super::command::{self, SeenList};
-use super::course::{End, Knowledge, Next, Request, Why, mops, number};
 use super::replies::{delivered, is_crossing, standing, value};
+use super::state::{End, Knowledge, Next, Request, Why, mops, number};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_node::{Optimistic, Progress, RedisResponse, ShardMap};

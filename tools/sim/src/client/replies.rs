@@ -1,6 +1,6 @@
 //! Reads Redis replies.
 
-use super::course::value_of;
+use super::state::value_of;
 use crate::scenario::ApiCall;
 use quorate_check::history::Value;
 use quorate_resp::Reply;

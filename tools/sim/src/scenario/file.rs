@@ -23,7 +23,7 @@
 //! **Invariant:** reading a written scenario gives the same scenario. Every scenario that was read is
 //! [valid](Scenario::validate), and no part of the file was ignored: a misspelled field is an error.
 
-use super::plain::true_clocks;
+use super::defaults::true_clocks;
 use super::{FORMAT, Flaw, FlawLocation, MAX_NODES, Mistake, Scenario, Settings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -7,11 +7,11 @@
 
 mod check;
 mod cluster;
+mod defaults;
 mod fault;
 pub mod file;
 mod keyspace;
 mod operation;
-mod plain;
 mod protocol;
 mod redis;
 mod settings;

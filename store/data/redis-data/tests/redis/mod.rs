@@ -4,7 +4,7 @@
 //! Each is sent to Redis as one batch, over both versions of the protocol, and also evaluated on a dataset. Every
 //! effect is encoded as in the log and applied to a second dataset, which must end up equal.
 
-#![expect(clippy::unwrap_used, reason = "the functions here are tests' parts")]
+#![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 mod dumped;
 mod waiting;

@@ -18,7 +18,7 @@
 //! accepter: 8 B LE cluster, 4 B LE len, len bytes: a count, and the members
 //! ```
 
-use crate::proof::{PROOF_LEN_BYTES, Proof, Side, random};
+use crate::peer_auth::{PROOF_LEN_BYTES, Proof, Side, random};
 use quorate_membership::{ClusterVersion, Member};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{ClusterId, DirectoryId, NodeId};
@@ -504,7 +504,7 @@ mod tests {
         HandshakeError, Hello, Host, PROTOCOL_VERSION, Purpose, Refused, accept_handshake, dial, dialer,
         encode, find, register,
     };
-    use crate::proof::PeerSecret;
+    use crate::peer_auth::PeerSecret;
     use quorate_membership::{ClusterVersion, Member};
     use quorate_types::{ClusterId, DirectoryId, NodeId};
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};

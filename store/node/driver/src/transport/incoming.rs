@@ -6,7 +6,7 @@ use super::security::{PeerSecurity, host_of};
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::meters::{PeerTraffic, Traffic};
-use crate::proof::Proof;
+use crate::peer_auth::Proof;
 use crate::roster::{Introduction, Roster};
 use quorate_membership::{Access, AccessRefusal, Member};
 use quorate_node::{Lane, PeerMessage};

@@ -2,7 +2,7 @@
 
 use super::handshake::HandshakeError;
 use super::socket;
-use crate::proof::{PeerSecret, Proof};
+use crate::peer_auth::{PeerSecret, Proof};
 use quorate_tls::{
     AcceptedStream, Acceptor, Connector, DiallerCertificate, Session, TlsError, TlsOptions, channel_binding,
 };

@@ -4,7 +4,7 @@ use super::{
     BATCH_LEN_BYTES, BATCH_VALUES, Check, UNIT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
     put_batch, put_units, unless_exited,
 };
-use crate::enclosure;
+use crate::namespaces;
 use crate::soak::nodes::{Node, disk_bound};
 use crate::soak::redis::{Redis, Request, request};
 use crate::soak::values::value;
@@ -114,7 +114,7 @@ async fn all_within_bound(nodes: &[Node], data_units: u64) -> Result<(), String>
 pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
     let setup = check.setup("", &[])?;
     let size = format!("size={}", SMALL_DISK_UNITS * UNIT_LEN_BYTES);
-    enclosure::run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(setup.data_dir()))?;
+    namespaces::run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(setup.data_dir()))?;
     let mut nodes = setup.start::<1>().await?;
     let client = nodes[0].client();
     let outcome = async {
@@ -129,7 +129,7 @@ pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
     let outcome = outcome.await;
     unless_exited(&mut nodes, outcome)?;
     drop(nodes);
-    enclosure::run(Command::new("umount").arg(setup.data_dir()))
+    namespaces::run(Command::new("umount").arg(setup.data_dir()))
 }
 
 /// Writes until the node refuses. Returns the number of batches.

@@ -4,7 +4,7 @@
 //! and then appends in a separate `MULTI`. Then only the locks on watched keys prevent write skew.
 
 use super::{Step, end, parse, send, watch};
-use crate::client::course::{End, Next, Why};
+use crate::client::state::{End, Next, Why};
 use crate::scenario::ApiCall;
 use quorate_redis_data::{Command, Request, Response, Watched};
 use quorate_resp::Reply;

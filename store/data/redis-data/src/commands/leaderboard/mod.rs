@@ -13,13 +13,13 @@ mod plain;
 mod read;
 mod rules;
 mod season;
-mod spread;
+mod sharded;
 mod standing;
 mod update;
 
 pub(crate) use plain::{evaluate, read};
 pub(crate) use read::{ahead, around, estimate, info, rank, steps, top};
-pub use spread::Spread;
+pub use sharded::Spread;
 pub use standing::declares_leaderboard;
 pub(crate) use standing::{are_rules, check_stays};
 pub use update::OTHER_SCORES;

@@ -1,7 +1,7 @@
 //! Sorted set commands for a leaderboard's name: they use the current season and apply its rules.
 
 use super::rules::{Merge, Rules, Ties};
-use super::spread;
+use super::sharded;
 use super::standing::{rules, scores_key};
 use super::update::give;
 use crate::context::{Edit, View};
@@ -29,7 +29,7 @@ pub(crate) fn evaluate(
         _ => None,
     };
     match rules {
-        Some(rules) if rules.shards.is_some() => Err(spread::refusal(&rules)),
+        Some(rules) if rules.shards.is_some() => Err(sharded::refusal(&rules)),
         Some(_) if spec.name == "zadd" => add(edit),
         Some(Rules { merge: Merge::Sum, .. }) => {
             Ok(give(edit, 2)?.scores.pop().map_or(Reply::Null, |score| Reply::Double(score.get())))
@@ -62,7 +62,7 @@ fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
     for name in spec.keys(view.arguments) {
         let Some(rules) = rules(view, name)? else { continue };
         if rules.shards.is_some() {
-            return Err(spread::refusal(&rules));
+            return Err(sharded::refusal(&rules));
         }
         if rules.ties == Ties::Time {
             return Err(Failure::fixed(

@@ -5,7 +5,7 @@
 
 use super::rules::{Best, Rules, Ties};
 use super::season::Season;
-use super::spread;
+use super::sharded;
 use crate::context::View;
 use crate::entry::UnixMs;
 use crate::failure::Failure;
@@ -84,7 +84,7 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
             Failure::fixed("ERR no such leaderboard: create it with LB.CREATE")
         });
     };
-    if rules.shards.is_none() { Ok(rules) } else { Err(spread::refusal(&rules)) }
+    if rules.shards.is_none() { Ok(rules) } else { Err(sharded::refusal(&rules)) }
 }
 
 /// The key of a season's scores.

@@ -2,7 +2,7 @@
 
 use super::rules::{Rules, Ties};
 use super::season::Period;
-use super::spread;
+use super::sharded;
 use super::standing::{RULES_FIELD, Standing, check_name, declared, moment, rules, scores_key, times_key};
 use crate::argument::is;
 use crate::commands::sorted_set::{FULL, has_capacity};
@@ -72,7 +72,7 @@ pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
     }
     // An earlier command may have created only some shards, so the front end creates them again.
     let has_shards = found.is_some() && wanted.shards.is_some();
-    Ok(if has_shards { spread::refusal(&wanted).into() } else { Reply::OK })
+    Ok(if has_shards { sharded::refusal(&wanted).into() } else { Reply::OK })
 }
 
 /// Checks that the keys for the scores of a new leaderboard do not exist.

@@ -5,7 +5,7 @@
 //! deletions.
 
 use super::command;
-use super::course::{End, number};
+use super::state::{End, number};
 use crate::scenario::{ApiCall, FaultKind, Keyspace, Scenario};
 use quorate_check::history::{Builder, History, Invoke, Order, Return, Stamp, Value};
 use quorate_node::declaration::Durability;
