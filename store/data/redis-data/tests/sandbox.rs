@@ -378,9 +378,8 @@ fn compiled_scripts_leave_memory_for_the_next_one() {
 fn libraries_can_have_more_functions_than_rust_can_hold_values() {
     let mut dataset = Dataset::new(1);
     for name in ["a", "b", "c", "d", "e", "f", "g", "h", "i"] {
-        let body =
-            format!("for i = 1, 1000 do redis.register_function('{name}' .. i, function() return i end) end");
-        let code = library(name, &body);
+        let register = |i| format!("redis.register_function('{name}{i}', function() return {i} end)\n");
+        let code = library(name, &(1..=1000).map(register).collect::<String>());
         assert_eq!(reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &code])), name);
     }
     check_in(&mut dataset, &["FCALL", "i1000", "0"], "Integer(1000)");

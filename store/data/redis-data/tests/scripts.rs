@@ -204,8 +204,8 @@ fn scripts_that_are_executed_together_read_different_times() {
 fn memory_that_stays_in_use_is_not_collected_after_each_script() {
     let mut dataset = Dataset::new(1);
     let code = "#!lua name=lib\n\
-                local kept = ('x'):rep(2e7)\n\
-                redis.register_function('keep', function() return #kept end)\n\
+                local kept\n\
+                redis.register_function('keep', function() kept = ('x'):rep(2e7) return #kept end)\n\
                 redis.register_function('waste', function() return #('y'):rep(1e6) end)\n\
                 redis.register_function('used', function() return collectgarbage('count') end)";
     let mut call = |args: &[&str]| match evaluate(&mut dataset, args).outcome {

@@ -220,7 +220,7 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
         fs::rename(beside.path().join(SPACE).join("1"), space.join("2")).expect("the same file system");
     };
     let current = |space: &Path, name: &str, content: &str| {
-        fs::write(space.join(name), content).expect("the disk has space")
+        fs::write(space.join(name), content).expect("the disk has space");
     };
     check("nothing happened", &|_| {}, "old");
     check(

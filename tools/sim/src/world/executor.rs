@@ -317,7 +317,7 @@ impl World {
                 let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
                 match message {
                     PeerMessage::WallClock { unix, wants_reply } => {
-                        self.on_time(to, sent_at, from, unix, wants_reply)
+                        self.on_time(to, sent_at, from, unix, wants_reply);
                     }
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }

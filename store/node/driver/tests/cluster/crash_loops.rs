@@ -126,8 +126,8 @@ async fn all_nodes_skip_an_etcd_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_skip_redis_writes_in_one_part() {
-    all_skip(&format!("{REDIS}\nparts = 2"), "the leader;").await;
+async fn all_nodes_skip_redis_writes_in_one_shard() {
+    all_skip(&format!("{REDIS}\nshards = 2"), "the leader;").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,7 +161,7 @@ async fn a_node_fetches_a_snapshot_with_an_entry_that_only_others_can_apply() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_without_a_leader_skip_an_update() {
     skip_update("level = \"causal\"\ndata = \"redis\"").await;
-    skip_update("level = \"eventual\"\ndata = \"redis\"\nreplicas = 3\nparts = 2").await;
+    skip_update("level = \"eventual\"\ndata = \"redis\"\nreplicas = 3\nshards = 2").await;
 }
 
 async fn skip_update(declared: &str) {
