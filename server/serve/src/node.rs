@@ -315,7 +315,7 @@ impl Options {
         Some(if self.tls.is_on_for_clients() { format!("https://{address}") } else { address })
     }
 
-    fn settings(self, declarations: Declarations, accepts_loss: bool) -> Result<Settings, Failure> {
+    fn settings(self, declarations: Declarations, allows_data_loss: bool) -> Result<Settings, Failure> {
         let data = self.data_dir();
         let name = self.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
         let cluster_token = self.cluster_token.unwrap_or_else(|| "quorate".to_owned());
@@ -357,7 +357,7 @@ impl Options {
             timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
             watch_progress_interval: self.limits.watch_progress_interval()?,
             maintenance: self.maintenance.options()?,
-            accepts_loss,
+            allows_data_loss,
             script_instructions_max: self.redis.script_instructions_max(),
             ..NodeConfig::default()
         };

@@ -11,7 +11,7 @@ use axum::extract::Request;
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use quorate_http::{Query, json_error, parsed_len_bytes};
-use quorate_node::declaration::{Data, Declarations, Level, SELECT_END};
+use quorate_node::declaration::{DATABASES_MAX, Data, Declarations, Level};
 use quorate_redis_server::{Quorum, Session};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
@@ -115,7 +115,7 @@ fn quorum(query: Query) -> Result<Quorum, String> {
 /// The lowest database number of a keyspace, and its level; `None` if it does not exist or has other data.
 fn database(declarations: &Declarations, keyspace: &str) -> Option<(u16, Level)> {
     let found = |number: u16| declarations.selected(number).filter(|found| found.name == keyspace);
-    (0..SELECT_END).find_map(|number| Some((number, found(number)?.level)))
+    (0..DATABASES_MAX).find_map(|number| Some((number, found(number)?.level)))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use quorate_backup::{ExportError, Exported, MergedExport, ShardsExport, export_redis};
 use quorate_driver::{BarrierError, Keyspace, RequestFailure};
-use quorate_node::declaration::SELECT_END;
+use quorate_node::declaration::DATABASES_MAX;
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::UnixMs;
 use std::path::PathBuf;
@@ -66,7 +66,7 @@ async fn merged(
     scratch: PathBuf,
     is_wanted: impl Fn() -> bool + Clone + Send + 'static,
 ) -> Result<Exported, DumpError> {
-    let mut export = blocking(move || MergedExport::new(SELECT_END, unix_now(), &scratch)).await?;
+    let mut export = blocking(move || MergedExport::new(DATABASES_MAX, unix_now(), &scratch)).await?;
     for shard in keyspace.shards() {
         let mut attempts = 1..=ATTEMPTS_MAX;
         export = loop {

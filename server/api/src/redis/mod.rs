@@ -18,7 +18,7 @@ use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
 use quorate_driver::{Handle, Keyspace, MemberState};
-use quorate_node::declaration::{DEFAULT_KEYSPACE, Data, Durability, SELECT_END, slots};
+use quorate_node::declaration::{DATABASES_MAX, DEFAULT_KEYSPACE, Data, Durability, slots};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage};
@@ -126,7 +126,7 @@ impl RedisStore {
             let name = &declarations.selected(number)?.name;
             keyspaces.iter().position(|keyspace| keyspace.name() == name)
         };
-        let keyspace_indexes: Vec<usize> = (0..SELECT_END).map_while(keyspace_index).collect();
+        let keyspace_indexes: Vec<usize> = (0..DATABASES_MAX).map_while(keyspace_index).collect();
         let rules = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
         let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
         let (handle, histograms) = (handle.clone(), RankHistograms::default());
@@ -177,7 +177,7 @@ impl RedisStore {
 impl RedisStore {
     /// Measures the memory regularly if there are caches. They also grow on a node without clients.
     pub(crate) async fn measure_for_caches(self, memory: Memory) {
-        if (0..SELECT_END).any(|database| self.inner.evicts(database)) {
+        if (0..DATABASES_MAX).any(|database| self.inner.evicts(database)) {
             loop {
                 memory.poll(|| self.usage());
                 tokio::time::sleep(Memory::INTERVAL).await;
@@ -344,7 +344,7 @@ impl Store for RedisStore {
         let hits = total(|status| status.lookups.hits);
         let lookups = Lookups { hits, misses: total(|status| status.lookups.misses) };
         let evictions =
-            (0..SELECT_END).map(|number| self.inner.handle.declarations().selected(number)?.eviction());
+            (0..DATABASES_MAX).map(|number| self.inner.handle.declarations().selected(number)?.eviction());
         let topics = |kind| self.broker(|broker| broker.topics(kind).count());
         Info {
             node: self.inner.handle.name().to_owned(),

@@ -265,6 +265,9 @@ impl Session for InMemorySession {
 
     async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
         let Some(expected) = &self.store.password else { return Err(AuthFailure::NotRequired) };
+        if &user[..] == b"queued" {
+            return std::future::pending().await;
+        }
         if &user[..] != b"default" || password != expected {
             return Err(AuthFailure::Wrong);
         }

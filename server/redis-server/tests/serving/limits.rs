@@ -40,6 +40,21 @@ fn requests() {
 }
 
 #[test]
+fn a_login_stops_waiting_for_its_turn_when_its_client_disconnects() {
+    let server = Server::start(Config::default(), Some("secret"));
+    let closed =
+        ["AUTH queued x\r\nPING\r\n", "HELLO 2 AUTH queued x\r\n", "AUTH secret\r\nPING\r\n"].map(|input| {
+            let mut client = server.connect();
+            client.send(input);
+            client.0.shutdown(std::net::Shutdown::Write).unwrap();
+            client
+        });
+    let [auth, hello, quick] = closed.map(|mut client| client.rest());
+    assert!(auth.starts_with("-TRYAGAIN") && hello.starts_with("-TRYAGAIN"), "{auth} {hello}");
+    assert_eq!(quick, "+OK\r\n+PONG\r\n", "a client that only closes its side is still served");
+}
+
+#[test]
 fn clients_must_authenticate_first() {
     let server = Server::start(Config::default(), Some("secret"));
     let mut client = server.connect();

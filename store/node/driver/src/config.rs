@@ -55,7 +55,7 @@ pub struct NodeConfig {
     pub maintenance: MaintenanceOptions,
     /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it had acknowledged
     /// from memory. For clusters whose members with these writes will never return.
-    pub accepts_loss: bool,
+    pub allows_data_loss: bool,
     /// How the node gets past log entries at which it dies.
     pub crash_loop: CrashLoopOptions,
     /// Refuses Redis commands that create more data than there is memory for. `None`: there is no limit.

@@ -85,7 +85,7 @@ fn plan<'a>(config: &'a NodeConfig, cluster: ClusterId, me: NodeId, members: &'a
         hub: hub_options(config),
         machine: KvOptions::default(),
         segment_bytes: config.storage.unit_bytes,
-        accepts_loss: config.accepts_loss,
+        allows_data_loss: config.allows_data_loss,
         crash_recovery: CrashRecovery::default(),
     }
 }

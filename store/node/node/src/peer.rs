@@ -15,7 +15,7 @@ use quorate_types::{Bytes, LogIndex, RequestFailure, StateHash, layout};
 pub enum PeerMessage {
     /// Between the Raft cores.
     Raft(raft::Message),
-    /// The leader's state hash at a log position.
+    /// The leader's state hash at a log position, which followers compare with their own.
     Checkpoint {
         index: LogIndex,
         /// The hash of the state after that entry.
@@ -42,7 +42,7 @@ pub enum PeerMessage {
         /// Whether the receiver must respond with its own time at once.
         wants_reply: bool,
     },
-    /// Requests the receiver's samples after this Unix time, in seconds. No shard handles it.
+    /// Requests the receiver's recorded metrics after this Unix time, in seconds. No shard handles it.
     HistoryRequest { after_s: u64 },
     /// The response, in the encoding of the driver. No shard handles it.
     History { samples: Bytes },

@@ -11,7 +11,7 @@ use quorate_kv::watch::{HubOptions, WatchHub};
 use quorate_kv::{Kv, KvOptions};
 use quorate_leaderless as leaderless;
 use quorate_node::declaration::{
-    DEFAULT_GROUP, Data, Declarations, Durability, Keyspace, Level, SELECT_END, WRITE_COPIES,
+    DATABASES_MAX, DEFAULT_GROUP, Data, Declarations, Durability, Keyspace, Level, WRITE_COPIES,
 };
 use quorate_node::{
     CrashRecovery, EntryId, Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica,
@@ -53,7 +53,7 @@ pub struct Plan<'a> {
     pub segment_bytes: u64,
     /// Whether this node votes as if it had lost nothing, although a crash may have lost unsynced entries that it had
     /// acknowledged. An operator sets this if the members that may still have these entries will never return.
-    pub accepts_loss: bool,
+    pub allows_data_loss: bool,
     /// How the node handles log entries at which it may die.
     pub crash_recovery: CrashRecovery,
 }
@@ -260,7 +260,7 @@ impl Opener<'_> {
             ..self.plan.leaderless.clone()
         };
         let level = keyspace.level.name();
-        let options = ReplicaOptions { id, level, databases: SELECT_END, protocol };
+        let options = ReplicaOptions { id, level, databases: DATABASES_MAX, protocol };
         let (may_lack_entries, start) = (!self.gaps.ended(), self.plan.start);
         let replayed = entries.iter().filter(|entry| entry.index > stored).count();
         let guard = self.plan.crash_recovery.guard(id, replayed as u64);
@@ -380,7 +380,7 @@ impl Opener<'_> {
         let options = RedisOptions {
             me: self.plan.me,
             group,
-            databases: SELECT_END,
+            databases: DATABASES_MAX,
             eviction: keyspace.eviction().map(share),
             shard: keyspace.is_sharded().then(|| (index, keyspace.shards().into())),
             is_placed: keyspace.replicas.is_some(),
@@ -453,7 +453,7 @@ impl Opener<'_> {
             self.log
                 .append(id, &LogWrite { hard_state: Some(restored.hard_state), ..LogWrite::default() })?;
         }
-        restored.complete_since = if self.plan.accepts_loss { Term(0) } else { complete_since };
+        restored.complete_since = if self.plan.allows_data_loss { Term(0) } else { complete_since };
         let last_term = restored.entries.last().map_or(restored.snapshot.term, |entry| entry.term);
         // A log that is synced first now, and has its missing entries again, needs no record any more.
         if keyspace.durability == Durability::Memory || last_term < restored.complete_since {

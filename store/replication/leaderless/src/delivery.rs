@@ -121,7 +121,7 @@ impl CausalLog {
     /// Begins an incarnation of this replica.
     pub(crate) fn begin(&mut self, replica: ReplicaId) {
         self.version.raise(replica, 0);
-        self.journal.stage_silently(Record::Incarnation(replica));
+        self.journal.stage_before_sending(Record::Incarnation(replica));
     }
 
     /// Every replica has the updates in `stable`.

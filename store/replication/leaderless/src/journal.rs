@@ -67,7 +67,7 @@ impl Journal {
     }
 
     /// Stages a record that must be durable before any further message is sent.
-    pub(crate) fn stage_silently(&mut self, record: Record) {
+    pub(crate) fn stage_before_sending(&mut self, record: Record) {
         self.stage(record);
         self.silent_until = LogIndex(self.last.0 + self.staged.len() as u64);
     }

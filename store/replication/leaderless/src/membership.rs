@@ -73,7 +73,7 @@ impl Leaderless {
                 logged = self.replicas.clone();
             }
         });
-        self.log.journal.stage_silently(Record::Replicas(logged));
+        self.log.journal.stage_before_sending(Record::Replicas(logged));
         (self.replicas, self.arrival) = (replicas, Arrival::new(self.now));
         if self.data == Data::Missing && has_data(&self.replicas, self.log.version(), self.replica.node) {
             self.data = Data::Present;

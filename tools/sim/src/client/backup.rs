@@ -1,8 +1,12 @@
 //! Reads keys from a backup of all shards, so that the history checks prove that a backup is a consistent snapshot.
+//!
+//! A backup writes a *barrier* into the log of each shard. A shard executes no requests from its barrier until all
+//! shards have one. Cross-shard transactions that are prepared at that moment are then resolved from the saved
+//! decisions.
 
 use super::state::{End, Knowledge, Next, Request, Why};
 use quorate_node::ShardMap;
-use quorate_node::declaration::SELECT_END;
+use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::{BarrierRequest, Command, Dataset, Request as RedisRequest, Response, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{MemoryTables, SnapshotWriter};
@@ -64,10 +68,10 @@ impl Backup {
                 let mut tables = SnapshotWriter::new(Box::new(MemoryTables::new()));
                 tables.store(&rows).expect("the rows are intact");
                 let tables = tables.finish().expect("it was the last chunk");
-                self.shards.push(Dataset::load(&*tables, SELECT_END).expect("the rows are valid"));
+                self.shards.push(Dataset::load(&*tables, DATABASES_MAX).expect("the rows are valid"));
             }
             ((END, _), _) => {}
-            _ => return ControlFlow::Continue(Next::End(End::failed(Why::Said("the backup has failed")))),
+            _ => return ControlFlow::Continue(Next::End(End::failed(Why::Message("the backup has failed")))),
         }
         self.responses += 1;
         let (step, shard) = self.step();

@@ -94,7 +94,7 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
     };
     match command {
         Ok(command) => (Step::Write, Next::Send(Request::Write(command.into()))),
-        Err(description) => (Step::Write, Next::End(End::failed(Why::Said(description)))),
+        Err(description) => (Step::Write, Next::End(End::failed(Why::Message(description)))),
     }
 }
 
@@ -111,7 +111,7 @@ impl Step {
             }
             Response::Readable(view) => {
                 knows.learn(view.revision());
-                let failed = |_: Unreadable| Next::End(End::failed(Why::Said("the view cannot be read")));
+                let failed = |_: Unreadable| Next::End(End::failed(Why::Message("the view cannot be read")));
                 self.on_view(call, &view).unwrap_or_else(failed)
             }
             Response::Redis(response) => {
@@ -124,7 +124,7 @@ impl Step {
             Response::Gone { sent } => {
                 let description =
                     if sent { "the node stopped during the request" } else { "the node is down" };
-                Next::End(self.on_not_done(call, sent, Why::Said(description), knows))
+                Next::End(self.on_not_done(call, sent, Why::Message(description), knows))
             }
         }
     }
@@ -144,7 +144,7 @@ impl Step {
                 End::failed(why)
             }
             // Whatever happened to the lease, the lock was taken or never requested.
-            (Step::GiveUp, _) => End::other_value("the lock is taken"),
+            (Step::GiveUp, _) => End::mismatch("the lock is taken"),
             (Step::Grant, ApiCall::Lock { .. }) if may_be_done => {
                 End { outcome: CallOutcome::Unknown, ..End::failed(why) }
             }
@@ -211,21 +211,21 @@ impl Step {
                 let id = command::lease_id(*lease);
                 return Next::Send(Request::Write(Command::LeaseRevoke { id }.into()));
             }
-            (Step::GiveUp, _) => End::other_value("the lock is taken"),
+            (Step::GiveUp, _) => End::mismatch("the lock is taken"),
             (Step::Append(seen), ApiCall::Transact { reads, appends }) if held => {
                 End::done(mops(reads, appends, Some(seen)))
             }
             (Step::Count(count), _) if held => End::done(Value::Int(count + 1)),
             (Step::Append(_) | Step::Count(_), _) => {
-                End::failed(Why::Said("the data has changed since it was read"))
+                End::failed(Why::Message("the data has changed since it was read"))
             }
             (_, ApiCall::Unlock { lock }) => {
                 knows.tokens.remove(lock);
-                if held { End::done(Value::Nil) } else { End::other_value("the lock was lost") }
+                if held { End::done(Value::Nil) } else { End::mismatch("the lock was lost") }
             }
-            (_, ApiCall::CompareAndSet { .. }) if !held => End::other_value("the register has another value"),
+            (_, ApiCall::CompareAndSet { .. }) if !held => End::mismatch("the register has another value"),
             (_, ApiCall::Renew { .. }) if *outcome == (Outcome::LeaseRenewed { ttls_s: vec![None] }) => {
-                End::failed(Why::Said("there is no such lease"))
+                End::failed(Why::Message("there is no such lease"))
             }
             _ => End::done(Value::Nil),
         };

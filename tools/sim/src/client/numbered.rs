@@ -114,7 +114,7 @@ impl Attempted {
         if self.opens < OPENS_MAX {
             Then::Wait
         } else {
-            Then::Unsent(Why::Said("the client could not open a session"))
+            Then::Unsent(Why::Message("the client could not open a session"))
         }
     }
 
@@ -122,7 +122,7 @@ impl Attempted {
         let why = match &response {
             Response::Written(reply) => match reply.outcome {
                 Ok(Outcome::DoneBefore) => {
-                    return Then::InDoubt(Why::Said("the response is no longer stored"));
+                    return Then::InDoubt(Why::Message("the response is no longer stored"));
                 }
                 Ok(_) => {
                     self.note_response(elsewhere);
@@ -136,7 +136,7 @@ impl Attempted {
             }
             Response::Gone { sent } => {
                 self.is_in_doubt |= sent;
-                Why::Said("the node is down")
+                Why::Message("the node is down")
             }
             Response::Readable(_) | Response::Redis(_) => unreachable!("writes never have this response"),
         };

@@ -201,7 +201,7 @@ impl Process {
         if let Some(Running { waits: Waits::Stream(until), operation, .. }) = self.running
             && until <= turn.now
         {
-            let why = Why::Said("timed out");
+            let why = Why::Message("timed out");
             let is_watch = matches!(turn.operations[operation].call, ApiCall::Watch { .. });
             self.end(&if is_watch { End::unknown(why) } else { End::failed(why) }, turn);
         }
@@ -267,7 +267,7 @@ impl Process {
                 let could =
                     self.watching.as_ref().is_some_and(|watching| watching.request_progress(turn.out));
                 if !could {
-                    self.end(&End::failed(Why::Said("there is no watch stream")), turn);
+                    self.end(&End::failed(Why::Message("there is no watch stream")), turn);
                 }
             }
         }
@@ -353,7 +353,7 @@ impl Process {
         let running = self.running.as_ref().expect("a call is pending");
         let (node, request) = (NodeId(running.node), running.request());
         turn.out.push(ClientRequest { node, what: RequestKind::Leave { request } });
-        self.end(&End::unknown(Why::Said("the client disconnected")), turn);
+        self.end(&End::unknown(Why::Message("the client disconnected")), turn);
     }
 
     fn end(&mut self, end: &End, turn: &mut Turn<'_>) {
@@ -450,8 +450,8 @@ impl Process {
                 let revision = revision.map_or(0, |revision| revision.0);
                 self.end(&End::done(Value::Int(revision)), turn);
             }
-            News::Refused => self.end(&End::failed(Why::Said("the watch was refused")), turn),
-            News::Gone => self.end(&End::failed(Why::Said("the watch stream was closed")), turn),
+            News::Refused => self.end(&End::failed(Why::Message("the watch was refused")), turn),
+            News::Gone => self.end(&End::failed(Why::Message("the watch stream was closed")), turn),
             News::Created | News::Progress | News::Other => {}
         }
     }

@@ -353,7 +353,7 @@ impl Step {
     fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &Knowledge) -> Next {
         match (&mut *self, call, body) {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
-                Next::End(End::failed(Why::Said("the keys are in several shards")))
+                Next::End(End::failed(Why::Message("the keys are in several shards")))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
@@ -367,7 +367,7 @@ impl Step {
                 Response::Replies(replies),
             ) => {
                 if value(&replies[0]) != number(*from) {
-                    return Next::End(End::other_value("the register has another value"));
+                    return Next::End(End::mismatch("the register has another value"));
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
@@ -380,7 +380,7 @@ impl Step {
             }
             (Step::Compare(watched), ApiCall::Transfer { from, to, amount }, Response::Replies(replies)) => {
                 if balance(&replies[0]) + CREDIT < amount.cast_signed() {
-                    return Next::End(End::failed(Why::Said("the account has too little money")));
+                    return Next::End(End::failed(Why::Message("the account has too little money")));
                 }
                 let (watched, amount) = (std::mem::take(watched), amount.to_string());
                 *self = Step::Write;
@@ -404,7 +404,7 @@ impl Step {
             }
             (Step::Write, _, Response::Replies(replies)) => Next::End(match &replies[..] {
                 // The register has changed, or a new leader does not know what was watched.
-                [Reply::NullArray] => End::failed(Why::Said("the data has changed since it was read")),
+                [Reply::NullArray] => End::failed(Why::Message("the data has changed since it was read")),
                 [Reply::Array(all)] if all[..] == [Reply::OK] => End::done(Value::Nil),
                 other => panic!("{call:?} got the response {other:?}"),
             }),
@@ -421,10 +421,10 @@ fn transferred(replies: &[Reply], knows: &Knowledge) -> End {
             assert!(left >= -CREDIT || knows.is_cache, "a transfer leaves {left}");
             End::done(Value::Nil)
         }
-        [Reply::NullArray] => End::failed(Why::Said("the balance has changed")),
-        [Reply::Null] => End::failed(Why::Said("the account has too little money")),
+        [Reply::NullArray] => End::failed(Why::Message("the balance has changed")),
+        [Reply::Null] => End::failed(Why::Message("the account has too little money")),
         [Reply::Error(text)] if text.starts_with(b"ERR nothing was done") => {
-            End::failed(Why::Said("the balances have changed too often"))
+            End::failed(Why::Message("the balances have changed too often"))
         }
         other => panic!("a transfer got the response {other:?}"),
     }
@@ -450,7 +450,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             | ApiCall::ClearAccounts,
             [reply],
         ) if *reply == Reply::OK => End::done(Value::Nil),
-        (ApiCall::CompareAndSet { .. }, [Reply::Null]) => End::other_value("the register has another value"),
+        (ApiCall::CompareAndSet { .. }, [Reply::Null]) => End::mismatch("the register has another value"),
         (ApiCall::Delete { .. } | ApiCall::Push { .. }, [Reply::Integer(_)]) => End::done(Value::Nil),
         // The consumer group may already exist.
         (ApiCall::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),

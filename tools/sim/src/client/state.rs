@@ -71,7 +71,7 @@ pub(super) struct End {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Why {
     Done,
-    Said(&'static str),
+    Message(&'static str),
     Refused(Refusal),
     Failed(RequestFailure),
 }
@@ -80,7 +80,7 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Why::Done => f.write_str("done"),
-            Why::Said(description) => f.write_str(description),
+            Why::Message(description) => f.write_str(description),
             Why::Refused(refusal) => write!(f, "refused: {refusal:?}"),
             Why::Failed(failure) => write!(f, "no response: {failure:?}"),
         }
@@ -99,8 +99,8 @@ impl End {
     }
 
     /// The response was a different value than expected.
-    pub(super) fn other_value(description: &'static str) -> End {
-        End { recorded: (Recorded::Ok, Value::Bool(false)), ..End::failed(Why::Said(description)) }
+    pub(super) fn mismatch(description: &'static str) -> End {
+        End { recorded: (Recorded::Ok, Value::Bool(false)), ..End::failed(Why::Message(description)) }
     }
 
     pub(super) fn unknown(why: Why) -> End {

@@ -10,7 +10,7 @@ use crate::violation::{Invariant, Violation};
 use quorate_consensus::raft::LogWrite;
 use quorate_kv::{Kv, View};
 use quorate_membership::Members;
-use quorate_node::declaration::{DEFAULT_GROUP, SELECT_END};
+use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP};
 use quorate_node::{Effect, Input, Node, Origin, PeerMessage, RedisMessage, RedisResponse};
 use quorate_table::MemoryTables;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -48,7 +48,7 @@ impl Checks {
             age_machine(&mut kv, LogIndex(settings.first_index));
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
             if let Some(redis) = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis) {
-                oracle.expect_redis(redis.level, redis.max_staleness(), SELECT_END);
+                oracle.expect_redis(redis.level, redis.max_staleness(), DATABASES_MAX);
             }
             if keyspaces.in_memory().any(|in_memory| in_memory == group) {
                 oracle.expect_memory();

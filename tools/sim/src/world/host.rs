@@ -424,7 +424,7 @@ impl Host {
             },
             machine: settings.machine_options(),
             segment_bytes: settings.disk.segment_kib << 10,
-            accepts_loss: false,
+            allows_data_loss: false,
             crash_recovery: quorate_node::CrashRecovery::default(),
         };
         let engine: Arc<dyn Engine> = Arc::new(self.disk.tables().clone());

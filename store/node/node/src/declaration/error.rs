@@ -2,8 +2,8 @@
 
 use super::shards::VOTERS;
 use super::{
-    DEFAULT_KEYSPACE, Level, MAX_ALL_GROUPS, MAX_GROUPS, MAX_KEYSPACES, MAX_NAME_LEN_BYTES, MAX_SHARDS,
-    SELECT_END,
+    DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_ALL_GROUPS, MAX_GROUPS, MAX_KEYSPACES, MAX_NAME_LEN_BYTES,
+    MAX_SHARDS,
 };
 
 /// Why a declaration file was refused. None of its declarations takes effect.
@@ -106,7 +106,7 @@ pub enum DeclarationError {
         "keyspace {DEFAULT_KEYSPACE:?} contains the keys of etcd clients: declare another keyspace for Redis data"
     )]
     DefaultHoldsKeys,
-    #[error("keyspace {name:?}: `select` must be from 0 to {}", SELECT_END - 1)]
+    #[error("keyspace {name:?}: `select` must be from 0 to {}", DATABASES_MAX - 1)]
     SelectTooHigh { name: String },
     /// Two keyspaces have the same number, or both have all that are left.
     #[error("keyspaces {name:?} and {other:?} have the same `select` number: give each keyspace its own")]

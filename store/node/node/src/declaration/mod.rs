@@ -53,7 +53,7 @@ pub const DEFAULT_KEYSPACE: &str = "default";
 /// The default keyspace of Redis clients.
 pub const REDIS_KEYSPACE: &str = "redis";
 /// Redis clients can select databases with numbers below this one, as with the default of Redis.
-pub const SELECT_END: u16 = 16;
+pub const DATABASES_MAX: u16 = 16;
 pub const DEFAULT_GROUP: GroupId = GroupId(1);
 /// The default of [`Keyspace::writes`].
 pub const WRITE_COPIES: u8 = 2;
@@ -313,7 +313,7 @@ impl Declarations {
             self.add(Keyspace::plain(REDIS_KEYSPACE, Data::Redis))?;
         }
         // Clients can select all numbers below the number of databases.
-        let free = (0..SELECT_END).find(|number| self.selected(*number).is_none());
+        let free = (0..DATABASES_MAX).find(|number| self.selected(*number).is_none());
         if let Some(free) = free
             && let Some(above) = self.iter().find(|keyspace| keyspace.select > Some(free))
         {
@@ -413,7 +413,7 @@ impl Declarations {
         if keyspace.name == DEFAULT_KEYSPACE {
             return Err(DeclarationError::DefaultHoldsKeys);
         }
-        if keyspace.select.is_some_and(|number| number >= SELECT_END) {
+        if keyspace.select.is_some_and(|number| number >= DATABASES_MAX) {
             return Err(DeclarationError::SelectTooHigh { name: name() });
         }
         let holds_same = |other: &&Keyspace| other.data == Data::Redis && other.select == keyspace.select;

@@ -39,7 +39,7 @@ fn plan(declarations: &Declarations) -> Plan<'_> {
         hub: HubOptions::default(),
         machine: KvOptions::default(),
         segment_bytes: 64 << 10,
-        accepts_loss: false,
+        allows_data_loss: false,
         crash_recovery: quorate_node::CrashRecovery::default(),
     }
 }
@@ -351,7 +351,7 @@ fn with_durability_in_memory_a_log_has_a_gap_after_an_unclean_shutdown() {
     assert_eq!(state(&opened), (1, true), "nothing has filled the gap");
     drop(opened);
     machinery.disk.kill_processes();
-    let opened = machinery.open_as(&Plan { accepts_loss: true, ..plan }).unwrap();
+    let opened = machinery.open_as(&Plan { allows_data_loss: true, ..plan }).unwrap();
     assert_eq!(state(&opened), (2, false), "the operator accepts the loss");
 }
 

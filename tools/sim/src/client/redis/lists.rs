@@ -58,7 +58,7 @@ impl Watching {
                 multi(watched, &[], appends)
             }
             (Watching::Append(read), Response::Replies(replies)) => Next::End(match replies[..] {
-                [Reply::NullArray] => End::failed(Why::Said("a list has changed since it was read")),
+                [Reply::NullArray] => End::failed(Why::Message("a list has changed since it was read")),
                 _ => end(call, read),
             }),
             (step, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),

@@ -10,7 +10,7 @@ use crate::violation::Invariant;
 use quorate_consensus::raft::{LogWrite, Payload};
 use quorate_crdt::MergedData;
 use quorate_leaderless::{Record, Update};
-use quorate_node::declaration::{Level, SELECT_END};
+use quorate_node::declaration::{DATABASES_MAX, Level};
 use quorate_node::{Effect, Replica};
 use quorate_types::codec::decode_whole;
 use quorate_types::{Dot, GroupId, LogIndex, NodeId, ReplicaId, StateHash, VersionVector};
@@ -235,7 +235,7 @@ impl Updates {
 
     fn check_merged(&self, node: NodeId, replica: &Replica) -> Check {
         let version = replica.core().version();
-        let mut merged = MergedData::new(SELECT_END, self.level);
+        let mut merged = MergedData::new(DATABASES_MAX, self.level);
         for (dot, KnownUpdate { update, .. }) in self.made.iter().filter(|(dot, _)| version.contains(**dot)) {
             if merged.merge(*dot, update.time, &update.body).is_err() {
                 return broken(Invariant::Convergence, format!("Update {dot} cannot be decoded."));

@@ -3,7 +3,7 @@
 use super::entry::EntrySequence;
 use super::replicated_clock::Moment;
 use super::rows::{Position, Rows};
-use crate::declaration::SELECT_END;
+use crate::declaration::DATABASES_MAX;
 use quorate_consensus::raft::SnapshotMeta;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
 use quorate_resp::Reply;
@@ -36,7 +36,7 @@ impl RestoredRedis {
     /// Begins with empty tables.
     #[must_use]
     pub fn new(tables: Box<dyn Tables>) -> RestoredRedis {
-        RestoredRedis { tables, dataset: Dataset::new(SELECT_END), commands: 0, failure: None }
+        RestoredRedis { tables, dataset: Dataset::new(DATABASES_MAX), commands: 0, failure: None }
     }
 
     /// Executes a command, unless an earlier one has failed. Nodes that execute the same commands get equal data. No
@@ -53,7 +53,7 @@ impl RestoredRedis {
             command: String::from_utf8_lossy(&name).into_owned(),
             reason: String::from_utf8_lossy(reason).into_owned(),
         };
-        let database = u16::try_from(database).ok().filter(|number| *number < SELECT_END);
+        let database = u16::try_from(database).ok().filter(|number| *number < DATABASES_MAX);
         let database = database.ok_or_else(|| rejected(b"its database number is too high"))?;
         let command = Command::parse(args, database);
         let outcome = command.map(|command| self.dataset.evaluate(UnixMs(0), 0, &command).outcome);
