@@ -167,7 +167,8 @@ const HUNTS: &[Hunt] = &[
     cross_shard(Bug::LocksNotLoaded, 100),
     cross_shard(Bug::DecisionsNotLoaded, 100),
     cross_shard(Bug::VoteSentEarly, 800),
-    cross_shard(Bug::WatchedKeysUnlocked, 800),
+    // Only these transactions watch keys that they do not write.
+    Hunt { workloads: &[Workload::Transactions], ..cross_shard(Bug::WatchedKeysUnlocked, 800) },
     cross_shard(Bug::AbortAfterDecision, 100),
     cross_shard(Bug::LocksInAnyOrder, 200),
     cross_shard(Bug::FinishUnconfirmed, 100),
