@@ -7,7 +7,7 @@ use crate::headers::{self, GRPC_STATUS, Known, Origin, PRIORITY, Present};
 use crate::routes::{Route, Table};
 use crate::tunnel::Tunnel;
 use arc_swap::ArcSwap;
-use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, UPGRADE};
+use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, TRAILER, UPGRADE};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use quorate_http::HttpError;
 use quorate_resilience::driver::{NoResponse, Options, Repeat};
@@ -165,7 +165,11 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
                 present.has(Known::GrpcStatus).then(|| response.headers().get(GRPC_STATUS)).flatten();
             let outcome = headers::outcome(status, grpc_status.map(HeaderValue::as_bytes), has_retry_after);
             if status != StatusCode::SWITCHING_PROTOCOLS {
+                // Over HTTP/1.1, hyper sends only the trailers that the response declares.
+                let declared = present.has(Known::Trailer).then(|| response.headers().get_all(TRAILER));
+                let declared: Vec<HeaderValue> = declared.into_iter().flatten().cloned().collect();
                 headers::remove_hop_by_hop(response.headers_mut(), present);
+                response.headers_mut().extend(declared.into_iter().map(|names| (TRAILER, names)));
             }
             outcome
         }

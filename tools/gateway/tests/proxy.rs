@@ -207,6 +207,22 @@ async fn web_pages_cannot_read_the_state() {
 }
 
 #[tokio::test]
+async fn declared_trailers_reach_a_client_that_accepts_them() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
+    tokio::spawn(async move {
+        let (mut socket, _) = listener.accept().await.expect("the gateway connects");
+        head(&mut socket).await;
+        let response =
+            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntrailer: x\r\n\r\n2\r\nok\r\n0\r\nx: y\r\n\r\n";
+        socket.write_all(response.as_bytes()).await.expect("open");
+    });
+    let response = send(clients, "GET /a HTTP/1.1\r\nte: trailers\r\nx-rest:", "").await;
+    assert!(response.ends_with("ok\r\n0\r\nx: y\r\n\r\n"), "{response}");
+}
+
+#[tokio::test]
 async fn grpc_calls_pass_with_their_trailers() {
     let (clients, ..) = start(&config(&format!("http2 = true\nhosts = [\"{}\"]", echo().await))).await;
     let socket = TcpStream::connect(clients).await.expect("it listens");
