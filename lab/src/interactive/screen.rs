@@ -140,7 +140,7 @@ impl Screen {
         let links = links.map(|link| json!({ "between": link, "is_cut": self.cut.contains(&link) }));
         let keyspaces = KEYSPACES.iter().zip(&self.strips).zip(GUARANTEES).map(|((keyspace, strips), guarantee)| {
             let strips = strips.iter().map(|strip| json!({ "past": strip.past.iter().collect::<String>(), "text": strip.text }));
-            json!({ "name": keyspace.name, "level": keyspace.level, "promise": guarantee, "nodes": strips.collect::<Vec<_>>() })
+            json!({ "name": keyspace.name, "level": keyspace.level, "guarantee": guarantee, "nodes": strips.collect::<Vec<_>>() })
         });
         json!({
             "nodes": nodes.collect::<Vec<_>>(),

@@ -6,7 +6,7 @@ import { follow, offer } from "./tour.js";
 
 /** @typedef {{ name: string, state: "running" | "paused" | "stopped", leads: string[], url: string, clock_ahead_s: number }} Member */
 /** @typedef {{ between: [number, number], is_cut: boolean }} Link */
-/** @typedef {{ name: string, level: string, promise: string, nodes: { past: string, text: string }[] }} Keyspace */
+/** @typedef {{ name: string, level: string, guarantee: string, nodes: { past: string, text: string }[] }} Keyspace */
 /**
  * @typedef {object} Lab
  * @property {Member[]} nodes
@@ -84,8 +84,8 @@ function drawStrips({ nodes, keyspaces }) {
       const level = html("span", keyspace.level);
       level.className = "level";
       const title = html("h2", keyspace.name, " ", level);
-      const promise = html("p", keyspace.promise);
-      promise.className = "quiet";
+      const guarantee = html("p", keyspace.guarantee);
+      guarantee.className = "quiet";
       const rows = nodes.map((node) => {
         const canvas = /** @type {HTMLCanvasElement} */ (html("canvas"));
         [canvas.width, canvas.height] = [PAST * 3, 14];
@@ -94,7 +94,7 @@ function drawStrips({ nodes, keyspaces }) {
         row.className = "strip";
         return row;
       });
-      return html("article", title, promise, ...rows);
+      return html("article", title, guarantee, ...rows);
     }));
   }
   const style = getComputedStyle(document.documentElement);

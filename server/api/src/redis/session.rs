@@ -374,10 +374,10 @@ impl Session for RedisSession {
         {
             commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
         }
-        if let Request::PutBack { command, reply } = request {
+        if let Request::Requeue { command, reply } = request {
             // This needs no permission: the user may have lost it, and must not keep what was taken.
             let keyspace = &self.store.keyspaces[self.store.keyspace_index(command.database())];
-            keyspace.put_back(command, Response::Replies(vec![reply])).await;
+            keyspace.requeue(command, Response::Replies(vec![reply])).await;
             return Ok(Response::Replies(Vec::new()));
         }
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
@@ -397,7 +397,7 @@ impl Session for RedisSession {
                 rules.may_watch(watched.iter().map(|watched| &watched.key))?;
                 self.execute_transaction(&rules, watched, commands).await
             }
-            Request::PutBack { .. }
+            Request::Requeue { .. }
             | Request::Session { .. }
             | Request::ReadRows { .. }
             | Request::Optimistic(_)

@@ -53,10 +53,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         let found = response.as_ref().ok().filter(|response| !is_empty(response));
         let refusal = found.and_then(|_| self.session.permit(&command).err());
-        if let Some(put_back) = found.and_then(|found| Request::put_back(command.clone(), found.clone()))
+        if let Some(requeue) = found.and_then(|found| Request::requeue(command.clone(), found.clone()))
             && (refusal.is_some() || self.wire.has_ended().await)
         {
-            self.session.execute(put_back).await.map_err(io::Error::other)?;
+            self.session.execute(requeue).await.map_err(io::Error::other)?;
             if refusal.is_none() {
                 self.state.is_closing = true;
                 return Ok(());

@@ -143,8 +143,8 @@ impl Inner {
         }
     }
 
-    fn put_back(&mut self, command: &Command, reply: &Reply) {
-        let effects = self.dataset.put_back(now(), command, reply).effects;
+    fn requeue(&mut self, command: &Command, reply: &Reply) {
+        let effects = self.dataset.requeue(now(), command, reply).effects;
         self.serve(&effects);
     }
 
@@ -182,7 +182,7 @@ impl Drop for Waiter<'_> {
         let mut inner = self.session.store.inner.hold();
         inner.end_waiting(self.session.client);
         if let Ok(reply) = self.waits.response.try_recv() {
-            inner.put_back(&self.waits.command, &reply);
+            inner.requeue(&self.waits.command, &reply);
         }
     }
 }
@@ -315,8 +315,8 @@ impl Session for InMemorySession {
             Request::Transaction { watched, commands } => {
                 Ok(Response::Replies(vec![self.store.inner.hold().transaction(&watched, commands)]))
             }
-            Request::PutBack { command, reply } => {
-                self.store.inner.hold().put_back(&command, &reply);
+            Request::Requeue { command, reply } => {
+                self.store.inner.hold().requeue(&command, &reply);
                 Ok(Response::Replies(Vec::new()))
             }
             Request::Session { .. }

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::functions;
 use crate::notify::notify;
 use crate::prefetch::{self, TOGETHER};
-use crate::requeue::put_back;
+use crate::requeue::requeue;
 use crate::script;
 use crate::spec::{CommandResult, Group, Run, Script, Spec, Tried};
 use bytes::Bytes;
@@ -201,12 +201,12 @@ impl Dataset {
     ///
     /// # Panics
     /// If the command's database does not exist.
-    pub fn put_back(&mut self, now: UnixMs, command: &Command, reply: &Reply) -> Evaluated {
+    pub fn requeue(&mut self, now: UnixMs, command: &Command, reply: &Reply) -> Evaluated {
         let mut effects = Vec::new();
         let (database, arguments) = (command.database, &command.arguments[..]);
         let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
         edit.budget().begin();
-        let is_done = put_back(&mut edit, command, reply);
+        let is_done = requeue(&mut edit, command, reply);
         self.end_request();
         Evaluated { outcome: Outcome::Reply(Reply::flag(is_done)), effects }
     }

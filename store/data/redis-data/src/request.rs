@@ -30,7 +30,7 @@ pub enum Request {
     },
     /// Puts back what a [blocking command](Command::may_wait) took, because its client disconnected before it got
     /// the response. Nodes send this, never clients.
-    PutBack { command: Command, reply: Reply },
+    Requeue { command: Command, reply: Reply },
     /// A request of a session, in a keyspace without a leader. The replica first waits until it has the updates that
     /// the session has seen, as far as they still exist. The response is a [`Response::Session`].
     Session { seen: VersionVector, request: Box<Request> },
@@ -123,11 +123,11 @@ impl Request {
     /// The request to send if the client of `command` disconnected before it got this response. `None` if nothing was
     /// taken.
     #[must_use]
-    pub fn put_back(command: Command, response: Response) -> Option<Request> {
+    pub fn requeue(command: Command, response: Response) -> Option<Request> {
         let Response::Replies(mut replies) = response else { return None };
         let reply = replies.pop().filter(|_| command.spec().may_wait() && !command.spec().only_reads())?;
         matches!(reply, Reply::Bulk(_) | Reply::Array(_) | Reply::Table(_))
-            .then_some(Request::PutBack { command, reply })
+            .then_some(Request::Requeue { command, reply })
     }
 
     /// The size of all arguments.
@@ -139,7 +139,7 @@ impl Request {
             Request::Optimistic(OptimisticRequest::DryRun { state, commands }) => sum(state) + sum(commands),
             Request::Optimistic(OptimisticRequest::Write { commands, .. }) => sum(commands),
             Request::Watch(keys) => keys.iter().map(|(_, key)| key.len()).sum(),
-            Request::PutBack { reply, .. } => reply.len_bytes(),
+            Request::Requeue { reply, .. } => reply.len_bytes(),
             Request::Shard(ShardRequest::Prepare { commands, .. }) => sum(commands),
             Request::Session { request, .. } | Request::CrossShard(request) => request.len_bytes(),
             Request::ReadRows { .. }
@@ -161,7 +161,7 @@ impl Request {
             }
             Request::Watch(keys) => keys.first().map(|(_, key)| key),
             Request::Optimistic(request) => request.key(),
-            Request::PutBack { command, .. } => command.keys().next(),
+            Request::Requeue { command, .. } => command.keys().next(),
             Request::Session { request, .. } | Request::CrossShard(request) => request.key(),
             Request::ReadRows { .. } | Request::Shard(_) | Request::Barrier(_) | Request::Shrink(_) => None,
         }
@@ -201,7 +201,7 @@ impl Request {
             }
             Request::Optimistic(request) => !matches!(request, OptimisticRequest::Write { .. }),
             Request::Watch(_) | Request::ReadRows { .. } | Request::Barrier(_) | Request::Shrink(_) => true,
-            Request::PutBack { .. } | Request::Shard(ShardRequest::Prepare { .. }) => false,
+            Request::Requeue { .. } | Request::Shard(ShardRequest::Prepare { .. }) => false,
             // Only the first one finishes the prepared transaction.
             Request::Shard(ShardRequest::Finish { .. } | ShardRequest::Query { .. }) => true,
             Request::Session { request, .. } | Request::CrossShard(request) => request.can_repeat(),
@@ -217,7 +217,7 @@ impl Request {
                 commands.iter().all(|command| command.spec().is_read())
             }
             Request::Watch(_) | Request::ReadRows { .. } => true,
-            Request::PutBack { .. }
+            Request::Requeue { .. }
             | Request::Optimistic(_)
             | Request::CrossShard(_)
             | Request::Shard(_)

@@ -23,7 +23,7 @@ use quorate_ranking::Score;
 use quorate_resp::Reply;
 
 /// Puts back what `command` took, if `reply` was its reply. Returns whether there was anything to put back.
-pub(crate) fn put_back(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> bool {
+pub(crate) fn requeue(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> bool {
     command.keys().for_each(|key| edit.expire(command.database, key));
     // The key has another type now, so the elements cannot be put back.
     let is_done = match (command.spec.group, reply) {
@@ -165,7 +165,7 @@ mod tests {
             let Outcome::Reply(reply) = dataset.evaluate(NOW, 0, &command(line)).outcome else {
                 panic!("{line} finds something")
             };
-            dataset.put_back(NOW, &command(line), &reply);
+            dataset.requeue(NOW, &command(line), &reply);
             assert_eq!(dataset.state_hash(), before, "{line}");
         }
     }
@@ -183,7 +183,7 @@ mod tests {
                 panic!("there is an element")
             };
             assert!(dataset.get(0, b"a").is_none());
-            dataset.put_back(NOW, &pop, &reply);
+            dataset.requeue(NOW, &pop, &reply);
             assert_eq!(dataset.get(0, b"a").map(|held| held.expires_at_ms), Some(expect));
             dataset.evaluate(NOW, 0, &command("DEL a"));
         }
@@ -200,7 +200,7 @@ mod tests {
             };
             dataset.evaluate(NOW, 0, &command(then));
             let before = dataset.state_hash();
-            assert!(dataset.put_back(NOW, &command(take), &reply).effects.is_empty(), "{take}");
+            assert!(dataset.requeue(NOW, &command(take), &reply).effects.is_empty(), "{take}");
             assert_eq!(dataset.state_hash(), before);
         };
         taken(&mut dataset, "RPUSH a 1", "BLPOP a 0", "SET a 1");
@@ -215,7 +215,7 @@ mod tests {
         };
         dataset.evaluate(NOW, 0, &read);
         assert_eq!(
-            dataset.put_back(NOW, &read, &first).outcome,
+            dataset.requeue(NOW, &read, &first).outcome,
             Outcome::Reply(quorate_resp::Reply::Integer(1))
         );
         let claim = command("XAUTOCLAIM s g two 1000 - JUSTID");
@@ -226,7 +226,7 @@ mod tests {
             format!("{claimed:?}").contains("1-0") && !format!("{claimed:?}").contains("2-0"),
             "{claimed:?}"
         );
-        let nothing = dataset.put_back(NOW, &command("BLPOP a 0"), &quorate_resp::Reply::NullArray);
+        let nothing = dataset.requeue(NOW, &command("BLPOP a 0"), &quorate_resp::Reply::NullArray);
         assert!(nothing.effects.is_empty());
     }
 }

@@ -199,8 +199,8 @@ fn invalid_data_is_refused() {
     check(b"member twice", &[0, 21, 0, 0]);
     check(b"empty list", &[0, 30]);
     check(b"large set without members", &[0, 22, 5]);
-    check(b"a incarnation that has not begun", &[0, 22, 9]);
-    check(b"more than a incarnation", &[0, 22, 5, 5]);
+    check(b"an incarnation that has not begun", &[0, 22, 9]);
+    check(b"more than an incarnation", &[0, 22, 5, 5]);
     check(b"empty sorted set", &[0, 40]);
     check(b"scored twice", &[0, 40, 1, b'a', 0, 1, b'a', 0]);
     check(b"no number", &[0, 40, 1, b'a', 0xff, 0xff, 3]);

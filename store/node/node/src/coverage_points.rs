@@ -36,7 +36,7 @@ quorate_types::coverage_points! {
     REQUEST_REPEATED, "node: a forwarded Redis request arrived twice";
     REQUEST_LATE, "node: a forwarded request arrived so late that it was not executed";
     CANCELED_BEFORE_REQUEST, "node: the cancellation of a Redis request arrived before the request";
-    TAKEN_PUT_BACK, "node: an element was put back because its client had disconnected";
+    TAKEN_REQUEUED, "node: an element was put back because its client had disconnected";
     READ_FORWARDED_AGAIN, "node: a Redis read was forwarded again because its leader was gone";
     FORWARDED_AGAIN, "node: a Redis request was forwarded again because the lost leader had not executed it";
     RESPONSE_FROM_LOG, "node: the log had the response to a Redis request whose leader was lost";

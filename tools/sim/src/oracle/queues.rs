@@ -24,7 +24,7 @@ impl Queues {
     }
 
     /// Returns an element to its queue. Fails if a client has already received it or if it was not removed.
-    pub(super) fn on_put_back(&mut self, queue: &Bytes, element: &Bytes) -> bool {
+    pub(super) fn on_requeue(&mut self, queue: &Bytes, element: &Bytes) -> bool {
         let place = (queue.clone(), element.clone());
         let is_taken = matches!(self.taken.get(&place), Some((_, None)));
         if is_taken {

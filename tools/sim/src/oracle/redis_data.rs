@@ -200,7 +200,7 @@ impl RedisData {
             match self.written.entry(written) {
                 Entry::Vacant(place) => _ = place.insert(index),
                 // The response still contains the log index of the first write.
-                Entry::Occupied(_) if is_at_front && self.queues.on_put_back(key, value) => {}
+                Entry::Occupied(_) if is_at_front && self.queues.on_requeue(key, value) => {}
                 Entry::Occupied(before) => {
                     let before = before.get();
                     let description = format!(
@@ -220,8 +220,7 @@ impl RedisData {
                 elements.into_iter().for_each(|element| self.queues.on_taken(index, key, element));
             }
             Moved::Returned(elements) => {
-                if let Some(element) = elements.iter().find(|element| !self.queues.on_put_back(key, element))
-                {
+                if let Some(element) = elements.iter().find(|element| !self.queues.on_requeue(key, element)) {
                     let description = named(&(key.clone(), element.clone()));
                     let description = format!(
                         "{description} returns to the queue at log index {index}, but a client has received it."

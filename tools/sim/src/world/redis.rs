@@ -127,8 +127,8 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     /// Returns elements to their queue, because the client that should receive them has disconnected.
-    fn put_back(&mut self, request: RequestId, node: NodeId, command: Command, response: RedisResponse) {
-        if let Some(body) = Request::put_back(command, response.body).filter(|_| self.hosts.is_up(node)) {
+    fn requeue(&mut self, request: RequestId, node: NodeId, command: Command, response: RedisResponse) {
+        if let Some(body) = Request::requeue(command, response.body).filter(|_| self.hosts.is_up(node)) {
             let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
             let (group, body) = self.place(body).expect("the element was taken from one key");
             let requests = vec![execution(request, body, deadline)];
@@ -164,7 +164,7 @@ impl<'a> RedisFrontEnd<'a> {
             self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &reply);
             self.requests.respond(request, reply.map_or_else(Response::Failed, Response::Redis), self.env);
         } else if let (Some((node, command)), Ok(response)) = (taker, reply) {
-            self.put_back(request, node, command, response);
+            self.requeue(request, node, command, response);
         }
     }
 

@@ -15,9 +15,9 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// The maximum number of attempts to put an element back.
-const PUT_BACK_MAX: u32 = 300;
+const REQUEUE_ATTEMPTS_MAX: u32 = 300;
 /// The pause between attempts to put an element back.
-const PUT_BACK_PAUSE: Duration = Duration::from_millis(100);
+const REQUEUE_PAUSE: Duration = Duration::from_millis(100);
 
 /// A waiting blocking command. If its client disconnects, this is dropped: it then cancels the request, and puts back
 /// any element that was already popped.
@@ -91,7 +91,7 @@ impl Drop for BlockingRequest<'_> {
             let (keyspace, command) = (self.keyspace.clone(), self.command.clone());
             runtime.spawn(async move {
                 if let Ok(Completion::Redis(response)) = completion.await {
-                    keyspace.put_back(command, response.body).await;
+                    keyspace.requeue(command, response.body).await;
                 }
             });
             waiting.detach()
@@ -105,16 +105,16 @@ impl Drop for BlockingRequest<'_> {
 impl Keyspace {
     /// Puts back what a blocking command took from a list or sorted set, because its client disconnected before it got
     /// this response. Does nothing if nothing was taken.
-    pub async fn put_back(&self, command: Command, response: Response) {
-        let Some(request) = Request::put_back(command.clone(), response) else { return };
-        for _ in 0..PUT_BACK_MAX {
+    pub async fn requeue(&self, command: Command, response: Response) {
+        let Some(request) = Request::requeue(command.clone(), response) else { return };
+        for _ in 0..REQUEUE_ATTEMPTS_MAX {
             let response = self.execute_redis(request.clone(), RedisOptions::default()).await;
-            match response.map(|response| Request::put_back(command.clone(), response.body)) {
+            match response.map(|response| Request::requeue(command.clone(), response.body)) {
                 Ok(None) => return,
                 // If a leader is replaced before it has put the element back, it returns what was taken.
                 Ok(Some(_))
                 | Err(RequestFailure::NoLeader | RequestFailure::NotApplied | RequestFailure::Overloaded) => {
-                    tokio::time::sleep(PUT_BACK_PAUSE).await;
+                    tokio::time::sleep(REQUEUE_PAUSE).await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "an element was taken from a list for a client that had left, \

@@ -18,7 +18,7 @@
 //!
 //! A client that disconnects gets a response nevertheless: the leader may have taken an element for it before it
 //! learned of that. If nobody is there to receive the response, the element is put back
-//! ([`quorate_redis_data::Request::PutBack`]).
+//! ([`quorate_redis_data::Request::Requeue`]).
 
 use crate::coverage_points;
 use crate::forwarded::{batch_count, respond, send};

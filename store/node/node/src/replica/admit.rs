@@ -35,7 +35,7 @@ pub fn has_read(request: &Request) -> bool {
         Request::Session { request, .. } => has_read(request),
         Request::ReadRows { .. } | Request::Optimistic(_) => true,
         Request::Watch(_)
-        | Request::PutBack { .. }
+        | Request::Requeue { .. }
         | Request::CrossShard(_)
         | Request::Shard(_)
         | Request::Barrier(_)

@@ -68,7 +68,7 @@ impl WhileBusy {
             Request::Transaction { .. } | Request::Watch(_) | Request::Optimistic(_) => {
                 WhileBusy::Refuse(Response::Replies(vec![busy()]))
             }
-            Request::PutBack { .. }
+            Request::Requeue { .. }
             | Request::Session { .. }
             | Request::ReadRows { .. }
             | Request::CrossShard(_)

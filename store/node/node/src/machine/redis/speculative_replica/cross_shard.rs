@@ -582,7 +582,7 @@ fn uses<'a>(body: &'a Request, own_step: Option<&'a Step>) -> Uses<'a> {
         Request::Optimistic(OptimisticRequest::Read { watched, .. }) => of(watched, &[]),
         Request::Transaction { watched, commands }
         | Request::Shard(ShardRequest::Prepare { watched, commands, .. }) => of(watched, commands),
-        Request::PutBack { command, .. } => of(&[], std::slice::from_ref(command)),
+        Request::Requeue { command, .. } => of(&[], std::slice::from_ref(command)),
         Request::Watch(keys) => {
             Uses { watched: keys.iter().map(|(database, key)| (*database, key)).collect(), commands: &[] }
         }

@@ -324,11 +324,11 @@ impl SpeculativeReplica {
             if term == self.leadership.term()
                 && request.is_canceled()
                 && let Some(command) = request.body.waiting().cloned()
-                && let Some(put_back) = Request::put_back(command, response.clone())
+                && let Some(requeue) = Request::requeue(command, response.clone())
             {
                 // The receiver would do the same, but later.
                 let deadline = Time(u64::MAX);
-                self.queue.push_first(RedisRequest { body: put_back, deadline, ..request });
+                self.queue.push_first(RedisRequest { body: requeue, deadline, ..request });
                 continue;
             }
             self.respond(request.origin, Ok(RedisResponse { body: response, seen: self.applied().0 }), out);
@@ -754,13 +754,13 @@ mod tests {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         let pop = command(&[b"BLPOP", b"l", b"0"]);
         let taken = Reply::Array(vec![Reply::Bulk("l".into()), Reply::Bulk("x".into())]);
-        let put_back =
-            Request::put_back(pop.clone(), Response::Replies(vec![taken])).expect("something was taken");
+        let requeue =
+            Request::requeue(pop.clone(), Response::Replies(vec![taken])).expect("something was taken");
         let member = Origin::Member(NodeId(2), 7);
-        leader.send(now, member, put_back.clone());
+        leader.send(now, member, requeue.clone());
         assert_eq!(leader.work(now), [(7, Reply::Integer(1))]);
-        assert_eq!(Request::put_back(pop.clone(), Response::Replies(vec![Reply::Integer(1)])), None);
-        leader.send(now, member, put_back.clone());
+        assert_eq!(Request::requeue(pop.clone(), Response::Replies(vec![Reply::Integer(1)])), None);
+        leader.send(now, member, requeue.clone());
         let mut effects = Vec::new();
         leader.replica.on_role(Term(2), false, &mut effects);
         leader.replica.work(now, &mut effects);
@@ -773,7 +773,7 @@ mod tests {
         else {
             panic!("{effects:?}")
         };
-        assert_eq!(Request::put_back(pop, response.body.clone()), Some(put_back));
+        assert_eq!(Request::requeue(pop, response.body.clone()), Some(requeue));
     }
 
     #[test]

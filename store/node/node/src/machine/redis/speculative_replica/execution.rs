@@ -82,9 +82,9 @@ impl Execution<'_> {
             Request::Transaction { watched, commands } => {
                 Response::Replies(vec![self.run_transaction(None, watched, commands, &mut reply_limit)])
             }
-            Request::PutBack { command, reply } => {
-                coverage_points::TAKEN_PUT_BACK.reach();
-                let evaluated = self.dataset.put_back(self.batch.at, command, reply);
+            Request::Requeue { command, reply } => {
+                coverage_points::TAKEN_REQUEUED.reach();
+                let evaluated = self.dataset.requeue(self.batch.at, command, reply);
                 let Outcome::Reply(reply) = self.take_effects(evaluated) else {
                     unreachable!("putting something back does not block")
                 };

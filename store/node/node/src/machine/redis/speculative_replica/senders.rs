@@ -49,7 +49,7 @@ impl SpeculativeReplica {
     /// do it.
     pub(super) fn decline(&self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
         let response = match request.body {
-            Request::PutBack { reply, .. } => {
+            Request::Requeue { reply, .. } => {
                 Ok(RedisResponse { body: Response::Replies(vec![reply]), seen: self.applied().0 })
             }
             _ => Err(RequestFailure::NoLeader),
