@@ -211,6 +211,21 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_of_a_cache_accepts_small_commands_unless_they_arrive_very_fast() {
+        for (grown_mib, is_accepted) in [(30, true), (40, false)] {
+            let mut shard = Dataset::new(1);
+            shard.set_memory_meter(Some(Arc::new(Growth(AtomicU64::new(grown_mib << 20)))));
+            shard.set_slots(Some(0..=16383));
+            shard.set_eviction(Some(Eviction {
+                policy: EvictionPolicy::AllkeysLru,
+                max_memory_bytes: 1 << 30,
+            }));
+            let mut errors = (0..20).map(|key| error(&mut shard, &format!("setrange {key} 20000 x")));
+            assert_eq!(errors.all(|error| error.is_none()), is_accepted, "{grown_mib} MiB");
+        }
+    }
+
+    #[test]
     fn a_cache_in_a_full_process_accepts_what_it_can_evict_later() {
         let mut dataset = Dataset::new(1);
         dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 80 << 20, used: 81 << 20 }))));

@@ -50,6 +50,8 @@ const MEASURED_BYTES: u64 = 128 << 10;
 const ROW_COPIES: usize = 2;
 /// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
 const OVERDRAFT_SHARE: u64 = 8;
+/// Small commands may always add this much to the shards of a cache, until measurements show it.
+const CACHE_GROWTH_MIN_BYTES: u64 = 32 << 20;
 /// Data that other shards add on this node counts this many times. Each of the three replicas of a shard leads other
 /// shards, and may add as much at the same moment. All of that is copied to write its rows.
 const SHARDS_FACTOR: u64 = 3 * (1 + ROW_COPIES as u64);
@@ -125,10 +127,12 @@ impl WriteLimits {
         let evicts = self.eviction.is_some_and(|eviction| eviction.policy.evicts());
         let added = memory_bytes.saturating_sub(self.before_bytes);
         let all = is_shard.then(|| meter.reserve(0));
-        let others =
-            all.map_or(0, |all| SHARDS_FACTOR * (all.grown + all.running.saturating_sub(reserved_bytes)));
+        let recent = all.map_or(0, |all| all.grown + all.running.saturating_sub(reserved_bytes));
+        let (others, overdraft) = (SHARDS_FACTOR * recent, max / OVERDRAFT_SHARE);
+        // Evictions keep up with small writes, unless they arrive very fast.
+        let is_paced = more < MEASURED_BYTES && recent <= overdraft.max(CACHE_GROWTH_MIN_BYTES);
         let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
-            || evicts && added + more + copies + others <= max / OVERDRAFT_SHARE;
+            || evicts && added + more + copies + if is_paced { 0 } else { others } <= overdraft;
         if fits {
             self.unmeasured_bytes = 0;
             // A request with a reservation reports its growth when it ends. Smaller ones are reported together.
