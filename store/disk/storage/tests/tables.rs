@@ -433,6 +433,8 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
             assert!(disk_len_bytes(dir.path()) < 900 * VALUE_LEN_BYTES);
         }
         await_size(dir.path(), 800, 110);
+        // The last deletes may still be in the write buffer.
+        tables.persist_handle().persist().expect("the disk works");
         drop(tables);
         assert_eq!(rows(engine.open(SPACE).expect("it is there").as_ref(), TABLE_A).len(), 800);
     }
