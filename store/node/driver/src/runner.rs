@@ -3,7 +3,7 @@
 //! **Problem.** With many shards, nearly every request concerns a different machine. Waking its thread costs more than
 //! the request, on the leader and on each follower.
 //!
-//! **Idea.** Their wake-ups go to one thread per executor, which runs the machines [inline](crate::actors). So many
+//! **Idea.** Their wake-ups go to one thread per executor, which runs the machines [inline](crate::actors). Many
 //! requests share a wake-up. A machine that was slow is left to its own thread for a while, and so are long scripts and
 //! snapshots.
 
