@@ -290,6 +290,19 @@ fn the_disk_keeps_what_members_need_and_less_for_stalled_ones() {
     assert_eq!([1_000, 61_000].map(&mut need_at), [Some((2, false)), Some((2, true))]);
 }
 
+/// The previous leader has stopped before it sent its first retention.
+#[test]
+fn a_member_that_never_responded_is_not_stalled_at_once() {
+    let mut leader = leader_with_log_on_disk();
+    let mut need_at = |at_ms| {
+        leader.now = quorate_types::Time::from_millis(at_ms);
+        leader.step(Input::Compactable { index: LogIndex(5) });
+        let need = leader.raft.retention().0.iter().find(|need| need.member == id(3));
+        need.map(|need| (need.after.0, need.is_stalled))
+    };
+    assert_eq!([1_000, 61_000].map(&mut need_at), [Some((0, false)), Some((0, true))]);
+}
+
 #[test]
 fn a_leader_notices_that_writes_outrun_a_member() {
     let mut leader = leader_that_reads_its_disk();

@@ -24,9 +24,10 @@ impl Retention {
         Retention(vec![Need { member: NodeId(0), after: LogIndex(0), is_stalled: true }])
     }
 
-    pub(super) fn of(&self, member: NodeId) -> Option<Need> {
-        let need = self.0.iter().find(|need| need.member == member || need.member == NodeId(0))?;
-        Some(Need { member, ..*need })
+    /// The need of a member that has not responded to a new leader. It is stalled only if an earlier leader said so.
+    pub(super) fn of(&self, member: NodeId) -> Need {
+        let listed = self.0.iter().find(|need| need.member == member);
+        listed.copied().unwrap_or(Need { member, after: LogIndex(0), is_stalled: false })
     }
 }
 
