@@ -26,6 +26,8 @@ const KEYSPACE: &str = "sharded";
 /// All nodes share the cores of one machine. With the default timeouts, the elections of their shards can take so much
 /// processor time that no vote arrives in time.
 const TIMING: &str = "heartbeat-ms = 250\nelection-ms = 1000\n";
+/// So many that each of the nodes has several shards to move.
+const MANY_SHARDS: &str = "shards = 128\n";
 const INITIAL: usize = 12;
 const ADDED: usize = 3;
 const REMOVED: [usize; 2] = [0, INITIAL - 1];
@@ -63,7 +65,7 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
     network::build(INITIAL + ADDED)?;
     empty_dir(dir)?;
     make_dirs(dir, INITIAL + ADDED)?;
-    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_SHARDS].concat());
+    let written = fs::write(dir.join(DECLARATIONS), [TIMING, WITH_SHARDS, MANY_SHARDS].concat());
     written.map_err(|source| format!("cannot write to {}: {source}", dir.display()))?;
     let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
     let mut members = Members::start(System::Quorate, &programs, dir, INITIAL, None)?;

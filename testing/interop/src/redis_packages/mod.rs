@@ -57,8 +57,6 @@ const JAVASCRIPT: [&str; 19] = [
 ];
 /// The functions in `packages.py` that run with `--smoke`, and what they need.
 const SMOKE: ([&str; 2], [&str; 2]) = (["redis_py", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
-/// All nodes share the cores of one machine, so they get fewer shards than by default.
-const FEW_SHARDS: &str = "shards = 32\n";
 /// The text that the cluster prints when it is ready.
 const READY: &str = "redis-cli";
 
@@ -117,8 +115,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     packages::need(&["redis-tools"])?;
     let config = dir.join("keyspaces.toml").display().to_string();
-    fs::write(&config, [WITH_SHARDS, FEW_SHARDS].concat())
-        .map_err(|source| format!("cannot write {config}: {source}"))?;
+    fs::write(&config, WITH_SHARDS).map_err(|source| format!("cannot write {config}: {source}"))?;
     let options = ["--nodes", "6", "--config", &config];
     run("cluster", &[&options[..], &["--redis-followers", "redirect"]].concat())?;
     run("packages", &options)

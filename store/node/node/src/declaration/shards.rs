@@ -11,8 +11,9 @@ use std::ops::RangeInclusive;
 /// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
 /// messages.
 pub const SHARDS: u16 = 32;
-/// The default for keyspaces with a leader, so that each of many nodes can lead some.
-pub const GROUPS: u16 = 128;
+/// The default for keyspaces with a leader. Up to this many nodes can lead. Each further shard costs processor time,
+/// because fewer requests share a log entry.
+pub const GROUPS: u16 = 16;
 /// The maximum number of shards of a keyspace without a leader.
 pub const MAX_SHARDS: u16 = 64;
 /// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of 256 groups belong to
@@ -166,8 +167,8 @@ mod tests {
         };
         let (three, five) = (placed(3).unwrap(), placed(5).unwrap());
         assert_eq!(three.canonical_line(), "players linearizable disk redis select 0 replicas 3");
-        let everywhere = read("players linearizable disk redis select 0 groups 128");
-        assert!(three.shards().len() == 128 && five.can_follow(&three) && three.can_follow(&everywhere));
+        let everywhere = read("players linearizable disk redis select 0 groups 16");
+        assert!(three.shards().len() == 16 && five.can_follow(&three) && three.can_follow(&everywhere));
         assert!(placed(2).unwrap_err().to_string().contains("use 3 or more"));
         check(&(one("orders", "linearizable") + "replicas = 3\n"), "need `data = \"redis\"`");
         check(&players("linearizable", "shards = 0\n"), "from 1 to 256");

@@ -73,7 +73,9 @@ impl Raft {
             );
             // Until the member responds, the previous leader knows best.
             let need = match progress.state() {
-                ProgressState::Probe if progress.matched() == LogIndex(0) => Some(self.apply.retention.of(member)),
+                ProgressState::Probe if progress.matched() == LogIndex(0) => {
+                    Some(self.apply.retention.of(member))
+                }
                 _ => progress.unneeded_up_to().map(|after| Need { member, after, is_stalled: false }),
             };
             let is_stalled = now.since(progress.progressed_at()) >= retry * STALLED_RETRIES;
