@@ -405,7 +405,7 @@ impl Dataset {
     /// client caches values.
     #[must_use]
     pub fn changed_keys(&self, effects: &[Effect]) -> Vec<Option<Bytes>> {
-        self.published.changed_keys(effects)
+        self.published.changed_keys(effects.iter().filter(|effect| effect.database < self.databases()))
     }
 
     /// Informs the clients of this node that cache these keys. To be called once the change is committed and visible

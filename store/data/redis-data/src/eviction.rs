@@ -19,9 +19,10 @@ const SAMPLES: usize = 10;
 const TRIES: usize = 4 * SAMPLES;
 
 impl Eviction {
-    /// Functions and open transactions do not count. They cannot be evicted, so they could block a small cache.
+    /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could block a small cache.
     pub(crate) fn is_exceeded(self, state: &ReplicatedState) -> bool {
-        state.memory_bytes() - state.library().keys().memory_bytes() as u64 > self.max_memory_bytes
+        let sizes = state.selectable().iter().map(|database| database.keys().memory_bytes() as u64);
+        sizes.sum::<u64>() > self.max_memory_bytes
     }
 
     /// Whether the policy allows evicting any of the current keys.

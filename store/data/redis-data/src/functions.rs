@@ -13,6 +13,7 @@ use crate::locks;
 use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
 use crate::script::{self, Rules};
 use crate::spec::CommandResult;
+use crate::stored_scripts::COMPILE_STEPS;
 use crate::value::Form;
 use crate::write_limits::ENTRY_LEN_MAX_BYTES;
 use bytes::Bytes;
@@ -47,7 +48,8 @@ pub(crate) fn call(
     script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    Ok(script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host)))
+    let ran = script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host));
+    Ok(ran.unwrap_or_else(|refusal| refusal))
 }
 
 /// `FUNCTION`: loads, lists and removes libraries.
@@ -78,7 +80,7 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
     if adds {
         let len_bytes = rest.iter().map(Bytes::len).sum::<usize>();
         edit.reserve(len_bytes)?;
-        edit.budget().spend(script::INTERPRETER_STEPS + script::COMPILE_STEPS * len_bytes)?;
+        edit.budget().spend(script::INTERPRETER_STEPS + COMPILE_STEPS * len_bytes)?;
     }
     if matches!(name, "dump" | "restore") {
         edit.budget().allocate(edit.dataset.library_codes().iter().map(|code| 2 * code.len()).sum())?;

@@ -1,5 +1,5 @@
-//! The scripts and functions that this replica has loaded. They are not part of the state: clients send a missing
-//! script again, and functions are loaded from their database.
+//! The scripts and functions that this replica has compiled. They are not part of the state: both are loaded from their
+//! databases.
 //!
 //! **Invariant:** nobody calls a function of a library that is no longer in the database.
 

@@ -15,7 +15,8 @@
 //! **Invariant:** replicas that applied the same effects are equal. Time and random numbers are only arguments of the
 //! evaluation.
 //!
-//! **Invariant:** a rejected command changes nothing. Its only possible effects remove expired keys.
+//! **Invariant:** a rejected command changes nothing. Its only possible effects remove expired keys, or store its
+//! script.
 
 #![forbid(unsafe_code)]
 
@@ -67,6 +68,7 @@ mod script;
 mod slot;
 mod spec;
 mod state;
+mod stored_scripts;
 mod table;
 mod taken_expiries;
 mod undo;

@@ -33,11 +33,11 @@ impl Published {
     }
 
     /// The keys that these effects change. Empty if no client caches values.
-    pub(crate) fn changed_keys(&self, effects: &[Effect]) -> Vec<Option<Bytes>> {
+    pub(crate) fn changed_keys<'a>(&self, effects: impl Iterator<Item = &'a Effect>) -> Vec<Option<Bytes>> {
         if self.tracked_keys().is_none() {
             return Vec::new();
         }
-        effects.iter().flat_map(|effect| effect.change.keys().map(Option::<&Bytes>::cloned)).collect()
+        effects.flat_map(|effect| effect.change.keys().map(Option::<&Bytes>::cloned)).collect()
     }
 
     pub(crate) fn report_changes(&self, changed: &[Option<Bytes>]) {

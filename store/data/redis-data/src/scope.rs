@@ -28,6 +28,10 @@ impl KeyScope {
         self.named_keys = keys;
     }
 
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.named_keys.is_some()
+    }
+
     /// Notes that a script has tried to access these keys, which it cannot use.
     pub(crate) fn note_missing(&mut self, keys: Vec<(u16, Bytes)>) {
         if self.named_keys.is_some() {

@@ -1,4 +1,5 @@
-//! `EVAL`, `EVALSHA` and `SCRIPT`. `functions.rs` has the commands for libraries of functions.
+//! `EVAL`, `EVALSHA` and `SCRIPT`. `functions.rs` has the commands for libraries of functions, and
+//! `stored_scripts.rs` keeps the texts.
 //!
 //! A script runs once, on the leader. Its commands are evaluated like any others, and all their effects are logged
 //! together, so replicas need no interpreter. An error leaves the effects before it, as in Redis. If a script is
@@ -8,15 +9,16 @@ use crate::argument::{integer, is, printed};
 use crate::command::{Command, ResourceLimit};
 use crate::context::Edit;
 use crate::dataset::Dataset;
-use crate::effect::Effect;
+use crate::effect::{Change, Effect};
 use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
-use crate::lua::{Host, Ran, Script, ScriptArguments};
+use crate::lua::{Host, Ran, Script, ScriptArguments, digest_of};
 use crate::missing_keys::{MissingKeys, all_shards};
 use crate::pubsub::{Kind as Channel, Message};
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{CommandResult, Group, Script as Kind, Tried};
+use crate::stored_scripts::{Source, TEXTS_LEN_MAX_BYTES, compile, store};
 use crate::table;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -27,10 +29,6 @@ use std::any::Any;
 const REPEATED_LEN_MAX_BYTES: usize = 128;
 /// The length of a script's name.
 const NAME_LEN_BYTES: usize = 40;
-/// A cached script needs about this many times the memory of its text.
-const COMPILED_FACTOR: usize = 4;
-/// The work to compile a byte.
-pub(crate) const COMPILE_STEPS: usize = 4;
 /// The work to start a script.
 const START_STEPS: usize = 200;
 /// The work to create an interpreter.
@@ -98,52 +96,54 @@ pub(crate) fn evaluate(
     resource_limit: Option<ResourceLimit>,
 ) -> CommandResult {
     match kind {
-        Kind::Text { only_reads } => run_one(edit, only_reads, resource_limit, load),
         // Redis checks this before other errors.
         Kind::Name { .. } if edit.argument(1).len() != NAME_LEN_BYTES => Err(NO_SCRIPT),
-        Kind::Name { only_reads } => run_one(edit, only_reads, resource_limit, |dataset, name| {
-            dataset.interpreter().scripts.find(name).ok_or(NO_SCRIPT.into())
-        }),
-        Kind::Cache => manage(edit),
+        Kind::Text { only_reads } | Kind::Name { only_reads } => {
+            let (named, rest) = (edit.argument(1), &edit.arguments[3..]);
+            let call = split_keys(integer(edit.argument(2))?, rest)?;
+            let has_text = matches!(kind, Kind::Text { .. });
+            let script = if has_text {
+                compile(edit.dataset, digest_of(named), named)
+            } else {
+                find(edit.dataset, named)
+            };
+            let ran = script.and_then(|script| {
+                let reply = run_one(edit, &script, call, only_reads, resource_limit)?;
+                if has_text {
+                    store(edit, script.digest(), named, Source::Eval, resource_limit.is_some());
+                }
+                Ok(reply)
+            });
+            Ok(ran.unwrap_or_else(|error| error))
+        }
+        Kind::Cache => manage(edit, resource_limit),
         Kind::Function { .. } | Kind::Libraries => unreachable!("`functions` handles them"),
     }
 }
 
-type ScriptOf = fn(&mut Dataset, &Bytes) -> Result<Script, Reply>;
-
-/// Caches a script. If the node has no memory for more data, the cache loses the others.
-fn load(dataset: &mut Dataset, text: &Bytes) -> Result<Script, Reply> {
-    let compiled_bytes = COMPILED_FACTOR * text.len();
-    dataset.budget().allocate(compiled_bytes)?;
-    let scripts = &mut dataset.interpreter().scripts;
-    let (loaded, script) = (scripts.loaded(), scripts.load(text)?);
-    if scripts.loaded() == loaded {
+/// The stored script with this name.
+fn find(dataset: &mut Dataset, name: &[u8]) -> Result<Script, Reply> {
+    let digest = dataset.find_script(name).ok_or(NO_SCRIPT)?;
+    if let Some(script) = dataset.interpreter().scripts.find(digest) {
         return Ok(script);
     }
-    dataset.budget().note_steps((COMPILE_STEPS * text.len()) as u64);
-    if dataset.reserve(compiled_bytes, 0) {
-        return Ok(script);
-    }
-    let scripts = &mut dataset.interpreter().scripts;
-    scripts.flush();
-    scripts.load(text)
+    let text = dataset.script_text(&digest).ok_or(NO_SCRIPT)?;
+    compile(dataset, digest, &text)
 }
 
-/// Runs the script that `script_of` finds with the first argument.
+/// Runs a script with its keys and its other arguments.
+///
+/// # Errors
+/// As [`run`].
 fn run_one(
     edit: &mut Edit<'_>,
+    script: &Script,
+    (keys, arguments): (&[Bytes], &[Bytes]),
     must_only_read: bool,
     resource_limit: Option<ResourceLimit>,
-    script_of: ScriptOf,
-) -> CommandResult {
-    let (text, rest) = (edit.argument(1), &edit.arguments[3..]);
-    let (keys, arguments) = split_keys(integer(edit.argument(2))?, rest)?;
-    let script = match script_of(edit.dataset, text) {
-        Ok(script) => script,
-        Err(error) => return Ok(error),
-    };
+) -> Result<Reply, Reply> {
     if must_only_read && !script.may_only_read() {
-        return Err(Failure::fixed("ERR Can not execute a script with write flag using *_ro command."));
+        return Ok(Reply::error("ERR Can not execute a script with write flag using *_ro command."));
     }
     if let Some(resource_limit) = resource_limit.filter(|_| !script.may_start_when_full()) {
         return Ok(resource_limit.refusal());
@@ -155,7 +155,7 @@ fn run_one(
     charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    Ok(run(edit, seeds, rules, |interpreter, host| interpreter.scripts.run(&script, &call, host)))
+    run(edit, seeds, rules, |interpreter, host| interpreter.scripts.run(script, &call, host))
 }
 
 /// Charges the start of a script. The interpreter copies its arguments.
@@ -173,14 +173,17 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
     Ok(all.split_at(count))
 }
 
-/// Runs a script with `work`, and undoes all its changes if it was stopped or needs keys of other shards.
+/// Runs a script with `work`.
+///
+/// # Errors
+/// The reply, if the script was stopped or needs keys of other shards. All its changes are undone then.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
     seeds: Rng,
     rules: Rules,
     work: impl FnOnce(&mut Interpreter, Box<dyn Host>) -> Ran,
-) -> Reply {
-    let result = edit.atomically(|edit| {
+) -> Result<Reply, Reply> {
+    edit.atomically(|edit| {
         let mut interpreter = std::mem::take(edit.dataset.interpreter());
         let commands = Commands {
             dataset: std::mem::replace(edit.dataset, Dataset::nowhere()),
@@ -205,8 +208,7 @@ pub(crate) fn run(
         let reply = result?;
         edit.budget().allocate(reply.memory_bytes())?;
         Ok(reply)
-    });
-    result.unwrap_or_else(|refusal| refusal)
+    })
 }
 
 /// Restrictions for the commands of a script.
@@ -377,10 +379,16 @@ fn wrong_count() -> Reply {
 }
 
 /// `SCRIPT`: loads, finds and removes scripts.
-fn manage(edit: &mut Edit<'_>) -> CommandResult {
+fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> CommandResult {
     let (arg, rest) = (edit.argument(1), &edit.arguments[2..]);
-    let known =
-        [("load", 1..=1), ("exists", 1..=usize::MAX), ("flush", 0..=1), ("kill", 0..=0), ("help", 0..=0)];
+    let known = [
+        ("load", 1..=1),
+        ("exists", 1..=usize::MAX),
+        ("flush", 0..=1),
+        ("show", 1..=1),
+        ("kill", 0..=0),
+        ("help", 0..=0),
+    ];
     let Some((name, counts)) = known.into_iter().find(|(name, _)| is(arg, name)) else {
         let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
         return Err(Failure::made([b"ERR unknown subcommand '", shown, b"'. Try SCRIPT HELP."].concat()));
@@ -388,20 +396,20 @@ fn manage(edit: &mut Edit<'_>) -> CommandResult {
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("script|{name}")));
     }
-    if name == "load" {
-        return Ok(load(edit.dataset, &rest[0])
-            .map_or_else(|error| error, |script| Reply::Bulk(script.name().into())));
-    }
-    if name == "flush" {
-        edit.budget().spend(INTERPRETER_STEPS)?;
-    }
-    let scripts = &mut edit.dataset.interpreter().scripts;
     match name {
-        "exists" => {
-            Ok(Reply::Array(rest.iter().map(|name| Reply::flag(scripts.find(name).is_some())).collect()))
+        "load" => Ok(load(edit, &rest[0], resource_limit).unwrap_or_else(|error| error)),
+        "exists" => Ok(Reply::Array(
+            rest.iter().map(|name| Reply::flag(edit.dataset.find_script(name).is_some())).collect(),
+        )),
+        "show" => {
+            let text =
+                edit.dataset.find_script(&rest[0]).and_then(|digest| edit.dataset.script_text(&digest));
+            text.map(Reply::Bulk).ok_or(NO_SCRIPT)
         }
         "flush" if rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) => {
-            scripts.flush();
+            edit.budget().spend(INTERPRETER_STEPS)?;
+            edit.dataset.interpreter().scripts.flush();
+            edit.make_in(edit.dataset.script_database(), Change::Flush);
             Ok(Reply::OK)
         }
         "flush" => Err(Failure::fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
@@ -412,16 +420,31 @@ fn manage(edit: &mut Edit<'_>) -> CommandResult {
     }
 }
 
-const HELP: [&str; 11] = [
+/// `SCRIPT LOAD`.
+fn load(edit: &mut Edit<'_>, text: &Bytes, resource_limit: Option<ResourceLimit>) -> Result<Reply, Reply> {
+    if text.len() > TEXTS_LEN_MAX_BYTES {
+        return Err(Reply::error("ERR the script is too long to be stored (8 MiB): run it with EVAL"));
+    }
+    let script = compile(edit.dataset, digest_of(text), text)?;
+    if store(edit, script.digest(), text, Source::Load, resource_limit.is_some()) {
+        Ok(Reply::Bulk(script.name().into()))
+    } else {
+        Err(resource_limit.unwrap_or(ResourceLimit::Memory).refusal())
+    }
+}
+
+const HELP: [&str; 13] = [
     "SCRIPT <subcommand> [argument ...]. Subcommands are:",
     "EXISTS <sha1> [<sha1> ...]",
-    "    Whether these scripts are cached.",
+    "    Whether these scripts are stored.",
     "FLUSH [ASYNC|SYNC]",
     "    Forget all scripts.",
     "KILL",
     "    Stop the running script and undo its changes.",
     "LOAD <script>",
-    "    Cache a script without running it.",
+    "    Store a script without running it.",
+    "SHOW <sha1>",
+    "    The text of a stored script.",
     "HELP",
     "    This text.",
 ];

@@ -18,6 +18,9 @@ use bytes::Bytes;
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
 
+/// The number of databases that clients cannot select.
+const HIDDEN_DATABASES: usize = 2;
+
 /// A point in the history of a [`ReplicatedState`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Position {
@@ -28,12 +31,12 @@ pub(crate) struct Position {
 /// The default has no database, and allocates nothing.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ReplicatedState {
-    /// By number. Clients cannot select the last one, which has the libraries of functions and the prepared
-    /// transactions.
+    /// By number. Clients cannot select the last two. One has the libraries of functions and the prepared
+    /// transactions, and the other one has the scripts.
     databases: Vec<Database>,
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
-    /// An index of the prepared transactions in the last database, so that a command finds its locks without decoding
+    /// An index of the prepared transactions in their database, so that a command finds its locks without decoding
     /// them.
     prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
@@ -44,11 +47,11 @@ impl ReplicatedState {
     /// The stored databases, and empty ones until clients can select `databases`.
     pub(crate) fn new(Stored { keys, mut incarnations, pages }: Stored, databases: u16) -> ReplicatedState {
         assert!(databases > 0, "a dataset has a database");
-        let missing = (usize::from(databases) + 1).saturating_sub(keys.len());
+        let missing = (usize::from(databases) + HIDDEN_DATABASES).saturating_sub(keys.len());
         let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
-        let prepared_transactions = databases.last().map(PreparedTransactions::of).unwrap_or_default();
+        let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - HIDDEN_DATABASES]);
         ReplicatedState { databases, undo_log: UndoLog::new(incarnations), prepared_transactions, pages }
     }
 
@@ -58,12 +61,17 @@ impl ReplicatedState {
 
     /// The databases that clients can select.
     pub(crate) fn selectable(&self) -> &[Database] {
-        &self.databases[..self.databases.len().saturating_sub(1)]
+        &self.databases[..self.databases.len().saturating_sub(HIDDEN_DATABASES)]
     }
 
     /// The database of the libraries.
     pub(crate) fn library(&self) -> &Database {
         &self.databases[self.selectable().len()]
+    }
+
+    /// The database of the scripts.
+    pub(crate) fn scripts(&self) -> &Database {
+        &self.databases[self.selectable().len() + 1]
     }
 
     pub(crate) fn database(&self, number: u16) -> &Database {
@@ -124,7 +132,7 @@ impl ReplicatedState {
         let applied = apply(&mut self.databases, effect, &mut self.undo_log);
         if applied.changed {
             self.undo_log.end_change();
-            if usize::from(effect.database) + 1 == self.databases.len() {
+            if usize::from(effect.database) + HIDDEN_DATABASES == self.databases.len() {
                 self.prepared_transactions.follow(&effect.change);
             }
         }

@@ -49,7 +49,10 @@ impl Group {
         };
         let has_done = !matches!(outcome, Outcome::Reply(Reply::Error(_)) | Outcome::WouldBlock { .. });
         let is_expiry = |effect: &Effect| matches!(effect.change, Change::Expire { .. });
-        assert!(has_done || effects.iter().all(is_expiry), "{step:?} was refused and did {effects:?}");
+        // As in Redis, a script is stored even if it fails.
+        let is_allowed =
+            |effect: &Effect| is_expiry(effect) || effect.database == self.leader.script_database();
+        assert!(has_done || effects.iter().all(is_allowed), "{step:?} was refused and did {effects:?}");
         self.replicate(&effects);
     }
 }

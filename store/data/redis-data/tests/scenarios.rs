@@ -53,6 +53,8 @@ fn run(input: &str) -> String {
                 }
             };
             output += &format!("  {response}\n");
+            // `scripts.rs` tests how scripts are stored.
+            let effects = effects.into_iter().filter(|effect| effect.database != dataset.script_database());
             for Effect { database, change } in effects {
                 let other = if database == 0 { String::new() } else { format!("{database}: ") };
                 output += &format!("    {other}{change:?}\n");

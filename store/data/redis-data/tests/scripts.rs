@@ -3,8 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
-use quorate_redis_data::{Command, Dataset, Evaluated, Outcome, STEPS_MAX, Supervisor, UnixMs};
+use quorate_redis_data::{
+    Command, Dataset, Evaluated, Outcome, ResourceLimit, Response, STEPS_MAX, Supervisor, UnixMs,
+};
 use quorate_resp::Reply;
+use quorate_table::{Batch, MemoryTables, Tables};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -267,6 +270,106 @@ fn the_oldest_scripts_are_forgotten_and_the_others_limit_nothing() {
     let many =
         "local keys = {} for key = 1, 7950 do keys[key] = key end return redis.call('DEL', unpack(keys))";
     assert_eq!(evaluate(&mut dataset, &["EVAL", many, "0"]).outcome, Outcome::Reply(Reply::Integer(0)));
+}
+
+fn name(text: &str) -> String {
+    reply(&evaluate(&mut Dataset::new(1), &["SCRIPT", "LOAD", text]))
+}
+
+fn command(args: &[&str]) -> Command {
+    Command::parse(args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0).unwrap()
+}
+
+fn has(dataset: &Dataset, name: &str) -> bool {
+    !dataset.lacks_script(&command(&["EVALSHA", name, "0"]))
+}
+
+#[test]
+fn scripts_are_replicated_stored_and_hidden() {
+    let (mut leader, mut follower) = (Dataset::new(1), Dataset::new(1));
+    let texts = ["return 'a'", "return 'b'", "return 'c'"];
+    let commands: [&[&str]; 5] = [
+        &["SCRIPT", "LOAD", texts[0]],
+        &["EVAL", texts[1], "0"],
+        &["EVAL_RO", texts[2], "0"],
+        &["FLUSHALL"],
+        &["FUNCTION", "FLUSH"],
+    ];
+    for args in commands {
+        follower.apply_all(UnixMs(0), &evaluate(&mut leader, args).effects);
+    }
+    let (mut tables, mut batch) = (MemoryTables::default(), Batch::default());
+    follower.stage(&mut batch, u64::MAX);
+    tables.commit(batch).unwrap();
+    let mut restarted = Dataset::load(&tables, 1).unwrap();
+    assert_eq!(restarted.state_hash(), leader.state_hash());
+    for (text, expect) in texts.into_iter().zip(["a", "b", "c"]) {
+        assert_eq!(reply(&evaluate(&mut restarted, &["SCRIPT", "SHOW", &name(text).to_uppercase()])), text);
+        for args in [["EVALSHA", &name(text), "0"], ["EVAL", text, "0"]] {
+            let evaluated = evaluate(&mut restarted, &args);
+            assert_eq!((reply(&evaluated).as_str(), &evaluated.effects[..]), (expect, &[][..]));
+        }
+    }
+    assert_eq!(reply(&evaluate(&mut restarted, &["DBSIZE"])), "Integer(0)");
+    assert_eq!(reply(&evaluate(&mut restarted, &["FUNCTION", "LIST"])), "Array([])");
+    // The former leader still has the compiled scripts.
+    leader.apply_all(UnixMs(0), &evaluate(&mut restarted, &["SCRIPT", "FLUSH"]).effects);
+    for args in [["EVALSHA", &name(texts[0]), "0"], ["SCRIPT", "SHOW", &name(texts[0])]] {
+        assert!(reply(&evaluate(&mut leader, &args)).starts_with("NOSCRIPT"));
+    }
+}
+
+#[test]
+fn scripts_follow_what_is_undone() {
+    let (mut dataset, text) = (Dataset::new(1), "return 1");
+    dataset.record();
+    let before = dataset.savepoint();
+    evaluate(&mut dataset, &["EVAL", text, "0"]);
+    let stored = dataset.savepoint();
+    evaluate(&mut dataset, &["SCRIPT", "FLUSH"]);
+    dataset.retract(stored);
+    assert_eq!(reply(&evaluate(&mut dataset, &["EVALSHA", &name(text), "0"])), "Integer(1)");
+    dataset.retract(before);
+    assert!(!has(&dataset, &name(text)) && !dataset.lacks_script(&command(&["EVAL", text, "0"])));
+    let commands = [command(&["EVAL", text, "0"]), command(&["EVAL", "no Lua", "0"])];
+    let response = dataset.dry_run(UnixMs(0), 7, &[], &commands, usize::MAX);
+    assert!(matches!(response, Some(Response::DryRun { .. })) && !has(&dataset, &name(text)));
+    assert_eq!(dataset.store_scripts(UnixMs(0), &commands).len(), 1);
+    assert!(has(&dataset, &name(text)));
+}
+
+#[test]
+fn eval_evicts_only_scripts_of_eval() {
+    let mut dataset = Dataset::new(1);
+    let [loaded, used, unused] = ["return 'loaded'", "return 'used'", "return 'unused'"];
+    for text in [loaded, used, unused] {
+        evaluate(&mut dataset, &["EVAL", text, "0"]);
+    }
+    evaluate(&mut dataset, &["SCRIPT", "LOAD", loaded]);
+    let names = [loaded, used, unused].map(name);
+    for number in 0..499 {
+        assert!(has(&dataset, &names[2]), "{number}");
+        evaluate(&mut dataset, &["EVALSHA", &names[1], "0"]);
+        evaluate(&mut dataset, &["EVAL", &format!("return {number}"), "0"]);
+    }
+    assert_eq!(names.each_ref().map(|name| has(&dataset, name)), [true, true, false]);
+}
+
+#[test]
+fn scripts_stop_growing_on_a_full_node() {
+    let mut dataset = Dataset::new(1);
+    let text = |number: usize, len_kib: usize| format!("return {number} --{}", "x".repeat(len_kib << 10));
+    let mut when_full = |args: &[&str]| {
+        let mut command = command(args);
+        command.note_resource_limit(ResourceLimit::Disk);
+        reply(&dataset.evaluate(UnixMs(0), 7, &command))
+    };
+    let names = [0, 1, 2].map(|number| when_full(&["SCRIPT", "LOAD", &text(number, 100)]));
+    assert!(when_full(&["SCRIPT", "LOAD", &text(3, 300)]).starts_with("MISCONF"));
+    assert_eq!(when_full(&["EVAL", &text(3, 300), "0"]), "Integer(3)");
+    assert_eq!(names.each_ref().map(|name| has(&dataset, name)), [false, true, true]);
+    assert!(dataset.memory_bytes() < 256 << 10);
+    assert!(reply(&evaluate(&mut dataset, &["SCRIPT", "LOAD", &text(4, 8 << 10)])).contains("too long"));
 }
 
 /// Texts take another way to the interpreter if they are not UTF-8.

@@ -1,7 +1,6 @@
 //! The scripts that clients have sent, compiled once and found by their digest.
 //!
-//! As in Redis, the cache can lose a script at any time: after a restart, on another leader, or because there are too
-//! many. A client that gets `NOSCRIPT` sends the script again.
+//! This is only a cache. The caller stores the texts, and loads a script again if it is missing here.
 
 use crate::lua::Host;
 use crate::lua::budget::{Stopped, Supervisor};
@@ -24,6 +23,23 @@ const SCRIPT: &str = "user_script";
 /// The SHA-1 digest of a script's text.
 pub type Digest = [u8; 20];
 
+pub fn digest_of(text: &[u8]) -> Digest {
+    Sha1::digest(text).into()
+}
+
+/// The digest that a client names with hexadecimal digits, in any case.
+pub fn parse_digest(name: &[u8]) -> Option<Digest> {
+    let mut digest = Digest::default();
+    if name.len() != 2 * digest.len() {
+        return None;
+    }
+    for (byte, digits) in digest.iter_mut().zip(name.chunks(2)) {
+        let digit = |at: usize| char::from(digits[at]).to_digit(16);
+        *byte = (digit(0)? << 4 | digit(1)?) as u8;
+    }
+    Some(digest)
+}
+
 /// A cached script.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Script {
@@ -32,6 +48,10 @@ pub struct Script {
 }
 
 impl Script {
+    pub fn digest(&self) -> &Digest {
+        &self.digest
+    }
+
     /// The name by which clients call it.
     #[must_use]
     pub fn name(&self) -> String {
@@ -103,15 +123,11 @@ impl Scripts {
         self.flush();
     }
 
-    /// Caches a script.
+    /// Compiles a script that is not cached yet.
     ///
     /// # Errors
     /// The error reply, if it cannot be compiled.
-    pub fn load(&mut self, text: &Bytes) -> Result<Script, Reply> {
-        let digest: Digest = Sha1::digest(text).into();
-        if let Some(cached) = self.cached.get(&digest) {
-            return Ok(Script { digest, declared: cached.declared });
-        }
+    pub fn load(&mut self, digest: Digest, text: &Bytes) -> Result<Script, Reply> {
         let (declared, body) = shebang::parse(text)?;
         self.uses += 1;
         let compiled = self
@@ -125,23 +141,16 @@ impl Scripts {
         Ok(Script { digest, declared })
     }
 
-    /// The cached script with this name, in any case.
-    #[must_use]
-    pub fn find(&self, name: &[u8]) -> Option<Script> {
-        let mut digest = Digest::default();
-        if name.len() != 2 * digest.len() {
-            return None;
-        }
-        for (byte, digits) in digest.iter_mut().zip(name.chunks(2)) {
-            let digit = |at: usize| char::from(digits[at]).to_digit(16);
-            *byte = (digit(0)? << 4 | digit(1)?) as u8;
-        }
+    pub fn find(&self, digest: Digest) -> Option<Script> {
         self.cached.get(&digest).map(|cached| Script { digest, declared: cached.declared })
     }
 
-    /// A number that changes when a script is compiled or run.
-    pub(crate) fn loaded(&self) -> u64 {
-        self.uses
+    /// A number that is larger for scripts that were compiled or run later. 0 if the script is not cached.
+    pub fn last_use(&self, digest: &[u8]) -> u64 {
+        Digest::try_from(digest)
+            .ok()
+            .and_then(|digest| self.cached.get(&digest))
+            .map_or(0, |cached| cached.used)
     }
 
     /// Forgets all scripts.
@@ -232,7 +241,7 @@ impl Scripts {
 
 #[cfg(test)]
 mod tests {
-    use super::Scripts;
+    use super::{Scripts, digest_of};
     use crate::lua::budget::Stopped;
     use crate::lua::{Host, STEPS_MAX, ScriptArguments, Supervisor};
     use bytes::Bytes;
@@ -266,8 +275,8 @@ mod tests {
     fn scripts_stay_compiled_when_a_supervisor_stops_one() {
         let mut scripts = Scripts::default();
         scripts.set_supervisor(Some(Arc::new(Strict)));
-        let [short, endless] =
-            ["return 1", "while true do end"].map(|text| scripts.load(&Bytes::from(text)).unwrap());
+        let [short, endless] = ["return 1", "while true do end"]
+            .map(|text| scripts.load(digest_of(text.as_bytes()), &Bytes::from(text)).unwrap());
         let call = ScriptArguments { keys: &[], arguments: &[], seed: 0 };
         assert_eq!(scripts.run(&endless, &call, Box::new(Strict)).0, Err(Stopped::KILLED));
         assert!(scripts.cached.values().all(|cached| cached.compiled.is_some()));

@@ -164,6 +164,7 @@ impl Execution<'_> {
             }
             OptimisticRequest::DryRun { state, commands } => {
                 let seed = self.rng.next_u64();
+                self.batch.effects.extend(self.dataset.store_scripts(self.batch.at, commands));
                 match self.dataset.dry_run(self.batch.at, seed, state, commands, DRY_RUN_LEN_MAX_BYTES) {
                     Some(response) => return response,
                     None => Reply::error(TOO_LARGE),
