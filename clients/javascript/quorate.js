@@ -64,13 +64,13 @@ export async function once(db, headers, effect) {
 
 /** The error in a response. */
 function failure(status, text) {
-  let answer;
+  let reply;
   try {
-    answer = JSON.parse(text);
+    reply = JSON.parse(text);
   } catch {
-    answer = { error: text };
+    reply = { error: text };
   }
-  return new QuorateError(status, answer.error || answer.message || `HTTP status ${status}`);
+  return new QuorateError(status, reply.error || reply.message || `HTTP status ${status}`);
 }
 
 const encoded = (value) => Buffer.from(value).toString("base64");
@@ -193,8 +193,8 @@ export class Lock {
   async keepAlive() {
     const began = performance.now();
     try {
-      const answer = await this.client.json("POST", "/v3/lease/keepalive", { ID: this.lease }, {}, this.ttlS * 1000 / 3);
-      if (Number((answer.result ?? answer).TTL ?? 0) > 0) this.validUntil = began + this.ttlS * 1000;
+      const reply = await this.client.json("POST", "/v3/lease/keepalive", { ID: this.lease }, {}, this.ttlS * 1000 / 3);
+      if (Number((reply.result ?? reply).TTL ?? 0) > 0) this.validUntil = began + this.ttlS * 1000;
     } catch {
       // The next round tries again, until the lease has expired.
     }

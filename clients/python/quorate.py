@@ -118,10 +118,10 @@ class Client:
         raise QuorateError(0, problem)
 
     def _json(self, method, path, body, headers=None, timeout=None):
-        status, answer = self.request(method, path, json.dumps(body).encode(), headers, timeout)
+        status, reply = self.request(method, path, json.dumps(body).encode(), headers, timeout)
         if status >= 300:
-            raise _error(status, answer)
-        return json.loads(answer or b"{}")
+            raise _error(status, reply)
+        return json.loads(reply or b"{}")
 
     # Strings in keyspaces with Redis data.
 
@@ -181,8 +181,8 @@ class Client:
 def _error(status, body):
     """The error in a response."""
     try:
-        answer = json.loads(body)
-        text = answer.get("error") or answer.get("message")
+        reply = json.loads(body)
+        text = reply.get("error") or reply.get("message")
     except ValueError:
         text = body.decode(errors="replace")
     return QuorateError(status, text or f"HTTP status {status}")
@@ -217,8 +217,8 @@ class Lock:
         while not self._ended.wait(self._ttl / 3):
             began = time.monotonic()
             try:
-                answer = self._client._json("POST", "/v3/lease/keepalive", {"ID": self._lease}, None, self._ttl / 3)
-                if int(answer.get("result", answer).get("TTL", 0)) > 0:
+                reply = self._client._json("POST", "/v3/lease/keepalive", {"ID": self._lease}, None, self._ttl / 3)
+                if int(reply.get("result", reply).get("TTL", 0)) > 0:
                     self._valid_until = began + self._ttl
             except Exception:
                 continue  # The next round tries again, until the lease has expired.

@@ -146,7 +146,7 @@ impl Children {
     /// Starts all children and waits until each one is ready.
     pub(crate) async fn start(config: &ChildrenConfig) -> Result<Self, Failure> {
         let program = std::env::current_exe()?;
-        PeerSecret::make(&secret_file(config))?;
+        PeerSecret::create_file(&secret_file(config))?;
         let (stop, stopped) = watch::channel(false);
         let mut children =
             Children { stop, tasks: JoinSet::new(), signals: Signals::default(), pids: Vec::new() };

@@ -264,7 +264,7 @@ impl Args {
         network: Option<&RegionNetwork>,
     ) -> Result<Vec<Running>, Failure> {
         let maintenance = self.maintenance.options()?;
-        let secret = PeerSecret::draw()?;
+        let secret = PeerSecret::generate()?;
         let config = |member: &Member, redis_port, tracer| NodeConfig {
             name: member.name.clone(),
             cluster_token: cluster.token.clone(),

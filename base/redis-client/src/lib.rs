@@ -7,4 +7,4 @@ mod link;
 mod replica;
 
 pub use link::RedisLink;
-pub use replica::{JoinError, Joined, RedisReplica, ReplicationOffset};
+pub use replica::{JoinError, RedisReplica, ReplicationOffset, SyncKind};

@@ -28,7 +28,7 @@ pub struct ReplicationOffset {
 
 /// What the server sends next.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Joined {
+pub enum SyncKind {
     /// A dump file ([`RedisReplica::dump`]), and then the changes from this position on.
     FromDump(ReplicationOffset),
     /// The changes from the requested position on. Their history can have another name since a failover.
@@ -62,7 +62,7 @@ impl RedisReplica {
         tls: Option<&TlsOptions>,
         user: Option<(&str, &str)>,
         from: Option<&ReplicationOffset>,
-    ) -> Result<(RedisReplica, Joined), JoinError> {
+    ) -> Result<(RedisReplica, SyncKind), JoinError> {
         let stream = within(Duration::from_secs(5), connect(address, tls)).await?;
         let mut replica = RedisReplica { stream, input: BytesMut::new(), received_at: Instant::now() };
         match user {
@@ -83,13 +83,13 @@ impl RedisReplica {
         let args: Vec<&str> = response.split(' ').collect();
         let joined = match (&args[..], from) {
             (["CONTINUE", history @ ..], Some(_)) => {
-                Joined::Continued { history: history.first().map(|name| (*name).to_owned()) }
+                SyncKind::Continued { history: history.first().map(|name| (*name).to_owned()) }
             }
             (["FULLRESYNC", history, offset], _) => {
                 // Redis counts with a signed number.
                 let offset: i64 = offset.parse().map_err(|_| refused())?;
                 let offset = offset.try_into().map_err(|_| refused())?;
-                Joined::FromDump(ReplicationOffset { history: (*history).to_owned(), offset })
+                SyncKind::FromDump(ReplicationOffset { history: (*history).to_owned(), offset })
             }
             _ => return Err(refused()),
         };

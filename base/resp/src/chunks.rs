@@ -53,8 +53,8 @@ impl<'a> Chunks<'a> {
     }
 
     fn write_one(&mut self, reply: &'a Reply, out: &mut Vec<u8>) {
-        if let Reply::Kept(kept) = reply {
-            self.rest.push(Rest::Bytes(kept.written(self.protocol)));
+        if let Reply::Memoized(memoized) = reply {
+            self.rest.push(Rest::Bytes(memoized.written(self.protocol)));
         } else if let Reply::Bulk(bytes) = reply
             && bytes.len() > WHOLE_LEN_MAX_BYTES
         {
@@ -72,7 +72,7 @@ impl<'a> Chunks<'a> {
             let (first, second) = match &mut parts {
                 Parts::Items(items) => (items.next(), None),
                 Parts::Flat(pairs) => pairs.next().map(|pair| (&pair.0, &pair.1)).unzip(),
-                Parts::Couples(pairs) => {
+                Parts::KeyValues(pairs) => {
                     let pair = pairs.next();
                     if pair.is_some() {
                         put_len(out, b'*', 2);
@@ -116,7 +116,7 @@ mod tests {
             Reply::OK,
             Reply::Map(pairs()),
             Reply::Array(vec![Reply::Pairs(pairs()), Reply::Set(Vec::new())]),
-            Reply::Set(vec![bulk(4097), Reply::Integer(7)]).kept(),
+            Reply::Set(vec![bulk(4097), Reply::Integer(7)]).memoized(),
             Reply::error("ERR no"),
             bulk(0),
         ]);

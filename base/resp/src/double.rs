@@ -55,8 +55,8 @@ fn put_plain(out: &mut Vec<u8>, value: Double) -> bool {
         _ => DIGITS as usize - 1 - whole.ilog10() as usize,
     };
     let scaled = mantissa * u128::from(POWERS[places]);
-    let (kept, lost, half) = (scaled >> shift, scaled & ((1 << shift) - 1), 1 << (shift - 1));
-    let mut digits = kept as u64 + u64::from(lost > half || (lost == half && kept & 1 == 1));
+    let (memoized, lost, half) = (scaled >> shift, scaled & ((1 << shift) - 1), 1 << (shift - 1));
+    let mut digits = memoized as u64 + u64::from(lost > half || (lost == half && memoized & 1 == 1));
     while digits.is_multiple_of(10) && places > 0 {
         digits /= 10;
         places -= 1;

@@ -28,6 +28,6 @@ pub use glob::{Matcher as GlobMatcher, matches as glob_matches, matches_within a
 pub use inline::split_inline;
 pub use number::{parse_integer, put_integer};
 pub use reader::{Malformed, ReplyLimits, ReplyParser};
-pub use reply::{Kept, Protocol, Reply};
+pub use reply::{Memoized, Protocol, Reply};
 pub use request::{ProtocolError, RequestLimits, RequestParser};
 pub use writer::put_request;

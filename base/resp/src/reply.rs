@@ -60,8 +60,8 @@ pub enum Reply {
     Bool(bool),
     /// An integer of any length, in decimal; a string in version 2.
     BigNumber(Bytes),
-    /// A reply for many clients ([`Reply::kept`]).
-    Kept(Arc<Kept>),
+    /// A reply for many clients ([`Reply::memoized`]).
+    Memoized(Arc<Memoized>),
 }
 
 impl Reply {
@@ -116,7 +116,7 @@ impl Reply {
                 pairs.iter().map(|(one, other)| size(one) + size(other)).sum()
             }
             Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => 0,
-            Reply::Kept(kept) => return kept.len_bytes,
+            Reply::Memoized(memoized) => return memoized.len_bytes,
         };
         element_bytes + content
     }
@@ -145,7 +145,9 @@ impl From<Option<Bytes>> for Reply {
 impl PartialEq for Reply {
     fn eq(&self, other: &Reply) -> bool {
         match (self, other) {
-            (Reply::Kept(kept), other) | (other, Reply::Kept(kept)) => kept.reply == *other,
+            (Reply::Memoized(memoized), other) | (other, Reply::Memoized(memoized)) => {
+                memoized.reply == *other
+            }
             (Reply::Status(one), Reply::Status(other))
             | (Reply::Error(one), Reply::Error(other))
             | (Reply::Bulk(one), Reply::Bulk(other))
@@ -170,20 +172,20 @@ impl PartialEq for Reply {
 }
 
 /// A shared reply, which is encoded only once for each protocol version.
-pub struct Kept {
+pub struct Memoized {
     reply: Reply,
     /// [`Reply::len_bytes`].
     len_bytes: usize,
     written: [OnceLock<Vec<u8>>; 2],
 }
 
-impl fmt::Debug for Kept {
+impl fmt::Debug for Memoized {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.reply.fmt(f)
     }
 }
 
-impl Kept {
+impl Memoized {
     /// The shared reply.
     #[must_use]
     pub fn reply(&self) -> &Reply {
@@ -204,18 +206,21 @@ impl Kept {
 impl Reply {
     /// Shares the reply among many clients. Copies cost nothing.
     #[must_use]
-    pub fn kept(self) -> Reply {
+    pub fn memoized(self) -> Reply {
         let len_bytes = self.len_bytes();
-        Reply::Kept(Arc::new(Kept { reply: self, len_bytes, written: [OnceLock::new(), OnceLock::new()] }))
+        Reply::Memoized(Arc::new(Memoized {
+            reply: self,
+            len_bytes,
+            written: [OnceLock::new(), OnceLock::new()],
+        }))
     }
 
     /// The reply without sharing.
     #[must_use]
     pub fn plain(self) -> Reply {
         match self {
-            Reply::Kept(kept) => {
-                Arc::try_unwrap(kept).map_or_else(|kept| kept.reply.clone(), |kept| kept.reply)
-            }
+            Reply::Memoized(memoized) => Arc::try_unwrap(memoized)
+                .map_or_else(|memoized| memoized.reply.clone(), |memoized| memoized.reply),
             other => other,
         }
     }

@@ -18,7 +18,7 @@ pub(crate) enum Parts<'a> {
     /// Pairs, written as consecutive elements.
     Flat(Iter<'a, (Reply, Reply)>),
     /// Pairs, written as arrays of two elements.
-    Couples(Iter<'a, (Reply, Reply)>),
+    KeyValues(Iter<'a, (Reply, Reply)>),
 }
 
 impl Reply {
@@ -53,7 +53,7 @@ impl Reply {
             Reply::DoubleText(digits) => put_bulk(out, digits),
             Reply::BigNumber(digits) if is_3 => put_line(out, b'(', digits),
             Reply::BigNumber(digits) => put_bulk(out, digits),
-            Reply::Kept(kept) => out.extend_from_slice(kept.written(protocol)),
+            Reply::Memoized(memoized) => out.extend_from_slice(memoized.written(protocol)),
             Reply::Array(_)
             | Reply::Set(_)
             | Reply::Push(_)
@@ -63,7 +63,7 @@ impl Reply {
                 None => {}
                 Some(Parts::Items(items)) => items.for_each(|item| item.write(protocol, out)),
                 Some(Parts::Flat(pairs)) => pairs.for_each(|pair| put_both(out, pair, protocol)),
-                Some(Parts::Couples(pairs)) => pairs.for_each(|pair| {
+                Some(Parts::KeyValues(pairs)) => pairs.for_each(|pair| {
                     put_len(out, b'*', 2);
                     put_both(out, pair, protocol);
                 }),
@@ -79,8 +79,8 @@ impl Reply {
             Reply::Set(items) => (if is_3 { b'~' } else { b'*' }, items.len(), Parts::Items(items.iter())),
             Reply::Push(items) => (if is_3 { b'>' } else { b'*' }, items.len(), Parts::Items(items.iter())),
             Reply::Map(pairs) | Reply::Table(pairs) if is_3 => (b'%', pairs.len(), Parts::Flat(pairs.iter())),
-            Reply::Pairs(pairs) if is_3 => (b'*', pairs.len(), Parts::Couples(pairs.iter())),
-            Reply::Table(pairs) => (b'*', pairs.len(), Parts::Couples(pairs.iter())),
+            Reply::Pairs(pairs) if is_3 => (b'*', pairs.len(), Parts::KeyValues(pairs.iter())),
+            Reply::Table(pairs) => (b'*', pairs.len(), Parts::KeyValues(pairs.iter())),
             Reply::Map(pairs) | Reply::Pairs(pairs) => (b'*', pairs.len() * 2, Parts::Flat(pairs.iter())),
             _ => return None,
         };

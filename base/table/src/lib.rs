@@ -19,7 +19,7 @@ mod sharded;
 mod snapshot;
 
 pub use batch::{Batch, Change};
-pub use files::{FileSet, Goal, Record, Records, SortedFile, WriteFile};
+pub use files::{FileSet, MergeGoal, Record, Records, SortedFile, WriteFile};
 pub use lagging::LaggingEngine;
 #[cfg(debug_assertions)]
 pub use memory::read_steps;

@@ -26,7 +26,7 @@ pub struct SnapshotCursor {
     table: usize,
     /// The last key that was returned from this table.
     after: Option<Bytes>,
-    sent: Sums,
+    sent: Totals,
 }
 
 impl SnapshotCursor {
@@ -39,12 +39,12 @@ impl SnapshotCursor {
 
 /// The totals of the rows so far, which both ends compute.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-struct Sums {
+struct Totals {
     rows: u64,
     hash: StateHash,
 }
 
-impl Sums {
+impl Totals {
     fn add(&mut self, table: TableId, key: &[u8], value: &[u8]) {
         self.rows += 1;
         self.hash.add(&RowHash::new().part(&[table.0]).part(key).part(value));
@@ -176,7 +176,7 @@ impl From<DecodeError> for SnapshotError {
 pub struct SnapshotWriter {
     tables: Box<dyn Tables>,
     next: u64,
-    received: Sums,
+    received: Totals,
     is_complete: bool,
 }
 
@@ -190,7 +190,7 @@ impl SnapshotWriter {
     /// Begins with the first chunk. `tables` are empty.
     #[must_use]
     pub fn new(tables: Box<dyn Tables>) -> Self {
-        SnapshotWriter { tables, next: 0, received: Sums::default(), is_complete: false }
+        SnapshotWriter { tables, next: 0, received: Totals::default(), is_complete: false }
     }
 
     /// The sequence number of the next expected chunk.
@@ -247,7 +247,7 @@ impl SnapshotWriter {
         for byte in &mut hash {
             *byte = reader.u8()?;
         }
-        let sent = Sums { rows, hash: StateHash(u128::from_le_bytes(hash)) };
+        let sent = Totals { rows, hash: StateHash(u128::from_le_bytes(hash)) };
         if sent == self.received { Ok(()) } else { Err(SnapshotError::Corrupt) }
     }
 

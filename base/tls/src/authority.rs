@@ -4,7 +4,7 @@
 //! belong on the nodes.
 
 use crate::self_signed::{this_year, write_private};
-use crate::{DiallerCertificate, Identity, TlsError, TlsOptions, pem};
+use crate::{DialerCertificate, Identity, TlsError, TlsOptions, pem};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose,
@@ -84,7 +84,7 @@ impl Authority {
     /// The files of the authority may come from elsewhere, and not belong together.
     fn verify(&self, hosts: &[String], identity: &Identity) -> Result<(), TlsError> {
         let trusting = TlsOptions { trusted_ca: Some(self.cert.clone()), ..TlsOptions::default() };
-        let certificate = DiallerCertificate::read(&identity.cert, &trusting)?;
+        let certificate = DialerCertificate::read(&identity.cert, &trusting)?;
         match hosts.iter().all(|host| certificate.is_good_for(host)) {
             true => Ok(()),
             false => Err(TlsError::ForeignAuthority { path: self.cert.clone() }),

@@ -20,27 +20,27 @@ use tokio_rustls::client::TlsStream;
 /// Clones share everything.
 #[derive(Clone)]
 pub struct Connector {
-    config: Arc<Reloading<Dialling>>,
+    config: Arc<Reloading<Dialing>>,
     allowed: Arc<Allowed>,
 }
 
 /// The configuration from the files.
-struct Dialling {
+struct Dialing {
     client: Arc<ClientConfig>,
     verifier: Arc<dyn ServerCertVerifier>,
 }
 
 /// The certificate of an incoming connection, checked like a server's certificate.
-pub struct DiallerCertificate {
+pub struct DialerCertificate {
     chain: Vec<CertificateDer<'static>>,
     verifier: Arc<dyn ServerCertVerifier>,
 }
 
-impl DiallerCertificate {
+impl DialerCertificate {
     /// The certificate in a file, to check it with the authorities in `options`.
     pub(crate) fn read(path: &Path, options: &TlsOptions) -> Result<Self, TlsError> {
         let verifier = verifier(options, options.protocol.provider())?;
-        Ok(DiallerCertificate { chain: pem::certificates(path)?, verifier })
+        Ok(DialerCertificate { chain: pem::certificates(path)?, verifier })
     }
 
     /// Whether it is valid for the server `host`, a DNS name or an address. Client certificates are not valid for
@@ -90,10 +90,10 @@ impl Connector {
     }
 
     /// The certificate of an incoming connection, to check it like a server's.
-    pub async fn dialler<S>(&self, stream: &AcceptedStream<S>) -> DiallerCertificate {
+    pub async fn dialer<S>(&self, stream: &AcceptedStream<S>) -> DialerCertificate {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let chain = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        DiallerCertificate { chain, verifier: self.config.current().await.verifier.clone() }
+        DialerCertificate { chain, verifier: self.config.current().await.verifier.clone() }
     }
 }
 
@@ -108,7 +108,7 @@ impl fmt::Debug for Connector {
     }
 }
 
-fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Dialling, TlsError> {
+fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Dialing, TlsError> {
     let provider = options.protocol.provider();
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&options.protocol.versions())
@@ -127,7 +127,7 @@ fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Dialling, TlsError> {
     };
     config.alpn_protocols = names(alpn);
     config.resumption = Resumption::disabled();
-    Ok(Dialling { client: Arc::new(config), verifier })
+    Ok(Dialing { client: Arc::new(config), verifier })
 }
 
 fn verifier(

@@ -36,7 +36,7 @@ mod trusted;
 pub use acceptor::{Accepted, Acceptor};
 pub use allowed::Allowed;
 pub use authority::Authority;
-pub use connector::{Connector, DiallerCertificate};
+pub use connector::{Connector, DialerCertificate};
 pub use dial::SecureDial;
 pub use error::{HandshakeError, TlsError};
 pub use expiry::warn_before_expiry;

@@ -120,13 +120,13 @@ async fn a_clients_certificate_makes_nobody_a_peer() {
     let node = case.server(true);
     let (acceptor, connector) = (Acceptor::new(&node, &[]).unwrap(), Connector::new(&node, &[]).unwrap());
     let check = async |options: CertificateOptions, host: &str, expect: bool| {
-        let dialler = side(Some(case.good.issue("dialler", &options)), &case.good);
-        let dialler = Connector::new(&dialler, &[]).unwrap();
+        let dialer = side(Some(case.good.issue("dialler", &options)), &case.good);
+        let dialer = Connector::new(&dialer, &[]).unwrap();
         let (near, far) = tokio::io::duplex(1 << 14);
         let (accepted, dialled) =
-            tokio::join!(acceptor.accept(far, LIMIT), dialler.connect("localhost", near));
+            tokio::join!(acceptor.accept(far, LIMIT), dialer.connect("localhost", near));
         let (accepted, dialled) = (accepted.unwrap().stream, dialled.unwrap());
-        assert_eq!(connector.dialler(&accepted).await.is_good_for(host), expect);
+        assert_eq!(connector.dialer(&accepted).await.is_good_for(host), expect);
         let ends = (channel_binding(accepted.get_ref().1), channel_binding(dialled.get_ref().1));
         assert_eq!(ends.0.unwrap(), ends.1.unwrap(), "both ends are in the same session");
     };

@@ -75,7 +75,7 @@ bugs! {
          have deleted.";
     IncarnationUnsynced, "incarnation-unsynced", "A new incarnation sends messages before it is on disk.";
     IncarnationUnlogged, "incarnation-unlogged", "A replica forgets in a restart that another one has a new incarnation.";
-    EarlierIncarnationHeard, "earlier-incarnation-heard", "Messages of an earlier incarnation are still accepted.";
+    EarlierIncarnationAccepted, "earlier-incarnation-accepted", "Messages of an earlier incarnation are still accepted.";
     DeliveredBeforeCauses, "delivered-before-causes", "An update is delivered as soon as it arrives.";
     OnlyOwnOrderKept, "only-own-order-kept", "An update waits for earlier ones of its own writer only.";
     CopyClaimedBeforeSync, "copy-claimed-before-sync", "A replica acknowledges updates that are not yet on its disk.";
@@ -92,12 +92,12 @@ bugs! {
     OldSetIgnored, "old-set-ignored", "While data moves, copies on the new replicas alone are enough.";
     LaterEpochCounted, "later-epoch-counted", "A replica counts what others say under a set of replicas that it does not know yet.";
     EpochUnlogged, "epoch-unlogged", "A replica forgets in a restart that the set of replicas has changed.";
-    LeftReplicaHeard, "left-replica-heard", "Updates of a node that no longer keeps the data are still accepted.";
+    LeftReplicaAccepted, "left-replica-accepted", "Updates of a node that no longer keeps the data are still accepted.";
     NewReplicaTakesUpdates, "new-replica-takes-updates", "A new replica delivers updates before it has the data that they change.";
     ArrivedFromOne, "arrived-from-one", "A new replica takes its place once it has what one old replica had.";
     LeftDataKept, "left-data-kept", "A node that no longer keeps a shard still has the old data when it gets the shard back.";
     RequestNumbersRestarted, "request-numbers-restarted", "A replica numbers its requests from 1 after each restart.";
-    ResponseBeforeDurable, "answer-before-durable", "A client sees updates that are not yet on its replica's disk.";
+    ResponseBeforeDurable, "response-before-durable", "A client sees updates that are not yet on its replica's disk.";
     RowsServedHalf, "rows-served-half", "A client sees another replica's rows that are not yet on its replica's disk.";
     TokenIgnored, "token-ignored", "A client that changes replicas is served before the updates are there that it has seen.";
     LateRequestExecuted, "late-request-executed", "A replica executes a forwarded write that was held up for seconds, after its client got an error.";

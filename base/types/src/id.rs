@@ -94,11 +94,11 @@ impl Revision {
 pub struct ProposalId {
     /// The node that proposed it.
     pub origin: NodeId,
-    /// Unique among all proposals of this node, even across restarts. [`UNANSWERED`] if nobody waits for the outcome.
+    /// Unique among all proposals of this node, even across restarts. [`NO_WAITER`] if nobody waits for the outcome.
     pub sequence: u64,
 }
 
 crate::layout! { struct ProposalId { origin, sequence } }
 
 /// The sequence of a proposal that nobody waits for.
-pub const UNANSWERED: u64 = 0;
+pub const NO_WAITER: u64 = 0;

@@ -33,8 +33,8 @@ pub use fence::FenceToken;
 pub use hash::{RowHash, StateHash};
 pub use histogram::{Counted, Histogram};
 pub use id::{
-    ClusterId, DirectoryId, GroupId, LeaseId, LogIndex, NodeId, ProposalId, Revision, SessionId, Term,
-    UNANSWERED,
+    ClusterId, DirectoryId, GroupId, LeaseId, LogIndex, NO_WAITER, NodeId, ProposalId, Revision, SessionId,
+    Term,
 };
 pub use lock::Lock;
 pub use rng::Rng;

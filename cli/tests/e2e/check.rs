@@ -76,7 +76,7 @@ fn the_worst_of_several_files_counts() {
 fn json_says_what_the_text_says() {
     let output = check(&["--json", "-"], STALE);
     let said: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(said["answer"], "violated");
+    assert_eq!(said["verdict"], "violated");
     assert_eq!(said["strongest"], serde_json::json!(["sequential"]));
     let linearizable = &said["levels"][0];
     assert_eq!(linearizable["level"], "linearizable");
@@ -94,7 +94,7 @@ fn streams_are_judged_while_they_are_read() {
     };
     ends(&["--model", "register"], GOOD, 0, "linearizable");
     ends(&["--model", "register"], STALE, 1, "violated");
-    ends(&["--model", "register", "--json"], STALE, 1, "\"answer\":\"violated\"");
+    ends(&["--model", "register", "--json"], STALE, 1, "\"verdict\":\"violated\"");
     ends(&["--model", "queue"], GOOD, 3, "--stream supports");
     ends(&["--model", "register"], &GOOD.replace(":read, :value nil", ":read, :value [7 nil]"), 3, "pairs");
     ends(&[], GOOD, 3, "--model");

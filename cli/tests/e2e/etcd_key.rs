@@ -1,7 +1,7 @@
 //! The model of one etcd key, against which the clients' histories are checked.
 
 use quorate_check::history::{Op, Value};
-use quorate_check::model::{Interner, Misfit, Model};
+use quorate_check::model::{Interner, Model, UnsupportedOp};
 
 /// A key with its value, the number of its writes, and the revision of the last one.
 ///
@@ -57,10 +57,10 @@ impl Model for EtcdKey {
 
     const NAME: &'static str = "etcd-key";
 
-    fn parse(&mut self, op: &Op) -> Result<KeyCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<KeyCall, UnsupportedOp> {
         let what = match &*op.f {
             "put" => What::Put { value: self.values.id(&op.input), revision: op.output.as_int() },
-            "get" => What::Get(self.pair(&op.output).ok_or_else(|| Misfit::WrongValue {
+            "get" => What::Get(self.pair(&op.output).ok_or_else(|| UnsupportedOp::WrongValue {
                 model: Self::NAME,
                 f: op.f.to_string(),
                 wanted: "[value version revision]",
@@ -68,7 +68,7 @@ impl Model for EtcdKey {
             })?),
             f => {
                 let known = "put and get";
-                return Err(Misfit::UnknownFunction { model: Self::NAME, f: f.to_owned(), known });
+                return Err(UnsupportedOp::UnknownFunction { model: Self::NAME, f: f.to_owned(), known });
             }
         };
         Ok(KeyCall { key: self.keys.id(&op.key), what })

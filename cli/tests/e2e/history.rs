@@ -9,7 +9,7 @@ use crate::etcd_key::EtcdKey;
 use quorate_check::history::{self, Recorder, Value};
 use quorate_check::limits::{Budget, InTurn};
 use quorate_check::model::Calls;
-use quorate_check::verdict::{Answer, Verdict};
+use quorate_check::verdict::{Verdict, VerdictKind};
 use quorate_check::{explain, format, linear};
 use quorate_client::mvccpb::KeyValue;
 use quorate_client::pb::{PutResponse, RangeRequest};
@@ -138,7 +138,7 @@ impl History {
         );
         assert!(done.count() > 0, "a history without a success shows nothing");
         let verdict = verdict(&history);
-        if verdict.answer() != Answer::Holds {
+        if verdict.kind() != VerdictKind::Holds {
             panic!("{}\nThe history is in {}", describe(&history, &verdict), keep(&history).display());
         }
     }
@@ -167,10 +167,10 @@ fn keep(history: &history::History) -> PathBuf {
 /// Simulates a store with faulty responses, and checks that each fault is detected.
 #[test]
 fn each_mistake_is_found() {
-    const HOLDS: Answer = Answer::Holds;
-    const VIOLATED: Answer = Answer::Violated;
+    const HOLDS: VerdictKind = VerdictKind::Holds;
+    const VIOLATED: VerdictKind = VerdictKind::Violated;
     type Pair = (&'static str, i64, i64);
-    let check = |what: &str, expect: Answer, reads: &[(&str, Option<Pair>)]| {
+    let check = |what: &str, expect: VerdictKind, reads: &[(&str, Option<Pair>)]| {
         let history = History::new();
         let mut writer = history.recorder.client("writer");
         writer.invoke("put", "done", "a").ok(7);
@@ -185,7 +185,7 @@ fn each_mistake_is_found() {
         }
         let history = history.recorder.snapshot();
         let verdict = verdict(&history);
-        assert_eq!(verdict.answer(), expect, "{what}: {}", describe(&history, &verdict));
+        assert_eq!(verdict.kind(), expect, "{what}: {}", describe(&history, &verdict));
     };
     check("as it should be", HOLDS, &[("done", Some(("a", 1, 7))), ("refused", None)]);
     check("the unknown write is there", HOLDS, &[("unknown", Some(("c", 1, 8)))]);

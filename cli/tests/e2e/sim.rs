@@ -83,7 +83,7 @@ fn a_build_without_bugs_says_which_one_has_them() {
 fn a_seed_does_the_same_every_time() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second] = [0, 1].map(|_| json(dir.path(), &["--seed", "3"]));
-    for field in ["answer", "digest", "events", "coverage"] {
+    for field in ["verdict", "digest", "events", "coverage"] {
         assert_eq!(first[field], second[field], "{field}");
     }
     assert_eq!(first["digest"].as_str().unwrap().len(), 16);
@@ -101,7 +101,7 @@ fn a_saved_scenario_replays_its_seed() {
 fn a_campaign_does_not_depend_on_threads() {
     let dir = tempfile::tempdir().unwrap();
     let [one, three] = ["1", "3"].map(|threads| json(dir.path(), &["--seeds", "0..4", "--threads", threads]));
-    for field in ["answer", "coverage", "never_met", "failures"] {
+    for field in ["verdict", "coverage", "never_met", "failures"] {
         assert_eq!(one[field], three[field], "{field}");
     }
     for field in ["seeds", "simulated_s", "calls", "messages", "steps", "faults"] {
@@ -115,7 +115,7 @@ fn a_violation_is_minimized_saved_and_drawn() {
     std::fs::write(dir.path().join("slow.toml"), SLOW).unwrap();
     let files = ["--save", "small.toml", "--html", "why.html"];
     let said = json(dir.path(), &[&["--scenario", "slow.toml"], &files[..]].concat());
-    assert_eq!(said["answer"], "violated");
+    assert_eq!(said["verdict"], "violated");
     let failure = &said["failure"];
     assert_eq!(failure["invariant"], "liveness");
     assert_eq!(failure["again"], "quorate sim --scenario small.toml");

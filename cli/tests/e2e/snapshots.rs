@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 const VALUE_LEN_BYTES: usize = 100_000;
-/// In all 20 MB: much more than memory keeps for followers, with [`SMALL_UNIT`].
+/// In all 20 MB: much more than memory keeps for followers, with [`SMALL_SEGMENTS`].
 const VALUES: usize = 200;
-const SMALL_UNIT: [&str; 2] = ["--storage-unit-bytes", "2097152"];
+const SMALL_SEGMENTS: [&str; 2] = ["--segment-bytes", "2097152"];
 /// Number of concurrent writes.
 const WRITERS: usize = 8;
 const PAGE_LEN: i64 = 100;
@@ -19,12 +19,12 @@ const SNAPSHOT_SENT: &str = "sent the last chunk of a snapshot";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_far_behind_gets_the_log_from_disk() {
-    assert!(!catches_up_by_snapshot(&SMALL_UNIT).await);
+    assert!(!catches_up_by_snapshot(&SMALL_SEGMENTS).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_beyond_the_limit_of_the_log_gets_a_snapshot() {
-    assert!(catches_up_by_snapshot(&[&SMALL_UNIT[..], &["--log-retention-bytes", "0"]].concat()).await);
+    assert!(catches_up_by_snapshot(&[&SMALL_SEGMENTS[..], &["--log-retention-bytes", "0"]].concat()).await);
 }
 
 /// Lets a follower miss writes and catch up. Returns whether it got a snapshot.

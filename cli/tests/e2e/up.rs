@@ -257,7 +257,7 @@ fn a_region_that_is_cut_off_keeps_what_its_levels_allow() {
     {
         assert_eq!(regions(keyspace, "could_read").contains("ap"), could_read, "{response:#}");
         assert_eq!(regions(keyspace, "could_write").contains("ap"), could_write, "{response:#}");
-        assert_eq!(response["keyspaces"][keyspace]["answer"], "holds", "{response:#}");
+        assert_eq!(response["keyspaces"][keyspace]["verdict"], "holds", "{response:#}");
     }
     assert!(std::fs::read_to_string(chart).unwrap().contains("ap is cut off"));
 }

@@ -20,8 +20,8 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Fate, fate};
-use crate::once::{self, Given, Number, Once};
+use crate::error::{Delivery, delivery};
+use crate::once::{self, Allocation, Number, Once};
 use crate::{Config, Error, Routing, config, pb};
 
 /// Selects the keyspace of a request.
@@ -63,11 +63,13 @@ impl Rpc {
         Rpc { name, writes: true, may_be_numbered: false }
     }
 
-    pub(crate) fn failed(self, status: Status, fate: Fate) -> Error {
-        match fate {
-            Fate::Refused => Error::Refused { call: self.name, source: status },
-            Fate::NoResponse if self.writes => Error::OutcomeUnknown { call: self.name, source: status },
-            Fate::NoResponse | Fate::NeverSent => Error::Unavailable { call: self.name, source: status },
+    pub(crate) fn failed(self, status: Status, delivery: Delivery) -> Error {
+        match delivery {
+            Delivery::Refused => Error::Refused { call: self.name, source: status },
+            Delivery::NoResponse if self.writes => Error::OutcomeUnknown { call: self.name, source: status },
+            Delivery::NoResponse | Delivery::NeverSent => {
+                Error::Unavailable { call: self.name, source: status }
+            }
         }
     }
 }
@@ -199,9 +201,9 @@ impl Core {
         }
         for _ in 0..2 {
             match self.once.next() {
-                Given::Number(number) => return Ok(Some(number)),
-                Given::Nothing => return Ok(None),
-                Given::MustOpen => {
+                Allocation::Number(number) => return Ok(Some(number)),
+                Allocation::Nothing => return Ok(None),
+                Allocation::MustOpen => {
                     let _opening = self.once.opening.lock().await;
                     if self.once.must_open() {
                         self.open_session(deadline).await?;
@@ -264,15 +266,15 @@ impl Core {
                     return Ok(());
                 }
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("no response in time"),
             };
-            let fate = fate(&status);
-            let may_repeat = match fate {
-                Fate::Refused => false,
-                Fate::NeverSent => true,
-                Fate::NoResponse => may_go_on && is_transient(&status),
+            let delivery = delivery(&status);
+            let may_repeat = match delivery {
+                Delivery::Refused => false,
+                Delivery::NeverSent => true,
+                Delivery::NoResponse => may_go_on && is_transient(&status),
             };
-            if fate != Fate::Refused {
+            if delivery != Delivery::Refused {
                 self.leave(index);
             }
             let all_tried = attempt as usize >= self.channels.len();
@@ -281,9 +283,9 @@ impl Core {
             if !may_repeat || attempt == MAX_ATTEMPTS || Instant::now() + wait >= deadline {
                 // The result of the last attempt says nothing about earlier ones.
                 let speaks_for_all = !may_be_done || once::was_done(status.message());
-                return Err(call.failed(status, if speaks_for_all { fate } else { Fate::NoResponse }));
+                return Err(call.failed(status, if speaks_for_all { delivery } else { Delivery::NoResponse }));
             }
-            may_be_done |= call.writes && fate == Fate::NoResponse;
+            may_be_done |= call.writes && delivery == Delivery::NoResponse;
             if all_tried {
                 sleep(wait).await;
             }

@@ -104,7 +104,7 @@ fn reason(status: &Status) -> String {
 
 /// How far an attempt got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Delivery {
     NeverSent,
     /// It may have been applied, or may still be.
     NoResponse,
@@ -114,54 +114,57 @@ pub(crate) enum Fate {
 
 /// Classifies a failed attempt. The code is not sufficient, because the transport also creates codes. A status from the
 /// server has no source; one from the transport has.
-pub(crate) fn fate(status: &Status) -> Fate {
+pub(crate) fn delivery(status: &Status) -> Delivery {
     let mut cause = status.source();
     if cause.is_some() {
         while let Some(error) = cause {
             if error.is::<ConnectError>() {
-                return Fate::NeverSent;
+                return Delivery::NeverSent;
             }
             cause = error.source();
         }
-        return Fate::NoResponse;
+        return Delivery::NoResponse;
     }
     match status.code() {
         // etcd rejects this before it proposes anything, but with the code for unexpected errors.
-        Code::Unknown if status.message().ends_with("too many requests") => Fate::Refused,
+        Code::Unknown if status.message().ends_with("too many requests") => Delivery::Refused,
         Code::Unavailable
         | Code::DeadlineExceeded
         | Code::Cancelled
         | Code::Unknown
         | Code::Internal
-        | Code::Aborted => Fate::NoResponse,
-        _ => Fate::Refused,
+        | Code::Aborted => Delivery::NoResponse,
+        _ => Delivery::Refused,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Code, ConnectError, Fate, Status, fate};
+    use super::{Code, ConnectError, Delivery, Status, delivery};
 
-    fn check(status: &Status, expect: Fate) {
-        assert_eq!(fate(status), expect, "{status:?}");
+    fn check(status: &Status, expect: Delivery) {
+        assert_eq!(delivery(status), expect, "{status:?}");
     }
 
     #[test]
     fn only_what_the_server_says_is_a_refusal() {
-        check(&Status::unavailable("etcdserver: request timed out"), Fate::NoResponse);
-        check(&Status::unknown("raft proposal dropped"), Fate::NoResponse);
-        check(&Status::unknown("etcdserver: too many requests"), Fate::Refused);
-        check(&Status::out_of_range("etcdserver: mvcc: required revision has been compacted"), Fate::Refused);
-        check(&Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), Fate::Refused);
+        check(&Status::unavailable("etcdserver: request timed out"), Delivery::NoResponse);
+        check(&Status::unknown("raft proposal dropped"), Delivery::NoResponse);
+        check(&Status::unknown("etcdserver: too many requests"), Delivery::Refused);
+        check(
+            &Status::out_of_range("etcdserver: mvcc: required revision has been compacted"),
+            Delivery::Refused,
+        );
+        check(&Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), Delivery::Refused);
     }
 
     #[test]
     fn a_code_made_by_the_transport_proves_nothing() {
         let mut broken = Status::new(Code::ResourceExhausted, "enhance your calm");
         broken.set_source(std::sync::Arc::new(std::io::Error::other("connection reset")));
-        check(&broken, Fate::NoResponse);
+        check(&broken, Delivery::NoResponse);
         let mut unconnected = Status::unavailable("tcp connect error");
         unconnected.set_source(std::sync::Arc::new(ConnectError("refused".into())));
-        check(&unconnected, Fate::NeverSent);
+        check(&unconnected, Delivery::NeverSent);
     }
 }

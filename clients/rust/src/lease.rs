@@ -68,7 +68,7 @@ impl KeepAlive {
                 return Ok(response.ttl);
             }
             Ok(Err(status)) => status,
-            Err(_) => Status::deadline_exceeded("no answer in time"),
+            Err(_) => Status::deadline_exceeded("no response in time"),
         };
         self.core.leave(stream.endpoint);
         if status.code() == Code::NotFound {
@@ -121,7 +121,7 @@ impl KeepAlive {
                 return Ok(Stream { endpoint, requests, responses: response.into_inner() });
             }
             Ok(Err(status)) => status,
-            Err(_) => Status::deadline_exceeded("no answer in time"),
+            Err(_) => Status::deadline_exceeded("no response in time"),
         };
         self.core.leave(endpoint);
         Err(Error::Unavailable { call: "lease keep-alive", source: status })

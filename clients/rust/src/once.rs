@@ -46,7 +46,7 @@ pub(crate) struct Once {
 }
 
 /// The result of requesting a number.
-pub(crate) enum Given<'a> {
+pub(crate) enum Allocation<'a> {
     Number(Number<'a>),
     /// None: the write can be sent only once.
     Nothing,
@@ -60,20 +60,20 @@ impl Once {
     }
 
     /// The next number, if the session has a free one.
-    pub(crate) fn next(&self) -> Given<'_> {
+    pub(crate) fn next(&self) -> Allocation<'_> {
         let mut state = self.state();
         let session = match &state.session {
-            Session::Unopened => return Given::MustOpen,
-            Session::Unsupported => return Given::Nothing,
+            Session::Unopened => return Allocation::MustOpen,
+            Session::Unsupported => return Allocation::Nothing,
             Session::Open(session) => session.clone(),
         };
         if state.last + 1 - state.acknowledged() > WINDOW {
-            return Given::Nothing;
+            return Allocation::Nothing;
         }
         state.last += 1;
         let number = state.last;
         state.outstanding.insert(number);
-        Given::Number(Number { once: self, session, number })
+        Allocation::Number(Number { once: self, session, number })
     }
 
     /// Whether no session was requested yet.
@@ -143,7 +143,7 @@ pub(crate) fn was_done(message: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Given, HEADER, Number, Once, WINDOW};
+    use super::{Allocation, HEADER, Number, Once, WINDOW};
     use tonic::metadata::MetadataMap;
 
     fn open(once: &Once, id: &'static str) {
@@ -154,15 +154,15 @@ mod tests {
 
     fn number(once: &Once) -> Number<'_> {
         match once.next() {
-            Given::Number(number) => number,
-            Given::Nothing | Given::MustOpen => panic!("no number"),
+            Allocation::Number(number) => number,
+            Allocation::Nothing | Allocation::MustOpen => panic!("no number"),
         }
     }
 
     #[test]
     fn finished_writes_are_acknowledged() {
         let once = Once::default();
-        assert!(matches!(once.next(), Given::MustOpen));
+        assert!(matches!(once.next(), Allocation::MustOpen));
         open(&once, "1f");
         let (first, second, third) = (number(&once), number(&once), number(&once));
         let check = |number: &Number<'_>, expect: &str| assert_eq!(number.header(), expect);
@@ -179,7 +179,7 @@ mod tests {
         let once = Once::default();
         open(&once, "1");
         let numbers: Vec<Number<'_>> = (0..WINDOW).map(|_| number(&once)).collect();
-        assert!(matches!(once.next(), Given::Nothing));
+        assert!(matches!(once.next(), Allocation::Nothing));
         drop(numbers);
         assert_eq!(number(&once).header(), format!("1/{}/{WINDOW}", WINDOW + 1).as_str());
     }
@@ -191,7 +191,7 @@ mod tests {
         let (first, second) = (number(&once), number(&once));
         assert!(!first.session_is_gone("key is not provided"));
         assert!(first.session_is_gone("etcdserver: no such write session; …"));
-        assert!(matches!(once.next(), Given::MustOpen));
+        assert!(matches!(once.next(), Allocation::MustOpen));
         open(&once, "2");
         assert!(second.session_is_gone("no such write session"));
         drop((first, second));
@@ -202,6 +202,6 @@ mod tests {
     fn servers_without_sessions_are_asked_once() {
         let once = Once::default();
         once.opened(&MetadataMap::new());
-        assert!(matches!(once.next(), Given::Nothing));
+        assert!(matches!(once.next(), Allocation::Nothing));
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::{Request, Status, Streaming};
 
 use crate::call::{Core, Rpc};
-use crate::error::fate;
+use crate::error::delivery;
 use crate::pb::maintenance_client::MaintenanceClient;
 use crate::{Error, pb};
 
@@ -44,7 +44,7 @@ impl SnapshotStream {
             let status = match timeout(core.timeout(), client.snapshot(request)).await {
                 Ok(Ok(response)) => return Ok(SnapshotStream::of(response.into_inner())),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("no response in time"),
             };
             core.leave(endpoint);
             left = left.saturating_sub(1);
@@ -98,6 +98,6 @@ impl SnapshotStream {
 }
 
 fn failed(status: Status) -> Error {
-    let fate = fate(&status);
-    CALL.failed(status, fate)
+    let delivery = delivery(&status);
+    CALL.failed(status, delivery)
 }

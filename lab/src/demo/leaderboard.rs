@@ -67,7 +67,7 @@ pub(super) struct Args {
 }
 
 /// The results.
-struct Played {
+struct GameResults {
     loading: Duration,
     all: Window,
     gap: Duration,
@@ -76,7 +76,7 @@ struct Played {
     events: Vec<(f64, String)>,
 }
 
-type Playing = JoinHandle<Result<Share, String>>;
+type GameState = JoinHandle<Result<Share, String>>;
 
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
@@ -113,7 +113,7 @@ impl Args {
         game: &Arc<Game>,
         children: &Children,
         members: &[Member],
-    ) -> Result<Played, Failure> {
+    ) -> Result<GameResults, Failure> {
         let started = Instant::now();
         let clients = usize::from(self.clients);
         let load = |number| {
@@ -139,10 +139,10 @@ impl Args {
                 clients::update(&game, number, &mut share, per_second).map(|()| share)
             })
         };
-        let playing: Vec<Playing> = shares.into_iter().enumerate().map(update).collect();
+        let playing: Vec<GameState> = shares.into_iter().enumerate().map(update).collect();
         let reader = game.clone();
         let reading = tokio::task::spawn_blocking(move || clients::read(&reader));
-        let mut played = Played {
+        let mut played = GameResults {
             loading,
             all: Window::new(),
             gap: Duration::ZERO,
@@ -169,7 +169,7 @@ impl Args {
         game: &Arc<Game>,
         children: &Children,
         members: &[Member],
-        played: &mut Played,
+        played: &mut GameResults,
     ) -> Result<Option<usize>, Failure> {
         let started = Instant::now();
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
@@ -194,7 +194,7 @@ impl Args {
         Ok(killed)
     }
 
-    fn report(&self, played: &Played, busy: Option<&str>) -> Result<(), Failure> {
+    fn report(&self, played: &GameResults, busy: Option<&str>) -> Result<(), Failure> {
         let title = format!(
             "{} players, {} updates per second",
             grouped(self.players.into()),
@@ -262,7 +262,7 @@ async fn until_serving(node: SocketAddr) -> Result<(), Failure> {
     Err(Failure::new(format!("{node} did not serve requests again within {RETURN_TIMEOUT:?}")))
 }
 
-async fn all(tasks: Vec<Playing>) -> Result<Vec<Share>, Failure> {
+async fn all(tasks: Vec<GameState>) -> Result<Vec<Share>, Failure> {
     let mut shares = Vec::new();
     for task in tasks {
         shares.push(ended(task.await)?);

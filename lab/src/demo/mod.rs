@@ -19,11 +19,11 @@ use quorate_command::failure::Failure;
   quorate demo leaderboard")]
 pub struct Args {
     #[command(subcommand)]
-    what: What,
+    what: Demo,
 }
 
 #[derive(clap::Subcommand, Debug)]
-enum What {
+enum Demo {
     Partition(partition::Args),
     Leaderboard(leaderboard::Args),
     Orders(orders::Args),
@@ -34,11 +34,11 @@ enum What {
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         match self.what {
-            What::Partition(args) => args.run(),
-            What::Leaderboard(args) => args.run(),
-            What::Orders(args) => args.run(),
-            What::Cascade(args) => args.run(),
-            What::Commit(args) => args.run(),
+            Demo::Partition(args) => args.run(),
+            Demo::Leaderboard(args) => args.run(),
+            Demo::Orders(args) => args.run(),
+            Demo::Cascade(args) => args.run(),
+            Demo::Commit(args) => args.run(),
         }
     }
 }

@@ -15,7 +15,7 @@ use quorate_command::output::{grouped, print_json};
 use quorate_saga::{Saga, Status};
 use quorate_serve::serving::{self, StopSignals};
 use serde_json::json;
-use shop::{Shop, Trouble};
+use shop::{Fault, Shop};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -24,12 +24,12 @@ use tokio_postgres::Config;
 use verdict::AllBooks;
 
 /// When troubles begin and end, in percent of the duration.
-const TROUBLES: [(u32, Trouble); 5] = [
-    (15, Trouble::PaymentSlow),
-    (35, Trouble::PaymentFast),
-    (50, Trouble::InventoryDown),
-    (65, Trouble::InventoryUp),
-    (75, Trouble::NodeKilled),
+const FAULTS: [(u32, Fault); 5] = [
+    (15, Fault::PaymentSlow),
+    (35, Fault::PaymentFast),
+    (50, Fault::InventoryDown),
+    (65, Fault::InventoryUp),
+    (75, Fault::NodeKilled),
 ];
 
 /// Take orders over several services, and lose none halfway
@@ -81,7 +81,7 @@ struct Ended {
     /// How long customers waited until their order was saved.
     placed: Vec<Duration>,
     /// What went wrong, with its Unix time in milliseconds.
-    troubles: Vec<(u64, &'static str)>,
+    faults: Vec<(u64, &'static str)>,
 }
 
 impl Args {
@@ -122,7 +122,7 @@ impl Args {
         let started = Instant::now();
         let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
-        let mut troubles = TROUBLES.into_iter().peekable();
+        let mut faults = FAULTS.into_iter().peekable();
         let (mut placing, mut count, mut caused) = (JoinSet::new(), 0, Vec::new());
         while started.elapsed() < self.duration {
             tokio::select! {
@@ -133,11 +133,11 @@ impl Args {
                 _ = seconds.tick() => eprintln!("{:>4} s  {}", started.elapsed().as_secs(), shop.progress(count)),
             }
             let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
-            if let Some((_, trouble)) = troubles.next_if(|(begins, _)| percent >= u128::from(*begins)) {
-                eprintln!("        {}", trouble.describe());
+            if let Some((_, fault)) = faults.next_if(|(begins, _)| percent >= u128::from(*begins)) {
+                eprintln!("        {}", fault.describe());
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                caused.push((now.as_millis() as u64, trouble.describe()));
-                shop.cause(trouble, children).await?;
+                caused.push((now.as_millis() as u64, fault.describe()));
+                shop.cause(fault, children).await?;
             }
         }
         let mut placed = Vec::new();
@@ -159,7 +159,7 @@ impl Args {
         };
         let books = shop.books().await?;
         verdict::check(&sagas, &books).map_err(Failure::new)?;
-        Ok(Ended { sagas, books, repaired, placed, troubles: caused })
+        Ok(Ended { sagas, books, repaired, placed, faults: caused })
     }
 
     fn report(&self, ended: &Ended, busy: Option<&str>) -> Result<(), Failure> {

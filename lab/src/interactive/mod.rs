@@ -9,7 +9,7 @@ mod screen;
 mod shop;
 
 use crate::children::{Children, ChildrenConfig, Signal, Signals};
-use crate::levels::clients::{self, Connection, Scene};
+use crate::levels::clients::{self, Connection, SharedState};
 use crate::levels::keyspaces::{DECLARATIONS, KEYSPACES};
 use crate::levels::{REGIONS, verdict};
 use crate::regions::{Link, RegionNetwork};
@@ -64,7 +64,7 @@ pub(crate) struct Lab {
 }
 
 struct Session {
-    scene: Arc<Scene>,
+    scene: Arc<SharedState>,
     clients: JoinSet<()>,
     is_paused: [bool; REGIONS.len()],
     /// How far the clock of each node is ahead.
@@ -99,7 +99,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     };
     let redis: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
     let urls: Vec<String> = config.members.iter().flat_map(|member| member.client_urls.clone()).collect();
-    let scene = Arc::new(Scene::new(redis.clone(), TIMEOUT, PAUSE));
+    let scene = Arc::new(SharedState::new(redis.clone(), TIMEOUT, PAUSE));
     let screen = Screen::new(&urls);
     let shown = watch::Sender::new(screen.json().into());
     let state = Session {
@@ -140,7 +140,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     stopped
 }
 
-fn start_clients(scene: &Arc<Scene>) -> JoinSet<()> {
+fn start_clients(scene: &Arc<SharedState>) -> JoinSet<()> {
     let mut clients = JoinSet::new();
     for keyspace in 0..KEYSPACES.len() {
         for region in 0..REGIONS.len() {
@@ -152,7 +152,7 @@ fn start_clients(scene: &Arc<Scene>) -> JoinSet<()> {
 }
 
 impl Lab {
-    fn stop_clients(&self) -> (Arc<Scene>, JoinSet<()>) {
+    fn stop_clients(&self) -> (Arc<SharedState>, JoinSet<()>) {
         let mut state = self.state.hold();
         state.scene.is_over.store(true, Ordering::Relaxed);
         (state.scene.clone(), std::mem::take(&mut state.clients))
@@ -260,13 +260,13 @@ impl Lab {
             ),
         };
         state.proofs = proofs;
-        state.scene = Arc::new(Scene::new(self.redis.clone(), TIMEOUT, PAUSE));
+        state.scene = Arc::new(SharedState::new(self.redis.clone(), TIMEOUT, PAUSE));
         state.clients = start_clients(&state.scene);
         state.screen.begin();
     }
 
     /// Deletes the data of a recording on all nodes.
-    async fn empty(&self, scene: &Scene) {
+    async fn empty(&self, scene: &SharedState) {
         for (number, keyspace) in KEYSPACES.iter().enumerate() {
             for node in &self.redis {
                 let mut connection = Connection::new(*node, number, scene.timeout);
@@ -283,7 +283,7 @@ impl Lab {
 }
 
 /// Waits until all nodes agree, and checks each keyspace. Returns a page with the proof for each.
-async fn judge(scene: &Scene) -> Result<Vec<(verdict::Checked, String)>, String> {
+async fn judge(scene: &SharedState) -> Result<Vec<(verdict::Checked, String)>, String> {
     let end = verdict::agreement(scene).await?;
     let histories: Vec<_> = scene.recorders.iter().map(Recorder::snapshot).collect();
     let judged = tokio::task::spawn_blocking(move || {

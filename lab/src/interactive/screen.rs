@@ -5,7 +5,7 @@ use crate::levels::keyspaces::KEYSPACES;
 use crate::levels::observations::{Observations, Request, Service};
 use crate::levels::verdict::Checked;
 use crate::regions::Link;
-use quorate_check::verdict::Answer;
+use quorate_check::verdict::VerdictKind;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -44,19 +44,19 @@ pub(super) enum Verdict {
 
 /// What the clients of a node get from a keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Got {
+enum ClientResults {
     Responses,
     StaleReads,
     Errors,
 }
 
-impl Got {
+impl ClientResults {
     /// For the past, in which each result is one letter.
     fn letter(self) -> char {
         match self {
-            Got::Responses => 'a',
-            Got::StaleReads => 's',
-            Got::Errors => 'e',
+            ClientResults::Responses => 'a',
+            ClientResults::StaleReads => 's',
+            ClientResults::Errors => 'e',
         }
     }
 }
@@ -115,7 +115,9 @@ impl Screen {
             for (region, strip) in strips.iter_mut().enumerate() {
                 let is_here = |request: &&&Request| request.keyspace == keyspace && request.region == region;
                 let (got, text) = match self.nodes[region] {
-                    NodeState::Paused | NodeState::Stopped => (Got::Errors, "does not respond".to_owned()),
+                    NodeState::Paused | NodeState::Stopped => {
+                        (ClientResults::Errors, "does not respond".to_owned())
+                    }
                     NodeState::Running { .. } => result(recent.iter().filter(is_here).copied()),
                 };
                 strip.past.push_back(got.letter());
@@ -184,13 +186,13 @@ impl Verdict {
         };
         let checked = if let Verdict::Checked(checked) = self { &checked[..] } else { &[] };
         let details = checked.iter().zip(&KEYSPACES).map(|(checked, keyspace)| {
-            let found = match (&checked.loss, checked.answer) {
+            let found = match (&checked.loss, checked.verdict_kind) {
                 (Some(loss), _) => loss.clone(),
-                (None, Answer::Holds) => {
+                (None, VerdictKind::Holds) => {
                     format!("{} operations are {}", checked.operations, keyspace.level)
                 }
-                (None, Answer::Violated) => format!("the operations are not {}", keyspace.level),
-                (None, Answer::Unknown) => "the check took too long".to_owned(),
+                (None, VerdictKind::Violated) => format!("the operations are not {}", keyspace.level),
+                (None, VerdictKind::Unknown) => "the check took too long".to_owned(),
             };
             json!({ "keyspace": keyspace.name, "text": found })
         });
@@ -198,21 +200,21 @@ impl Verdict {
     }
 }
 
-fn result<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> (Got, String) {
+fn result<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> (ClientResults, String) {
     let staleness = requests.clone().map(|request| request.staleness).max().unwrap_or_default();
     let old = format!("{:.0} s old", staleness.as_secs_f64());
     match Service::of(requests) {
-        Service::Full if staleness < STALE => (Got::Responses, "reads and writes".to_owned()),
-        Service::Full => (Got::StaleReads, format!("writes; reads {old}")),
-        Service::ReadOnly if staleness < STALE => (Got::StaleReads, "reads only".to_owned()),
-        Service::ReadOnly => (Got::StaleReads, format!("reads only, {old}")),
-        Service::Nothing => (Got::Errors, "refuses".to_owned()),
+        Service::Full if staleness < STALE => (ClientResults::Responses, "reads and writes".to_owned()),
+        Service::Full => (ClientResults::StaleReads, format!("writes; reads {old}")),
+        Service::ReadOnly if staleness < STALE => (ClientResults::StaleReads, "reads only".to_owned()),
+        Service::ReadOnly => (ClientResults::StaleReads, format!("reads only, {old}")),
+        Service::Nothing => (ClientResults::Errors, "refuses".to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Got, result};
+    use super::{ClientResults, result};
     use crate::levels::observations::Request;
     use std::time::Duration;
 
@@ -228,13 +230,25 @@ mod tests {
             succeeded,
             staleness: Duration::from_secs(staleness_s),
         };
-        let check = |requests: &[Request], got: Got, text: &str| {
+        let check = |requests: &[Request], got: ClientResults, text: &str| {
             assert_eq!(result(requests.iter()), (got, text.to_owned()));
         };
-        check(&[request(true, true, 0), request(false, true, 0)], Got::Responses, "reads and writes");
-        check(&[request(true, true, 0), request(false, true, 4)], Got::StaleReads, "writes; reads 4 s old");
-        check(&[request(true, false, 0), request(false, true, 4)], Got::StaleReads, "reads only, 4 s old");
-        check(&[request(true, false, 0)], Got::Errors, "refuses");
-        check(&[], Got::Errors, "refuses");
+        check(
+            &[request(true, true, 0), request(false, true, 0)],
+            ClientResults::Responses,
+            "reads and writes",
+        );
+        check(
+            &[request(true, true, 0), request(false, true, 4)],
+            ClientResults::StaleReads,
+            "writes; reads 4 s old",
+        );
+        check(
+            &[request(true, false, 0), request(false, true, 4)],
+            ClientResults::StaleReads,
+            "reads only, 4 s old",
+        );
+        check(&[request(true, false, 0)], ClientResults::Errors, "refuses");
+        check(&[], ClientResults::Errors, "refuses");
     }
 }

@@ -1,7 +1,7 @@
 //! The clients: one for each region and keyspace. In turn, they write and read at a node of their region.
 
 use super::REGIONS;
-use super::keyspaces::{Content, KEYSPACES, Keyspace, Shown};
+use super::keyspaces::{Content, KEYSPACES, Keyspace, ReadResult};
 use super::observations::{Observations, Request};
 use quorate_check::history::{Client, Recorder, Value};
 use quorate_redis_client::RedisLink;
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 const OPERATIONS_MAX: usize = 100_000;
 
 /// What all clients share.
-pub(crate) struct Scene {
+pub(crate) struct SharedState {
     /// The nodes' addresses for Redis clients. The nodes belong to the regions in turn.
     pub(crate) nodes: Vec<SocketAddr>,
     /// How long a client waits for a response.
@@ -29,9 +29,9 @@ pub(crate) struct Scene {
     pub(crate) is_over: AtomicBool,
 }
 
-impl Scene {
-    pub(crate) fn new(nodes: Vec<SocketAddr>, timeout: Duration, pause: Duration) -> Scene {
-        Scene {
+impl SharedState {
+    pub(crate) fn new(nodes: Vec<SocketAddr>, timeout: Duration, pause: Duration) -> SharedState {
+        SharedState {
             nodes,
             timeout,
             pause,
@@ -94,7 +94,7 @@ impl Connection {
 }
 
 /// Reads and writes until the demo is over.
-pub(crate) async fn run(scene: &Scene, number: usize, region: usize) {
+pub(crate) async fn run(scene: &SharedState, number: usize, region: usize) {
     let keyspace = &KEYSPACES[number];
     let mut recorded = scene.recorders[number].client(REGIONS[region]);
     let of_region: Vec<_> = scene.nodes.iter().skip(region).step_by(REGIONS.len()).collect();
@@ -161,7 +161,7 @@ pub(crate) async fn read(
     keyspace: &Keyspace,
     recorded: Option<&mut Client>,
     connection: &mut Connection,
-) -> Option<Shown> {
+) -> Option<ReadResult> {
     let call = recorded.map(|recorded| recorded.invoke("read", Value::Nil, Value::Nil));
     let shown = match connection.send_request(&keyspace.read_command()).await {
         Outcome::Done(reply) => keyspace.shown(&reply),

@@ -78,28 +78,28 @@ pub(crate) const KEYSPACES: [Keyspace; 4] = [
 
 /// What a read returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Shown {
+pub(crate) enum ReadResult {
     Total(i64),
     ByRegion([i64; REGIONS.len()]),
     /// In ascending order.
     Elements(Vec<i64>),
 }
 
-impl Shown {
+impl ReadResult {
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Shown::Total(total) => *total == 0,
-            Shown::ByRegion(counts) => *counts == [0; REGIONS.len()],
-            Shown::Elements(elements) => elements.is_empty(),
+            ReadResult::Total(total) => *total == 0,
+            ReadResult::ByRegion(counts) => *counts == [0; REGIONS.len()],
+            ReadResult::Elements(elements) => elements.is_empty(),
         }
     }
 
     /// The value as a history contains it.
     pub(crate) fn value(&self) -> Value {
         match self {
-            Shown::Total(total) => Value::Int(*total),
-            Shown::ByRegion(counts) => Value::Int(counts.iter().sum()),
-            Shown::Elements(elements) => Value::list(elements.iter().copied().map(Value::Int)),
+            ReadResult::Total(total) => Value::Int(*total),
+            ReadResult::ByRegion(counts) => Value::Int(counts.iter().sum()),
+            ReadResult::Elements(elements) => Value::list(elements.iter().copied().map(Value::Int)),
         }
     }
 }
@@ -126,26 +126,26 @@ impl Keyspace {
     }
 
     /// What the reply to a read shows; `None` if it is an error.
-    pub(crate) fn shown(&self, reply: &Reply) -> Option<Shown> {
+    pub(crate) fn shown(&self, reply: &Reply) -> Option<ReadResult> {
         let number = |reply: &Reply| match reply {
             Reply::Bulk(text) => std::str::from_utf8(text).ok()?.parse().ok(),
             _ => None,
         };
         match (self.content, reply) {
-            (Content::Counter, Reply::Null) => Some(Shown::Total(0)),
-            (Content::Counter, reply) => number(reply).map(Shown::Total),
+            (Content::Counter, Reply::Null) => Some(ReadResult::Total(0)),
+            (Content::Counter, reply) => number(reply).map(ReadResult::Total),
             (Content::CounterByRegion, Reply::Array(pairs)) => {
                 let count = |region: &'static str| {
                     let is_of_region = |pair: &&[Reply]| pair[0] == Reply::text(region);
                     pairs.chunks_exact(2).find(is_of_region).map_or(Some(0), |pair| number(&pair[1]))
                 };
                 let counts = REGIONS.into_iter().map(count).collect::<Option<Vec<_>>>()?;
-                counts.try_into().ok().map(Shown::ByRegion)
+                counts.try_into().ok().map(ReadResult::ByRegion)
             }
             (Content::Set, Reply::Array(elements) | Reply::Set(elements)) => {
                 let mut elements = elements.iter().map(number).collect::<Option<Vec<i64>>>()?;
                 elements.sort_unstable();
-                Some(Shown::Elements(elements))
+                Some(ReadResult::Elements(elements))
             }
             (Content::CounterByRegion | Content::Set, _) => None,
         }

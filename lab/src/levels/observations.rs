@@ -1,7 +1,7 @@
 //! What clients experienced, and when: who could read and write, and how stale reads were.
 
 use super::REGIONS;
-use super::keyspaces::Shown;
+use super::keyspaces::ReadResult;
 use quorate_types::Lock;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -39,7 +39,7 @@ impl Observations {
     }
 
     /// A request ends now. `shown` is the result of a successful read.
-    pub(crate) fn add(&self, mut request: Request, shown: Option<&Shown>) {
+    pub(crate) fn add(&self, mut request: Request, shown: Option<&ReadResult>) {
         request.ended = self.now();
         let mut requests = self.requests.hold();
         if let Some(shown) = shown {
@@ -54,7 +54,7 @@ impl Observations {
 }
 
 /// How long ago the oldest write was acknowledged that a read does not show.
-fn staleness(requests: &[Request], read: &Request, shown: &Shown) -> Duration {
+fn staleness(requests: &[Request], read: &Request, shown: &ReadResult) -> Duration {
     let acknowledged = |write: &&Request| {
         write.keyspace == read.keyspace && write.is_write && write.succeeded && write.ended <= read.sent
     };
@@ -64,9 +64,9 @@ fn staleness(requests: &[Request], read: &Request, shown: &Shown) -> Duration {
         total += 1;
         by_region[write.region] += 1;
         match shown {
-            Shown::Total(shown) => total > *shown,
-            Shown::ByRegion(shown) => by_region[write.region] > shown[write.region],
-            Shown::Elements(elements) => elements.binary_search(&write.element).is_err(),
+            ReadResult::Total(shown) => total > *shown,
+            ReadResult::ByRegion(shown) => by_region[write.region] > shown[write.region],
+            ReadResult::Elements(elements) => elements.binary_search(&write.element).is_err(),
         }
     });
     missing.map_or(Duration::ZERO, |write| read.sent - write.ended)
@@ -133,7 +133,7 @@ impl<'a> Excerpt<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::keyspaces::Shown;
+    use super::super::keyspaces::ReadResult;
     use super::{Excerpt, Request, staleness};
     use std::time::Duration;
 
@@ -150,15 +150,15 @@ mod tests {
     fn a_read_is_as_stale_as_the_oldest_write_that_it_lacks() {
         let writes = [(0, 1, 2), (1, 3, 4), (0, 5, 6), (0, 9, 30)];
         let writes = writes.map(|(region, sent, ended)| request(region, true, sent, ended));
-        let check = |shown: Shown, expect: u64| {
+        let check = |shown: ReadResult, expect: u64| {
             assert_eq!(staleness(&writes, &request(1, false, 10, 11), &shown), s(expect), "{shown:?}");
         };
-        check(Shown::Total(3), 0);
-        check(Shown::Total(1), 6);
-        check(Shown::ByRegion([2, 1, 0]), 0);
-        check(Shown::ByRegion([1, 1, 0]), 4);
-        check(Shown::Elements(vec![2, 4, 6]), 0);
-        check(Shown::Elements(vec![4, 6]), 8);
+        check(ReadResult::Total(3), 0);
+        check(ReadResult::Total(1), 6);
+        check(ReadResult::ByRegion([2, 1, 0]), 0);
+        check(ReadResult::ByRegion([1, 1, 0]), 4);
+        check(ReadResult::Elements(vec![2, 4, 6]), 0);
+        check(ReadResult::Elements(vec![4, 6]), 8);
     }
 
     #[test]

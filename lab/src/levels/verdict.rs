@@ -1,15 +1,15 @@
 //! The verdict: what clients saw must be allowed by the declared levels, and no acknowledged write may be missing at
 //! the end.
 
-use super::clients::{Connection, Scene, read};
-use super::keyspaces::{Content, KEYSPACES, Keyspace, Shown};
+use super::clients::{Connection, SharedState, read};
+use super::keyspaces::{Content, KEYSPACES, Keyspace, ReadResult};
 use quorate_check::history::{History, Outcome, Value};
 use quorate_check::judge::{Allowance, Settings, Share, judge};
 use quorate_check::level::Level;
 use quorate_check::limits::{Budget, InTurn};
 use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
-use quorate_check::verdict::{Answer, Report, Verdict};
+use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use quorate_check::workload::Workload;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -24,14 +24,14 @@ const STEPS_MAX: u64 = 1 << 32;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Checked {
     pub(crate) operations: usize,
-    pub(crate) answer: Answer,
+    pub(crate) verdict_kind: VerdictKind,
     /// What is wrong with the data at the end.
     pub(crate) loss: Option<String>,
 }
 
 impl Checked {
     pub(crate) fn holds(&self) -> bool {
-        self.answer == Answer::Holds && self.loss.is_none()
+        self.verdict_kind == VerdictKind::Holds && self.loss.is_none()
     }
 }
 
@@ -39,7 +39,7 @@ impl Checked {
 ///
 /// # Errors
 /// If the nodes do not agree in time.
-pub(crate) async fn agreement(scene: &Scene) -> Result<Vec<Shown>, String> {
+pub(crate) async fn agreement(scene: &SharedState) -> Result<Vec<ReadResult>, String> {
     let mut agreed = Vec::new();
     for (number, keyspace) in KEYSPACES.iter().enumerate() {
         let mut nodes: Vec<Connection> =
@@ -79,7 +79,7 @@ pub(crate) async fn agreement(scene: &Scene) -> Result<Vec<Shown>, String> {
 pub(crate) fn check(
     keyspace: &Keyspace,
     history: &History,
-    end: &Shown,
+    end: &ReadResult,
 ) -> Result<(Checked, Report), String> {
     let (subject, level) = match (keyspace.guarantee, keyspace.content) {
         (Some(level), Content::Set) => (Subject::Objects(Kind::Set), level),
@@ -88,12 +88,12 @@ pub(crate) fn check(
     };
     let settings = Settings { level: Some(level), allowance: &Limited, runner: &InTurn };
     let report = judge(history, subject, settings).map_err(|error| format!("{}: {error}", keyspace.name))?;
-    let answer = report.verdict(level).map_or(Answer::Unknown, Verdict::answer);
-    Ok((Checked { operations: history.ops.len(), answer, loss: loss(history, end) }, report))
+    let verdict_kind = report.verdict(level).map_or(VerdictKind::Unknown, Verdict::kind);
+    Ok((Checked { operations: history.ops.len(), verdict_kind, loss: loss(history, end) }, report))
 }
 
 /// Why `end` cannot be the data after these writes, if that is so.
-fn loss(history: &History, end: &Shown) -> Option<String> {
+fn loss(history: &History, end: &ReadResult) -> Option<String> {
     let writes =
         |outcome| history.ops.iter().filter(move |op| op.f.starts_with("add") && op.outcome == outcome);
     if let Value::Int(total) = end.value() {
@@ -120,30 +120,30 @@ impl Allowance for Limited {
 
 #[cfg(test)]
 mod tests {
-    use super::super::keyspaces::{KEYSPACES, Shown};
+    use super::super::keyspaces::{KEYSPACES, ReadResult};
     use super::check;
     use quorate_check::history::{Recorder, Value};
-    use quorate_check::verdict::Answer;
+    use quorate_check::verdict::VerdictKind;
 
     /// Two clients add an element each, and the second one then reads `seen`.
-    fn judged(keyspace: usize, seen: &[i64], end: &[i64]) -> (Answer, bool) {
+    fn judged(keyspace: usize, seen: &[i64], end: &[i64]) -> (VerdictKind, bool) {
         let recorder = Recorder::new(10);
         let [mut a, mut b] = ["eu", "ap"].map(|name| recorder.client(name));
         a.invoke("add", Value::Nil, 1).ok(Value::Nil);
         b.invoke("add", Value::Nil, 2).ok(Value::Nil);
-        b.invoke("read", Value::Nil, Value::Nil).ok(Shown::Elements(seen.to_vec()).value());
-        let end = Shown::Elements(end.to_vec());
+        b.invoke("read", Value::Nil, Value::Nil).ok(ReadResult::Elements(seen.to_vec()).value());
+        let end = ReadResult::Elements(end.to_vec());
         let (checked, _) = check(&KEYSPACES[keyspace], &recorder.finish(), &end).expect("it fits the model");
-        (checked.answer, checked.loss.is_some())
+        (checked.verdict_kind, checked.loss.is_some())
     }
 
     #[test]
     fn each_level_allows_what_it_guarantees() {
         let (catalog, cart) = (1, 2);
-        assert_eq!(judged(catalog, &[2], &[1, 2]), (Answer::Holds, false));
-        assert_eq!(judged(cart, &[2], &[1, 2]), (Answer::Holds, false));
-        assert_eq!(judged(cart, &[1], &[1, 2]), (Answer::Violated, false), "its own write is missing");
-        assert_eq!(judged(cart, &[2], &[2]), (Answer::Holds, true), "a write is lost");
+        assert_eq!(judged(catalog, &[2], &[1, 2]), (VerdictKind::Holds, false));
+        assert_eq!(judged(cart, &[2], &[1, 2]), (VerdictKind::Holds, false));
+        assert_eq!(judged(cart, &[1], &[1, 2]), (VerdictKind::Violated, false), "its own write is missing");
+        assert_eq!(judged(cart, &[2], &[2]), (VerdictKind::Holds, true), "a write is lost");
     }
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
         client.invoke("add-and-get", Value::Nil, 1).ok(1);
         client.invoke("read", Value::Nil, Value::Nil).ok(0);
         let (checked, _) =
-            check(&KEYSPACES[0], &recorder.finish(), &Shown::Total(1)).expect("it fits the model");
-        assert_eq!((checked.answer, checked.loss), (Answer::Violated, None));
+            check(&KEYSPACES[0], &recorder.finish(), &ReadResult::Total(1)).expect("it fits the model");
+        assert_eq!((checked.verdict_kind, checked.loss), (VerdictKind::Violated, None));
     }
 }

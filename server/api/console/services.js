@@ -136,7 +136,7 @@ function drawSteps(saga) {
     const name = step.name.length > 12 ? `${step.name.slice(0, 11)}…` : step.name;
     return [
       svg("text", { x: NAMES_WIDTH - 8, y: y + 16, "text-anchor": "end" }, name),
-      ...span(step.state === "refused" ? "refused" : "answered", step.started_at_ms, step.ended_at_ms, step.state === "refused" ? "refused" : "called"),
+      ...span(step.state === "refused" ? "refused" : "succeeded", step.started_at_ms, step.ended_at_ms, step.state === "refused" ? "refused" : "called"),
       ...(step.undone_at_ms === undefined ? [] : span("stale", Math.max(step.ended_at_ms ?? from, step.undone_at_ms - (to - from) / 50), step.undone_at_ms, "undone")),
     ];
   });

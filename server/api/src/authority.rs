@@ -122,10 +122,10 @@ fn integer(bytes: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
     if number < full {
         return Some(number);
     }
-    for place in 0..INTEGER_MAX_LEN_BYTES {
+    for position in 0..INTEGER_MAX_LEN_BYTES {
         let byte = *bytes.get(*at)?;
         *at += 1;
-        number += usize::from(byte & 0x7f) << (7 * place);
+        number += usize::from(byte & 0x7f) << (7 * position);
         if byte & 0x80 == 0 {
             return Some(number);
         }

@@ -11,7 +11,7 @@ use crate::budget::Permit;
 use crate::counters::Method;
 use crate::error;
 use crate::grpc::{Reply, Status, timeout};
-use crate::large_requests::{Claimant, Reading, SMALL, memory_len_bytes};
+use crate::large_requests::{MemoryWaiter, Reading, SMALL, memory_len_bytes};
 use crate::numbered::{self, Numbered};
 use crate::options::WRITE_OVERHEAD_LEN_BYTES;
 use crate::request_trace::Steps;
@@ -71,7 +71,7 @@ pub(crate) struct Rpc {
 }
 
 /// The result of a write.
-pub(crate) struct Done {
+pub(crate) struct WriteOutcome {
     pub(crate) outcome: Outcome,
     pub(crate) revision: Revision,
     pub(crate) index: LogIndex,
@@ -211,7 +211,7 @@ impl Rpc {
     }
 
     /// Executes a write. Everything that does not depend on the state is checked before.
-    pub(crate) async fn execute(&self, command: Command) -> Result<Done, Status> {
+    pub(crate) async fn execute(&self, command: Command) -> Result<WriteOutcome, Status> {
         if self.request_len_bytes > self.server.options.max_request_len_bytes {
             return Err(error::refusal(Refusal::TooLarge));
         }
@@ -241,25 +241,25 @@ impl Rpc {
         }
     }
 
-    async fn propose(&self, command: Command, session: Option<SessionWrite>) -> Result<Done, Status> {
+    async fn propose(&self, command: Command, session: Option<SessionWrite>) -> Result<WriteOutcome, Status> {
         let start = self.begin_step();
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.admit(&command).await?;
         self.end_step("admit", start);
         let envelope = Envelope { by: self.by(), session, ..command.into() };
         let (response, permit) = if can_be_large(&envelope.command) {
-            Box::pin(self.execute_reserved(envelope)).await?
+            Box::pin(self.execute_with_budget(envelope)).await?
         } else {
             (self.send(envelope).await?, None)
         };
         let outcome = response.outcome.map_err(error::refusal)?;
-        Ok(Done { outcome, revision: response.revision, index: response.index, permit })
+        Ok(WriteOutcome { outcome, revision: response.revision, index: response.index, permit })
     }
 
     /// Proposes a write when it is the client's turn.
     async fn send(&self, envelope: Envelope) -> Result<WriteResult, Status> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
-        let _permit = self.claimant().capacity(&self.server.writes, len_bytes).await?;
+        let _permit = self.memory_waiter().capacity(&self.server.writes, len_bytes).await?;
         self.served.keyspace.execute(envelope, self.options).await.map_err(|error| self.write_failed(error))
     }
 
@@ -270,34 +270,34 @@ impl Rpc {
 
     /// Proposes a write with a small reservation. If all replicas refuse it for that, it is measured, and proposed
     /// again when this node has the memory. So only a user with the permissions can have it measured.
-    async fn execute_reserved(&self, envelope: Envelope) -> Result<(WriteResult, Option<Permit>), Status> {
+    async fn execute_with_budget(&self, envelope: Envelope) -> Result<(WriteResult, Option<Permit>), Status> {
         let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
         let first = Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
         let mut permit = match returns_pairs(&envelope.command) {
-            true => Some(self.claimant().capacity(&self.server.responses, response_len_bytes).await?),
+            true => Some(self.memory_waiter().capacity(&self.server.responses, response_len_bytes).await?),
             false => None,
         };
-        let mut response = self.send(Envelope { reserved: Some(first), ..envelope.clone() }).await?;
+        let mut response = self.send(Envelope { budget: Some(first), ..envelope.clone() }).await?;
         for _ in 0..MEASUREMENTS_MAX {
-            if response.outcome != Err(Refusal::NotReserved) {
+            if response.outcome != Err(Refusal::NeedsLargerBudget) {
                 break;
             }
             drop(permit);
             let (view, command) = (self.served.keyspace.local_view(), envelope.command.clone());
             let measure = move |limit| match view.cost(&command, limit) {
                 Err(ReadError::Refused(other))
-                    if ![Refusal::OverBudget, Refusal::NotReserved].contains(&other) =>
+                    if ![Refusal::OverBudget, Refusal::NeedsLargerBudget].contains(&other) =>
                 {
                     // The log decides, because a numbered write may have been applied before.
                     Ok(Cost::default())
                 }
                 measured => measured,
             };
-            let reserved = with_margin(self.claimant().measure(measure).await?, first);
-            let len_bytes = memory_len_bytes(reserved) - FIRST_WRITTEN_LEN_BYTES;
-            let larger = self.claimant().capacity(&self.server.reads, len_bytes).await?;
+            let max_cost = with_margin(self.memory_waiter().measure(measure).await?, first);
+            let len_bytes = memory_len_bytes(max_cost) - FIRST_WRITTEN_LEN_BYTES;
+            let larger = self.memory_waiter().capacity(&self.server.reads, len_bytes).await?;
             (response, permit) =
-                self.send_large(Envelope { reserved: Some(reserved), ..envelope.clone() }, larger).await?;
+                self.send_large(Envelope { budget: Some(max_cost), ..envelope.clone() }, larger).await?;
         }
         Ok((response, permit))
     }
@@ -319,13 +319,13 @@ impl Rpc {
     }
 
     /// The client, for waiting until there is memory.
-    pub(crate) fn claimant(&self) -> Claimant<'_> {
-        Claimant { server: &self.server, timeout: self.timeout() }
+    pub(crate) fn memory_waiter(&self) -> MemoryWaiter<'_> {
+        MemoryWaiter { server: &self.server, timeout: self.timeout() }
     }
 
     /// Responds as soon as there is memory for the response.
     pub(crate) async fn respond(&self, reading: impl Reading<Output = Reply>) -> Result<Reply, Status> {
-        let (reply, permit) = self.claimant().read(reading).await?;
+        let (reply, permit) = self.memory_waiter().read(reading).await?;
         Ok(Reply { permit: Some(permit), ..reply })
     }
 
@@ -381,7 +381,7 @@ impl Rpc {
     pub(crate) fn reply(&self, message: &impl Message, seen: LogIndex) -> Result<Reply, Status> {
         let start = self.begin_step();
         let reply = Reply { session: self.token(seen), ..Reply::new(message)? };
-        self.end_step("answer", start);
+        self.end_step("encode", start);
         Ok(reply)
     }
 

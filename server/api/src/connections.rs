@@ -152,10 +152,10 @@ mod tests {
     #[test]
     fn a_closed_connection_frees_its_slot() {
         let connections = Connections::new(2);
-        let places = [connections.enter(), connections.enter()];
-        assert!(places.iter().all(Option::is_some) && connections.enter().is_none());
+        let permits = [connections.enter(), connections.enter()];
+        assert!(permits.iter().all(Option::is_some) && connections.enter().is_none());
         assert_eq!((connections.open(), connections.refused()), (2, 1));
-        drop(places);
+        drop(permits);
         assert!(connections.enter().is_some());
         assert_eq!(connections.open(), 0);
     }

@@ -27,7 +27,7 @@ pub(crate) fn refusal(refusal: Refusal) -> Status {
             "the request needs too much memory or work, and nothing was changed: split it into smaller transactions, \
              or read and delete fewer keys at once",
         ),
-        Refusal::NotReserved => return overloaded(),
+        Refusal::NeedsLargerBudget => return overloaded(),
         Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),

@@ -25,7 +25,7 @@ const THREAD_LEN_BYTES: u64 = 4 << 20;
 /// Why a read has no result.
 pub(crate) enum ReadFailure {
     /// It needs more than its reservation.
-    NotReserved,
+    NeedsLargerBudget,
     Failed(Status),
 }
 
@@ -38,7 +38,7 @@ impl From<Status> for ReadFailure {
 impl From<ReadError> for ReadFailure {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Refused(Refusal::NotReserved) => ReadFailure::NotReserved,
+            ReadError::Refused(Refusal::NeedsLargerBudget) => ReadFailure::NeedsLargerBudget,
             error => ReadFailure::Failed(error::read(&error)),
         }
     }
@@ -51,8 +51,8 @@ pub(crate) trait Reading: Send + Sync + 'static {
     /// Measures its maximum cost. Stops above `limit`.
     fn measure(&self, limit: Cost) -> Result<Cost, ReadError>;
 
-    /// Reads, unless that needs more than `reserved`.
-    fn run(&self, reserved: Cost) -> Result<Self::Output, ReadFailure>;
+    /// Reads, unless that needs more than `max_cost`.
+    fn run(&self, max_cost: Cost) -> Result<Self::Output, ReadFailure>;
 
     /// A reservation that is probably enough, if the read is known to be large.
     fn estimate(&self) -> Option<Cost> {
@@ -62,12 +62,12 @@ pub(crate) trait Reading: Send + Sync + 'static {
 
 /// A client that waits for memory.
 #[derive(Clone, Copy)]
-pub(crate) struct Claimant<'a> {
+pub(crate) struct MemoryWaiter<'a> {
     pub(crate) server: &'a Server,
     pub(crate) timeout: Duration,
 }
 
-impl Claimant<'_> {
+impl MemoryWaiter<'_> {
     /// Waits for the client's turn to use about `len_bytes` of `budget`.
     pub(crate) async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, Status> {
         // Memory is usually available, and a timer is expensive.
@@ -87,7 +87,7 @@ impl Claimant<'_> {
             match reading.run(SMALL) {
                 Ok(output) => return Ok((output, permit)),
                 Err(ReadFailure::Failed(status)) => return Err(status),
-                Err(ReadFailure::NotReserved) => {}
+                Err(ReadFailure::NeedsLargerBudget) => {}
             }
         }
         Box::pin(self.read_large(Arc::new(reading), estimate)).await
@@ -102,17 +102,17 @@ impl Claimant<'_> {
         loop {
             let is_measured = estimate.is_none();
             let (measured, run) = (reading.clone(), reading.clone());
-            let reserved = match estimate.take() {
+            let max_cost = match estimate.take() {
                 Some(estimate) => estimate,
                 None => self.measure(move |limit| measured.measure(limit)).await?,
             };
             // A page can leave a bookmark, so a read need not take the same steps again.
-            let reserved = Cost { steps: u64::MAX, ..reserved };
-            match self.on_thread(memory_len_bytes(reserved), move || run.run(reserved)).await? {
+            let max_cost = Cost { steps: u64::MAX, ..max_cost };
+            match self.on_thread(memory_len_bytes(max_cost), move || run.run(max_cost)).await? {
                 (Ok(output), permit) => return Ok((output, permit)),
                 (Err(ReadFailure::Failed(status)), _) => return Err(status),
-                (Err(ReadFailure::NotReserved), _) if is_measured => return Err(error::overloaded()),
-                (Err(ReadFailure::NotReserved), _) => {}
+                (Err(ReadFailure::NeedsLargerBudget), _) if is_measured => return Err(error::overloaded()),
+                (Err(ReadFailure::NeedsLargerBudget), _) => {}
             }
         }
     }
@@ -127,7 +127,7 @@ impl Claimant<'_> {
             Cost { response_len_bytes: max_bytes / COPIES, written_len_bytes: max_bytes, ..Cost::ANY };
         match self.on_thread(0, move || measure(limit)).await?.0.map_err(ReadFailure::from) {
             Ok(cost) if self.allows(cost) => Ok(cost),
-            Ok(_) | Err(ReadFailure::NotReserved) => Err(error::needs_too_much_memory(max_bytes)),
+            Ok(_) | Err(ReadFailure::NeedsLargerBudget) => Err(error::needs_too_much_memory(max_bytes)),
             Err(ReadFailure::Failed(status)) => Err(status),
         }
     }
@@ -170,8 +170,8 @@ where
         self.view.range_cost(&self.request, limit)
     }
 
-    fn run(&self, reserved: Cost) -> Result<T, ReadFailure> {
-        Ok((self.convert)(self.view.range_within(&self.request, reserved)?)?)
+    fn run(&self, max_cost: Cost) -> Result<T, ReadFailure> {
+        Ok((self.convert)(self.view.range_within(&self.request, max_cost)?)?)
     }
 
     /// Assumes that the pairs are at most twice as large as the average. So most pages of a list are read only once.
@@ -218,9 +218,9 @@ impl<T: Send + 'static, F: Fn() -> Result<T, Status> + Send + Sync + 'static> Re
         Ok(Cost { response_len_bytes: self.len_bytes, ..Cost::default() })
     }
 
-    fn run(&self, reserved: Cost) -> Result<T, ReadFailure> {
-        if self.len_bytes > reserved.response_len_bytes {
-            Err(ReadFailure::NotReserved)
+    fn run(&self, max_cost: Cost) -> Result<T, ReadFailure> {
+        if self.len_bytes > max_cost.response_len_bytes {
+            Err(ReadFailure::NeedsLargerBudget)
         } else {
             Ok((self.read)()?)
         }

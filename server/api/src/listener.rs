@@ -84,8 +84,8 @@ async fn accept(
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
-    let places = server.options.port_connections();
-    let silent = places.silent();
+    let permits = server.options.port_connections();
+    let silent = permits.silent();
     let mut connections = JoinSet::new();
     let mut listener = Listener::new(listener);
     loop {
@@ -93,8 +93,8 @@ async fn accept(
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => {}
             (socket, _) = listener.next() => {
-                if let Some((place, socket)) = places.enter().zip(socket.into_std().ok()) {
-                    let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, place);
+                if let Some((permit, socket)) = permits.enter().zip(socket.into_std().ok()) {
+                    let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, permit);
                     connections.spawn_on(served, threads.next());
                 }
             }
@@ -114,7 +114,7 @@ async fn connection(
     silent: Arc<Incomplete>,
     handshakes: Option<Arc<Handshakes>>,
     socket: std::net::TcpStream,
-    place: Connection,
+    permit: Connection,
 ) {
     let socket = match socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket)) {
         Ok(socket) => socket,
@@ -133,7 +133,7 @@ async fn connection(
         return;
     }
     let Some(handshakes) = handshakes else {
-        return serve_connection(server.for_peer(&PeerIdentity(None), place), socket, PeerIdentity(None))
+        return serve_connection(server.for_peer(&PeerIdentity(None), permit), socket, PeerIdentity(None))
             .await;
     };
     let shaken = tokio::select! {
@@ -141,7 +141,7 @@ async fn connection(
         () = stopping.raised() => return,
     };
     match shaken {
-        Ok((stream, peer)) => serve_connection(server.for_peer(&peer, place), stream, peer).await,
+        Ok((stream, peer)) => serve_connection(server.for_peer(&peer, permit), stream, peer).await,
         Err(error) => tracing::debug!(%error, "refused a connection"),
     }
 }
@@ -153,7 +153,7 @@ where
 {
     let (mut stopping, mut stalled) = (server.stopping(), server.connection.stalled());
     let client = server.client.clone();
-    let front = Front { server, peer };
+    let front = ConnectionService { server, peer };
     let builder = builder();
     let stream = Gathered::new(AuthorityRewriter::new(stream));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
@@ -190,12 +190,12 @@ fn builder() -> Builder<TokioExecutor> {
 }
 
 /// Handles the requests of one connection.
-struct Front {
+struct ConnectionService {
     server: Arc<Server>,
     peer: PeerIdentity,
 }
 
-impl hyper::service::Service<Request<Incoming>> for Front {
+impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Infallibly;

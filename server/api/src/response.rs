@@ -135,7 +135,7 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
         return Err(error::refusal(Refusal::TooManyOperations));
     }
     let permit =
-        call.claimant().capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES).await?;
+        call.memory_waiter().capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES).await?;
     let (handling, _permit) = run(is_long, move || (handle(call, bytes), permit)).await?;
     handling.await
 }

@@ -65,7 +65,9 @@ impl NodeRecordStore {
             let response_len_bytes = if request.limit > 1 { PAGE_LEN_MAX_BYTES } else { u64::MAX };
             match view.range_within(&request, Cost { response_len_bytes, ..Cost::ANY }) {
                 Ok(response) => return Ok(response.kvs.into_iter().filter_map(entry).collect()),
-                Err(ReadError::Refused(Refusal::NotReserved)) => request.limit = (request.limit / 8).max(1),
+                Err(ReadError::Refused(Refusal::NeedsLargerBudget)) => {
+                    request.limit = (request.limit / 8).max(1);
+                }
                 Err(error) => {
                     return Err(RecordStoreError::Refused(error::read(&error).message().to_owned()));
                 }

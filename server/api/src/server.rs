@@ -89,9 +89,9 @@ pub(crate) struct Served {
 }
 
 /// Dropped when the alarm is active or could not be raised.
-struct Raising<'a>(&'a AtomicBool);
+struct AlarmGuard<'a>(&'a AtomicBool);
 
-impl Drop for Raising<'_> {
+impl Drop for AlarmGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
@@ -180,7 +180,7 @@ impl Server {
     pub(crate) fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
         [
             ("reads", self.reads.held_len_bytes()),
-            ("answers", self.responses.held_len_bytes() + self.records.held_len_bytes()),
+            ("responses", self.responses.held_len_bytes() + self.records.held_len_bytes()),
             ("streams", self.messages.held_len_bytes()),
             ("requests", self.requests.held_len_bytes() + self.decoded.held_len_bytes()),
             ("writes", self.writes.held_len_bytes()),
@@ -253,7 +253,7 @@ impl Served {
         if self.is_raising.swap(true, Ordering::Acquire) {
             return;
         }
-        let _raising = Raising(&self.is_raising);
+        let _raising = AlarmGuard(&self.is_raising);
         if let Err(failure) = self.keyspace.execute(Envelope::by_node(alarm), options).await {
             tracing::warn!(
                 keyspace = self.keyspace.name(),

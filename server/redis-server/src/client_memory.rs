@@ -15,15 +15,15 @@ use std::sync::atomic::Ordering;
 const STEP_LEN_BYTES: usize = 64 << 10;
 
 /// A part of the memory of one connection, which is released when this is dropped.
-pub(crate) struct Held {
+pub(crate) struct MemoryGuard {
     port: Arc<Port>,
     connected: Arc<Connected>,
     counted_len_bytes: usize,
 }
 
-impl Held {
-    pub(crate) fn new(port: Arc<Port>, connected: Arc<Connected>) -> Held {
-        Held { port, connected, counted_len_bytes: 0 }
+impl MemoryGuard {
+    pub(crate) fn new(port: Arc<Port>, connected: Arc<Connected>) -> MemoryGuard {
+        MemoryGuard { port, connected, counted_len_bytes: 0 }
     }
 
     /// Updates the size. False if the connection was closed because of that.
@@ -52,7 +52,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryGuard {
     fn drop(&mut self) {
         self.count(0);
     }

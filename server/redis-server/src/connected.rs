@@ -43,7 +43,7 @@ impl Sub for Traffic {
 
 /// The state that a connection shows to others.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ClientInfo {
     /// Set by the client; otherwise empty.
     pub(crate) name: Bytes,
     pub(crate) user: String,
@@ -82,13 +82,13 @@ pub(crate) struct Connected {
     ending: Notify,
     /// Memory that the node uses for it.
     pub(crate) held_len_bytes: AtomicUsize,
-    seen: Mutex<Seen>,
+    seen: Mutex<ClientInfo>,
 }
 
 impl Connected {
     pub(crate) fn new(id: u64, address: SocketAddr, local_address: SocketAddr) -> Connected {
         let now = Instant::now();
-        let seen = Seen {
+        let seen = ClientInfo {
             name: Bytes::new(),
             user: String::new(),
             login: None,
@@ -117,7 +117,7 @@ impl Connected {
         }
     }
 
-    pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub(crate) fn seen(&self) -> MutexGuard<'_, ClientInfo> {
         // The content is consistent after each change, even if a thread panicked.
         self.seen.hold()
     }

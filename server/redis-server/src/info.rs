@@ -48,12 +48,12 @@ pub struct ShardInfo {
     /// The id of its leader, if one is known.
     pub leader: Option<u64>,
     /// The ids of the nodes with a copy. If this is empty, all nodes count as its replicas.
-    pub copies: Vec<u64>,
+    pub replicas: Vec<u64>,
 }
 
 impl ShardInfo {
     pub(crate) fn is_on(&self, node: &Node) -> bool {
-        self.copies.is_empty() || self.copies.contains(&node.id) || self.leader == Some(node.id)
+        self.replicas.is_empty() || self.replicas.contains(&node.id) || self.leader == Some(node.id)
     }
 }
 

@@ -3,7 +3,7 @@
 //! A publisher only appends to this queue, so a slow subscriber never delays others. If the queue becomes too long, the
 //! subscriber is disconnected, as in Redis.
 
-use crate::client_memory::Held;
+use crate::client_memory::MemoryGuard;
 use crate::connected::Connected;
 use crate::monitors::Monitor;
 use crate::port::Port;
@@ -39,13 +39,16 @@ struct Queue {
     /// Encoded for the client. Subscribers of one channel share each message, so many slow ones need little memory.
     messages: VecDeque<Bytes>,
     len_bytes: usize,
-    held: Held,
+    held: MemoryGuard,
 }
 
 impl Mailbox {
     pub(crate) fn new(port: Arc<Port>, connected: Arc<Connected>, protocol: Protocol) -> Mailbox {
-        let queue =
-            Queue { messages: VecDeque::new(), len_bytes: 0, held: Held::new(port, connected.clone()) };
+        let queue = Queue {
+            messages: VecDeque::new(),
+            len_bytes: 0,
+            held: MemoryGuard::new(port, connected.clone()),
+        };
         let mailbox = Mailbox {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed),
             connected,

@@ -20,7 +20,7 @@ pub(crate) struct Port {
     /// The same moment in wall-clock time.
     pub(crate) since_date: SystemTime,
     /// Settings that clients can change with `CONFIG SET`.
-    pub(crate) changeable: Changeable,
+    pub(crate) changeable: RuntimeSettings,
     pub(crate) statistics: Statistics,
     pub(crate) monitors: Monitors,
     /// The memory of all clients.
@@ -33,13 +33,13 @@ const HELD_SHARE: u64 = 4;
 const HELD_LEN_MAX_BYTES: usize = 1 << 30;
 
 /// They start with the values in [`Config`]. Zero means none.
-pub(crate) struct Changeable {
+pub(crate) struct RuntimeSettings {
     pub(crate) clients_max: AtomicUsize,
     pub(crate) idle_timeout_s: AtomicU64,
     pub(crate) keepalive_s: AtomicU64,
 }
 
-impl Changeable {
+impl RuntimeSettings {
     /// When to close idle clients.
     pub(crate) fn idle_timeout(&self) -> Option<Duration> {
         seconds(&self.idle_timeout_s)
@@ -65,7 +65,7 @@ impl ScriptMonitor for Port {
 impl Port {
     pub(crate) fn new(config: Config, address: SocketAddr, statistics: Statistics) -> Port {
         let seconds = |time: Option<Duration>| AtomicU64::new(time.map_or(0, |time| time.as_secs().max(1)));
-        let changeable = Changeable {
+        let changeable = RuntimeSettings {
             clients_max: AtomicUsize::new(config.clients_max),
             idle_timeout_s: seconds(config.idle_timeout),
             keepalive_s: seconds(config.keepalive),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Which replies the client wants (`CLIENT REPLY`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum ReplyMode {
     All,
     AllButNext,
     None,
@@ -23,7 +23,7 @@ pub(crate) struct ConnectionState {
     pub(crate) database: u16,
     /// The number of databases.
     pub(crate) databases: u16,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: ReplyMode,
     /// Whether the client reads from this node instead of the leader (`READONLY`).
     pub(crate) reads_here: bool,
     /// Whether this node forwards the client's commands instead of redirecting it (`ASKING`).
@@ -48,7 +48,7 @@ impl ConnectionState {
             protocol: Protocol::default(),
             database: 0,
             databases,
-            wanted: Wanted::All,
+            wanted: ReplyMode::All,
             reads_here: false,
             is_forwarded: false,
             subscribed: [0; 3],
@@ -73,7 +73,7 @@ impl ConnectionState {
     pub(crate) fn reset(&mut self) {
         self.select(0);
         self.speak(Protocol::default());
-        self.wanted = Wanted::All;
+        self.wanted = ReplyMode::All;
         self.reads_here = false;
         self.is_forwarded = false;
         self.subscribed = [0; 3];

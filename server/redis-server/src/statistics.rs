@@ -35,8 +35,8 @@ impl Counter {
     fn count(&self, calls: u64, each_micros: u64) {
         self.calls.fetch_add(calls, Ordering::Relaxed);
         self.micros.fetch_add(each_micros * calls, Ordering::Relaxed);
-        let place = (u64::BITS - each_micros.leading_zeros()) as usize;
-        self.by_time[place.min(TIMES - 1)].fetch_add(calls, Ordering::Relaxed);
+        let index = (u64::BITS - each_micros.leading_zeros()) as usize;
+        self.by_time[index.min(TIMES - 1)].fetch_add(calls, Ordering::Relaxed);
     }
 }
 
@@ -131,11 +131,11 @@ impl Statistics {
         };
         let histogram = |counter: &Counter| {
             let (mut calls, mut pairs) = (0, Vec::new());
-            for (place, count) in counter.by_time.iter().enumerate() {
+            for (index, count) in counter.by_time.iter().enumerate() {
                 let count = count.load(Ordering::Relaxed).cast_signed();
                 calls += count;
                 if count > 0 {
-                    pairs.push((Reply::Integer(1 << place), Reply::Integer(calls)));
+                    pairs.push((Reply::Integer(1 << index), Reply::Integer(calls)));
                 }
             }
             let fields = vec![

@@ -172,8 +172,8 @@ fn row_of(parts: &[&[u8]]) -> Option<&'static ServerCommand> {
     }
     let lower = &mut lower[..len];
     lower.make_ascii_lowercase();
-    let place = COMMANDS.binary_search_by(|own| own.name.as_bytes().cmp(lower));
-    place.ok().map(|place| &COMMANDS[place])
+    let index = COMMANDS.binary_search_by(|own| own.name.as_bytes().cmp(lower));
+    index.ok().map(|index| &COMMANDS[index])
 }
 
 /// Looks up a request by its name.

@@ -9,7 +9,7 @@
 //!
 //! **Invariant:** at most [`BufferLimits::ahead_len_bytes`] are read ahead, plus one incomplete request.
 
-use crate::client_memory::Held;
+use crate::client_memory::MemoryGuard;
 use quorate_resp::RequestParser;
 use std::future::poll_fn;
 use std::io;
@@ -37,7 +37,7 @@ pub(crate) struct BufferLimits {
 
 impl BufferLimits {
     /// After authentication. Some clients send a whole pipeline before they read a reply. All clients share a smaller
-    /// limit (see [`Held`]).
+    /// limit (see [`MemoryGuard`]).
     pub(crate) const AUTHENTICATED: BufferLimits =
         BufferLimits { ahead_len_bytes: 1 << 30, output_len_bytes: 256 << 10 };
     /// Before authentication.
@@ -62,13 +62,13 @@ pub(crate) struct Wire<T> {
     /// The same for its watched keys, and for its subscriptions.
     pub(crate) watched_len_bytes: usize,
     pub(crate) topics_len_bytes: usize,
-    held: Held,
+    held: MemoryGuard,
     pub(crate) received_len_bytes: u64,
     pub(crate) sent_len_bytes: u64,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
-    pub(crate) fn new(stream: T, input: RequestParser, held: Held) -> Self {
+    pub(crate) fn new(stream: T, input: RequestParser, held: MemoryGuard) -> Self {
         Wire {
             stream,
             input,

@@ -7,7 +7,7 @@ use quorate_driver::StorageOptions;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-const UNIT_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=256 << 20;
+const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=256 << 20;
 /// etcd rejects shorter intervals.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -30,7 +30,7 @@ pub(crate) struct LimitArgs {
     /// Size of write buffers and log segments, from 65536 to 268435456. Smaller ones need less memory and disk
     /// space, and more CPU time [default: 16777216]
     #[arg(long, value_name = "BYTES")]
-    storage_unit_bytes: Option<u64>,
+    segment_bytes: Option<u64>,
     /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
@@ -48,15 +48,15 @@ impl LimitArgs {
     /// A [`Failure`] that names the flag.
     pub(crate) fn storage(&self) -> Result<StorageOptions, Failure> {
         let default = StorageOptions::default();
-        let unit_bytes = self.storage_unit_bytes.unwrap_or(default.unit_bytes);
-        if !UNIT_BYTES.contains(&unit_bytes) {
-            let (min, max) = UNIT_BYTES.into_inner();
+        let segment_bytes = self.segment_bytes.unwrap_or(default.segment_bytes);
+        if !SEGMENT_BYTES.contains(&segment_bytes) {
+            let (min, max) = SEGMENT_BYTES.into_inner();
             return Err(Failure::Usage(format!(
-                "--storage-unit-bytes: {unit_bytes} must be from {min} to {max}"
+                "--segment-bytes: {segment_bytes} must be from {min} to {max}"
             )));
         }
         let log_retention_bytes = self.log_retention_bytes.unwrap_or(default.log_retention_bytes);
-        Ok(StorageOptions { reserve_bytes: self.disk_reserve_bytes, unit_bytes, log_retention_bytes })
+        Ok(StorageOptions { reserve_bytes: self.disk_reserve_bytes, segment_bytes, log_retention_bytes })
     }
 
     /// The interval of progress notifications, if it was set.

@@ -146,13 +146,13 @@ impl<L, S: Clone> Clone for Idempotent<L, S> {
 }
 
 /// A body that was read completely, or one that passes.
-type Passed<B> = Either<Full<Bytes>, B>;
+type MaybeBuffered<B> = Either<Full<Bytes>, B>;
 type AnyError = Box<dyn Error + Send + Sync>;
 
 impl<L, S, B, R> Service<Request<B>> for Idempotent<L, S>
 where
     L: RecordStore,
-    S: Service<Request<Passed<B>>, Response = Response<R>> + Clone + Send + 'static,
+    S: Service<Request<MaybeBuffered<B>>, Response = Response<R>> + Clone + Send + 'static,
     S::Future: Send,
     S::Error: Send,
     B: Body + Send + 'static,
@@ -161,7 +161,7 @@ where
     R: Body + Send + 'static,
     R::Data: Send,
 {
-    type Response = Response<Passed<R>>;
+    type Response = Response<MaybeBuffered<R>>;
     type Error = S::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
 
@@ -185,7 +185,7 @@ impl<L: RecordStore, S> Idempotent<L, S> {
     /// Carries out a request, unless that was done before.
     async fn once<B, R>(mut self, request: Request<B>) -> Result<Response<Full<Bytes>>, S::Error>
     where
-        S: Service<Request<Passed<B>>, Response = Response<R>> + Send + 'static,
+        S: Service<Request<MaybeBuffered<B>>, Response = Response<R>> + Send + 'static,
         S::Future: Send,
         S::Error: Send,
         B: Body + Send + 'static,

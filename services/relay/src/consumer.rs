@@ -90,14 +90,14 @@ impl ConsumerMetrics {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Failure {
     /// A transient error.
-    Passing(String),
+    Transient(String),
     /// A permanent error that needs an operator.
     Final(String),
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
-        Failure::Passing(error.to_string())
+        Failure::Transient(error.to_string())
     }
 }
 
@@ -158,7 +158,7 @@ impl Consumer {
                     PARTITIONS_EVERY
                 }
                 Err(Failure::Final(reason)) => return Err(reason),
-                Err(Failure::Passing(reason)) => {
+                Err(Failure::Transient(reason)) => {
                     tracing::warn!(reason, "the consumer tries again");
                     failures += 1;
                     BACKOFF.pause(failures, &mut rng)
@@ -193,7 +193,7 @@ impl Worker {
             let reason = match self.session(&mut partition, &mut positions, &mut applied).await {
                 Ok(()) => return Ok(()),
                 Err(Failure::Final(reason)) => return Err(format!("{name}: {reason}")),
-                Err(Failure::Passing(reason)) => reason,
+                Err(Failure::Transient(reason)) => reason,
             };
             failures = if std::mem::take(&mut applied) > 0 { 1 } else { failures + 1 };
             self.metrics.failures.fetch_add(1, Ordering::Relaxed);
@@ -309,7 +309,7 @@ impl Worker {
                         (Some(reason), _) if is_rejection(&reason) => {
                             return Err(Failure::Final(format!("the dead letter is refused: {reason}")));
                         }
-                        (Some(reason), _) => return Err(Failure::Passing(reason)),
+                        (Some(reason), _) => return Err(Failure::Transient(reason)),
                         (None, _) => {}
                     }
                 }

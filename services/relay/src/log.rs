@@ -4,7 +4,7 @@
 //! after all events up to there were published. **Invariant:** an event that was inserted after the slot was created is
 //! in the log until it was published.
 
-use crate::outbox::{self, Exchange, Outbox, Unfit};
+use crate::outbox::{self, Exchange, Outbox, SchemaProblem};
 use crate::pgoutput::{Lsn, Message, Parser};
 use crate::schedule::{Event, Removal};
 use quorate_postgres::DatabaseError;
@@ -92,17 +92,17 @@ pub(crate) async fn check(
     outbox: &Outbox,
     slot: &Slot,
     set_up: bool,
-) -> Result<Result<(), Unfit>, DatabaseError> {
+) -> Result<Result<(), SchemaProblem>, DatabaseError> {
     let client = outbox.client();
     let level: String = client.query_one("SELECT current_setting('wal_level')", &[]).await?.try_get(0)?;
     if level != "logical" {
-        return Ok(Err(Unfit::WalLevel(level)));
+        return Ok(Err(SchemaProblem::WalLevel(level)));
     }
     if exists(outbox, &slot.0).await? || exists(outbox, &slot.unfinished()).await? {
         return Ok(Ok(()));
     }
     if !set_up {
-        return Ok(Err(Unfit::NoSlot(slot.0.clone())));
+        return Ok(Err(SchemaProblem::NoSlot(slot.0.clone())));
     }
     client.batch_execute(RESPONSE_TIMEOUT).await?;
     let has_publication = "SELECT FROM pg_publication WHERE pubname = $1";

@@ -65,7 +65,7 @@ impl FromStr for Table {
 
 /// What the table still needs.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Unfit {
+pub(crate) enum SchemaProblem {
     #[error("there is no table {0}: create it, or use --setup")]
     NoTable(String),
     #[error("the table {table} has no column {column}{}", advice(.column))]
@@ -193,35 +193,38 @@ impl Outbox {
     }
 
     /// Checks that events can be read in order.
-    pub(crate) async fn check(&mut self, needs_dead_letters: bool) -> Result<Option<Unfit>, DatabaseError> {
+    pub(crate) async fn check(
+        &mut self,
+        needs_dead_letters: bool,
+    ) -> Result<Option<SchemaProblem>, DatabaseError> {
         const CACHE: &str = "SELECT seqcache FROM pg_sequence
             WHERE seqrelid = pg_get_serial_sequence($1::text, 'seq')::regclass AND seqcache > 1";
         let Table { name, dead } = self.table.clone();
         let columns = self.columns().await?;
         if columns.is_empty() {
-            return Ok(Some(Unfit::NoTable(name)));
+            return Ok(Some(SchemaProblem::NoTable(name)));
         }
         if let Some(column) = COLUMNS.into_iter().find(|column| !columns.iter().any(|found| found == column))
         {
-            return Ok(Some(Unfit::NoColumn { table: name, column }));
+            return Ok(Some(SchemaProblem::NoColumn { table: name, column }));
         }
         if self.client.query_opt(CACHE, &[&name]).await?.is_some() {
-            return Ok(Some(Unfit::CachedSequence(name)));
+            return Ok(Some(SchemaProblem::CachedSequence(name)));
         }
         let may_delete = "SELECT has_table_privilege($1::text, 'DELETE')";
         if !self.client.query_one(may_delete, &[&name]).await?.try_get::<_, bool>(0)? {
-            return Ok(Some(Unfit::NoPrivilege(name)));
+            return Ok(Some(SchemaProblem::NoPrivilege(name)));
         }
         self.has_trace = columns.iter().any(|column| column == TRACE);
         self.headers = columns.into_iter().filter(|column| is_header(column)).collect();
         self.format = self.payload_format().await?;
         if needs_dead_letters {
             if !self.exists(&dead).await? {
-                return Ok(Some(Unfit::NoDeadLetters(dead)));
+                return Ok(Some(SchemaProblem::NoDeadLetters(dead)));
             }
             match self.fit_dead_letters().await? {
                 Some(save) => self.save_dead = save,
-                None => return Ok(Some(Unfit::IncompleteDeadLetters(dead))),
+                None => return Ok(Some(SchemaProblem::IncompleteDeadLetters(dead))),
             }
         }
         Ok(None)

@@ -72,7 +72,7 @@ pub enum RelayError {
     #[error(transparent)]
     Database(#[from] DatabaseError),
     #[error("{0}")]
-    Unfit(String),
+    SchemaProblem(String),
 }
 
 /// Publishes events until `stop` is ready. Then it waits for the events in flight.
@@ -147,7 +147,7 @@ async fn ready(config: &Config, options: &Options) -> Result<Arc<Outbox>, RelayE
         server.in_time(SETUP_TIMEOUT, outbox.set_up()).await?;
     }
     if let Some(unfit) = server.in_time(TIMEOUT, outbox.check(options.give_up.is_some())).await? {
-        return Err(RelayError::Unfit(unfit.to_string()));
+        return Err(RelayError::SchemaProblem(unfit.to_string()));
     }
     let mut is_announced = false;
     while !server.in_time(TIMEOUT, outbox.lock()).await? {
@@ -158,7 +158,7 @@ async fn ready(config: &Config, options: &Options) -> Result<Arc<Outbox>, RelayE
     }
     if let Some(slot) = &options.slot {
         let checked = server.in_time(log::TIMEOUT, log::check(&outbox, slot, options.set_up)).await?;
-        checked.map_err(|unfit| RelayError::Unfit(unfit.to_string()))?;
+        checked.map_err(|unfit| RelayError::SchemaProblem(unfit.to_string()))?;
         if server.in_time(TIMEOUT, log::is_new(&outbox, slot)).await? {
             server.in_time(TIMEOUT, outbox.stop_at_last()).await?;
         }
@@ -211,7 +211,7 @@ struct Active {
     metrics: Arc<Metrics>,
     schedule: Schedule,
     started: Instant,
-    tasks: JoinSet<Done>,
+    tasks: JoinSet<TaskResult>,
     removals: Vec<Removal>,
     /// Dead letters that the database refused. It may accept them later.
     unsaved: Vec<Removal>,
@@ -225,7 +225,7 @@ struct Active {
 }
 
 /// What a task reports.
-enum Done {
+enum TaskResult {
     Sent(Vec<Arc<Event>>, Outcome),
     Exchanged {
         exchange: Exchange,
@@ -305,7 +305,7 @@ impl Active {
             let target = self.target.clone();
             self.tasks.spawn(async move {
                 let outcome = target.publish(&batch).await;
-                Done::Sent(batch, outcome)
+                TaskResult::Sent(batch, outcome)
             });
         }
     }
@@ -327,21 +327,21 @@ impl Active {
             let exchange = async {
                 let exchange = source.exchange(removals, &busy, capacity).await?;
                 let backlog = if counts { Some(source.backlog().await?) } else { None };
-                Ok(Done::Exchanged { exchange, capacity, is_whole, backlog })
+                Ok(TaskResult::Exchanged { exchange, capacity, is_whole, backlog })
             };
-            exchange.await.unwrap_or_else(Done::Failed)
+            exchange.await.unwrap_or_else(TaskResult::Failed)
         });
     }
 
     /// Returns whether there is nothing left to do.
-    fn on_done(&mut self, done: Done) -> Result<bool, DatabaseError> {
+    fn on_done(&mut self, done: TaskResult) -> Result<bool, DatabaseError> {
         let now = self.now();
         match done {
-            Done::Sent(batch, outcome) => {
+            TaskResult::Sent(batch, outcome) => {
                 self.count(&batch[0], &outcome);
                 self.removals.extend(self.schedule.on_outcome(now, &batch, outcome));
             }
-            Done::Exchanged {
+            TaskResult::Exchanged {
                 exchange: Exchange { removed, unsaved, read },
                 capacity,
                 is_whole,
@@ -369,7 +369,7 @@ impl Active {
                 self.metrics.oldest_s.store(self.schedule.oldest(now).as_secs(), Ordering::Relaxed);
                 return Ok(is_empty);
             }
-            Done::Failed(error) => return Err(error),
+            TaskResult::Failed(error) => return Err(error),
         }
         Ok(false)
     }

@@ -8,7 +8,7 @@
 
 use crate::backoff::Backoff;
 use crate::policy::BreakerPolicy;
-use crate::window::{Tally, Window};
+use crate::window::{CallCounts, Window};
 use quorate_types::{Rng, Time};
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub enum BreakerState {
 
 /// The permission for one call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Pass {
+pub(crate) struct Permit {
     /// The number of the state in which the call began.
     era: u64,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Breaker {
     /// How often it opened since it was last closed.
     openings: u32,
     /// Of the current round, while half open.
-    round: Tally,
+    round: CallCounts,
     in_flight: u32,
     window: Window,
 }
@@ -56,7 +56,7 @@ impl Breaker {
             state: BreakerState::Closed,
             era: 0,
             openings: 0,
-            round: Tally::default(),
+            round: CallCounts::default(),
             in_flight: 0,
         }
     }
@@ -76,7 +76,7 @@ impl Breaker {
     }
 
     /// The calls of the window.
-    pub(crate) fn recent(&mut self, now: Time) -> Tally {
+    pub(crate) fn recent(&mut self, now: Time) -> CallCounts {
         self.window.sum(now)
     }
 
@@ -97,7 +97,7 @@ impl Breaker {
     }
 
     /// Allows a call, or says how long it will refuse calls for certain.
-    pub(crate) fn admit(&mut self, now: Time) -> Result<Pass, Duration> {
+    pub(crate) fn admit(&mut self, now: Time) -> Result<Permit, Duration> {
         if let Some(retry_after) = self.refusal(now) {
             return Err(retry_after);
         }
@@ -105,11 +105,11 @@ impl Breaker {
             self.enter(BreakerState::HalfOpen { calls_max: 1 });
         }
         self.in_flight += u32::from(self.state != BreakerState::Closed);
-        Ok(Pass { era: self.era })
+        Ok(Permit { era: self.era })
     }
 
     /// Ends a call. `has_failed` is `None` if its result says nothing about the callee.
-    pub(crate) fn on_end(&mut self, now: Time, pass: Pass, has_failed: Option<bool>, rng: &mut Rng) {
+    pub(crate) fn on_end(&mut self, now: Time, pass: Permit, has_failed: Option<bool>, rng: &mut Rng) {
         if pass.era != self.era {
             return;
         }
@@ -154,7 +154,7 @@ impl Breaker {
     fn enter(&mut self, state: BreakerState) {
         self.state = state;
         self.era += 1;
-        self.round = Tally::default();
+        self.round = CallCounts::default();
         self.in_flight = 0;
     }
 }

@@ -3,13 +3,13 @@
 //! The host has a breaker, and so has each [`crate::Operation`]. The host's breaker refuses operations that do not
 //! succeed at the moment, if most others fail or the host cannot be reached.
 
-use crate::breaker::{Breaker, Pass};
+use crate::breaker::{Breaker, Permit};
 use crate::limit::ConcurrencyLimit;
-use crate::operations::{Evidence, OperationPass, Operations};
+use crate::operations::{HealthSignal, OperationPermit, Operations};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::Policy;
 use crate::request::Request;
-use crate::unresponsive::Silence;
+use crate::unresponsive::SilenceState;
 use quorate_types::{Rng, Time};
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) struct Host {
     uploads: u32,
     /// It fails its health check.
     pub(crate) is_down: bool,
-    pub(crate) silence: Silence,
+    pub(crate) silence: SilenceState,
     pub(crate) breaker: Option<Breaker>,
     pub(crate) operations: Operations,
     pub(crate) limit: Option<ConcurrencyLimit>,
@@ -31,11 +31,11 @@ pub(crate) struct Host {
 
 /// The permission for a call.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct HostPass {
+pub(crate) struct HostPermit {
     is_upload: bool,
     /// From the breaker of the host.
-    host: Option<Pass>,
-    operation: Option<OperationPass>,
+    host: Option<Permit>,
+    operation: Option<OperationPermit>,
 }
 
 impl Host {
@@ -49,7 +49,7 @@ impl Host {
             in_flight: 0,
             uploads: 0,
             is_down: false,
-            silence: Silence::default(),
+            silence: SilenceState::default(),
             breaker,
             operations,
             limit,
@@ -69,7 +69,7 @@ impl Host {
         }
     }
 
-    pub(crate) fn admit(&mut self, now: Time, request: Request) -> Result<HostPass, Refusal> {
+    pub(crate) fn admit(&mut self, now: Time, request: Request) -> Result<HostPermit, Refusal> {
         let Request { priority, operation, is_upload } = request;
         // The limit first: a breaker that tries a host again must not lose its trial to the limit.
         if let Some(limit) = self.limit.as_ref().filter(|limit| !limit.allows(self.in_flight, priority)) {
@@ -93,7 +93,7 @@ impl Host {
         if let Some(retry_after) = refusal {
             return Err(Refusal::BreakerOpen { retry_after });
         }
-        let pass = HostPass {
+        let pass = HostPermit {
             is_upload,
             host: self.breaker.as_mut().and_then(|breaker| breaker.admit(now).ok()),
             operation: operation.map(|operation| self.operations.admit(now, operation)),
@@ -112,7 +112,7 @@ impl Host {
         &mut self,
         now: Time,
         started: Time,
-        pass: HostPass,
+        pass: HostPermit,
         outcome: Outcome,
         is_repeated: bool,
         rng: &mut Rng,
@@ -135,8 +135,8 @@ impl Host {
         };
         let evidence =
             pass.operation.map(|pass| self.operations.on_end(now, pass, has_failed, is_overloaded, rng));
-        let Evidence { is_vote, is_overloaded_alone } =
-            evidence.unwrap_or(Evidence { is_vote: true, is_overloaded_alone: false });
+        let HealthSignal { is_vote, is_overloaded_alone } =
+            evidence.unwrap_or(HealthSignal { is_vote: true, is_overloaded_alone: false });
         if let Some((limit, is_overloaded)) =
             self.limit.as_mut().zip(is_overloaded.filter(|_| !is_overloaded_alone))
         {

@@ -29,7 +29,7 @@ pub use budget::{RESERVE, RetryBudget};
 pub use operations::Operation;
 pub use outcome::{Outcome, Refusal};
 pub use policy::{
-    BreakerPolicy, HarmfulPolicy, HedgePolicy, LimitPolicy, Policy, Priority, RetryPolicy, switch,
+    BreakerPolicy, HedgePolicy, InvalidPolicy, LimitPolicy, Policy, Priority, RetryPolicy, switch,
 };
 pub use refresh::should_refresh;
 pub use request::Request;

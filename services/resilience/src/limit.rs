@@ -165,9 +165,9 @@ mod tests {
         for _ in 0..rounds {
             let calls = u64::from(limit.limit());
             limit.on_start(calls as u32);
-            for place in 0..calls {
+            for position in 0..calls {
                 // Calls that find no free worker wait for one.
-                let latency_ms = service_ms * (place / workers + 1);
+                let latency_ms = service_ms * (position / workers + 1);
                 let now = Time::from_millis(now_ms + latency_ms);
                 limit.on_end(now, Duration::from_millis(latency_ms), false);
             }

@@ -7,7 +7,7 @@
 //!
 //! **Source.** "Stochastic fair blue" (Feng and others, 2001) finds greedy flows in this way.
 
-use crate::breaker::{Breaker, Pass};
+use crate::breaker::{Breaker, Permit};
 use crate::policy::BreakerPolicy;
 use crate::window::Window;
 use quorate_types::{Rng, Time};
@@ -28,13 +28,13 @@ pub struct Operation(pub u64);
 
 /// The permission for a call of an operation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OperationPass {
+pub(crate) struct OperationPermit {
     operation: Operation,
-    passes: [Option<Pass>; 2],
+    passes: [Option<Permit>; 2],
 }
 
 /// What the end of a call says about the host.
-pub(crate) struct Evidence {
+pub(crate) struct HealthSignal {
     /// Whether the breaker of the host counts it. An operation with many calls speaks only for itself.
     pub(crate) is_vote: bool,
     /// The operation has too much to do, and others have not.
@@ -124,23 +124,23 @@ impl Operations {
         own * 4 < limit && most * 2 > limit
     }
 
-    pub(crate) fn admit(&mut self, now: Time, operation: Operation) -> OperationPass {
+    pub(crate) fn admit(&mut self, now: Time, operation: Operation) -> OperationPermit {
         let passes = self.of(operation).map(|cell| {
             cell.in_flight += 1;
             cell.breaker.as_mut()?.admit(now).ok()
         });
-        OperationPass { operation, passes }
+        OperationPermit { operation, passes }
     }
 
     /// Ends a call. `has_failed` and `is_overloaded` are `None` if it says nothing about that.
     pub(crate) fn on_end(
         &mut self,
         now: Time,
-        OperationPass { operation, passes }: OperationPass,
+        OperationPermit { operation, passes }: OperationPermit,
         has_failed: Option<bool>,
         is_overloaded: Option<bool>,
         rng: &mut Rng,
-    ) -> Evidence {
+    ) -> HealthSignal {
         let votes_max = self.votes_max();
         let (mut is_vote, mut is_strained) = (false, true);
         for (cell, pass) in self.of(operation).into_iter().zip(passes) {
@@ -157,6 +157,6 @@ impl Operations {
         let mut cells = self.cells[..CELLS].iter_mut();
         let is_overloaded_alone =
             is_strained && cells.any(|cell| !cell.load.sum(now).fails(OVERLOADED_PERCENT));
-        Evidence { is_vote, is_overloaded_alone }
+        HealthSignal { is_vote, is_overloaded_alone }
     }
 }

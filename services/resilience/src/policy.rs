@@ -142,7 +142,7 @@ impl Default for LimitPolicy {
 
 /// Values that would do harm. The text names the settings.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum HarmfulPolicy {
+pub enum InvalidPolicy {
     #[error("`{0}` must be at least 1")]
     Zero(&'static str),
     #[error("`{0}` must be at most 100")]
@@ -170,28 +170,28 @@ impl Policy {
     ///
     /// # Errors
     /// The first harmful one.
-    pub fn check(&self) -> Result<(), HarmfulPolicy> {
-        let positive = |name, value: u64| if value == 0 { Err(HarmfulPolicy::Zero(name)) } else { Ok(()) };
-        let percent = |name, value| if value > 100 { Err(HarmfulPolicy::Percent(name)) } else { Ok(()) };
+    pub fn check(&self) -> Result<(), InvalidPolicy> {
+        let positive = |name, value: u64| if value == 0 { Err(InvalidPolicy::Zero(name)) } else { Ok(()) };
+        let percent = |name, value| if value > 100 { Err(InvalidPolicy::Percent(name)) } else { Ok(()) };
         let ordered = |(smaller, low): (&'static str, u64), (larger, high): (&'static str, u64)| {
-            if low > high { Err(HarmfulPolicy::Order { smaller, larger }) } else { Ok(()) }
+            if low > high { Err(InvalidPolicy::Order { smaller, larger }) } else { Ok(()) }
         };
         positive("attempt_timeout_ms", self.attempt_timeout_ms)?;
         ordered(("attempt_timeout_ms", self.attempt_timeout_ms), ("timeout_ms", self.timeout_ms))?;
         if let Some(retry) = &self.retry {
             positive("retry.attempts", retry.attempts.into())?;
             if retry.attempts > ATTEMPTS_MAX {
-                return Err(HarmfulPolicy::TooManyAttempts(retry.attempts));
+                return Err(InvalidPolicy::TooManyAttempts(retry.attempts));
             }
             percent("retry.budget_percent", retry.budget_percent)?;
             ordered(("retry.pause_ms", retry.pause_ms), ("retry.pause_max_ms", retry.pause_max_ms))?;
         }
         if let Some(hedge) = &self.hedge {
             if self.retry.as_ref().is_none_or(|retry| retry.budget_percent == 0) {
-                return Err(HarmfulPolicy::HedgesWithoutBudget);
+                return Err(InvalidPolicy::HedgesWithoutBudget);
             }
             if !(50..100).contains(&hedge.slower_than_percent) {
-                return Err(HarmfulPolicy::HedgesTooEarly);
+                return Err(InvalidPolicy::HedgesTooEarly);
             }
         }
         if let Some(breaker) = &self.breaker {

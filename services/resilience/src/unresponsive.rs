@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known about the silence of a host.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Silence {
+pub(crate) struct SilenceState {
     /// Calls in a row that got no response.
     calls: u32,
     /// When the last pause or the last trial began. Calls from before prove nothing.
@@ -27,7 +27,7 @@ pub(crate) struct Silence {
     until: Time,
 }
 
-impl Silence {
+impl SilenceState {
     pub(crate) fn is_avoided(&self, now: Time) -> bool {
         self.calls > 0 && now < self.until
     }
@@ -63,14 +63,14 @@ impl Silence {
 
 #[cfg(test)]
 mod tests {
-    use super::Silence;
+    use super::SilenceState;
     use crate::outcome::Outcome;
     use quorate_types::Time;
 
     #[test]
     fn one_call_at_a_time_tries_a_silent_host_again() {
-        let (mut silence, at) = (Silence::default(), Time::from_millis);
-        let is_avoided = |silence: &Silence, now| silence.is_avoided(at(now));
+        let (mut silence, at) = (SilenceState::default(), Time::from_millis);
+        let is_avoided = |silence: &SilenceState, now| silence.is_avoided(at(now));
         // Three calls that waited together count once.
         (0..3).for_each(|_| silence.on_end(at(500), at(0), Outcome::TimedOut));
         assert!(is_avoided(&silence, 749) && !is_avoided(&silence, 750));
@@ -91,7 +91,7 @@ mod tests {
     fn callers_count_only_if_they_waited_long_enough() {
         let at = Time::from_millis;
         for (left_ms, expect) in [(900, false), (1_100, true)] {
-            let mut silence = Silence::default();
+            let mut silence = SilenceState::default();
             silence.on_end(at(left_ms), at(0), Outcome::Canceled);
             assert_eq!(silence.is_avoided(at(left_ms)), expect);
         }

@@ -7,11 +7,11 @@
 use crate::backoff::Backoff;
 use crate::breaker::{Breaker, BreakerState};
 use crate::budget::{RESERVE, RetryBudget};
-use crate::host::{Host, HostPass};
+use crate::host::{Host, HostPermit};
 use crate::limit::ConcurrencyLimit;
 use crate::operations::Operation;
 use crate::outcome::{Outcome, Refusal};
-use crate::policy::{HarmfulPolicy, Policy};
+use crate::policy::{InvalidPolicy, Policy};
 use crate::quantile::Quantile;
 use crate::request::Request;
 use quorate_types::{Rng, Time};
@@ -25,7 +25,7 @@ use std::time::Duration;
 pub struct Attempt {
     host_id: u64,
     started: Time,
-    pass: HostPass,
+    pass: HostPermit,
     is_repeated: bool,
     /// Where to send the request.
     pub host: Arc<str>,
@@ -96,7 +96,7 @@ pub struct Upstream {
 impl Upstream {
     /// # Errors
     /// If the policy would do harm, or there is no host.
-    pub fn new(policy: Policy, hosts: &[Arc<str>], rng: Rng) -> Result<Upstream, HarmfulPolicy> {
+    pub fn new(policy: Policy, hosts: &[Arc<str>], rng: Rng) -> Result<Upstream, InvalidPolicy> {
         let mut upstream = Upstream {
             budget: budget(&policy),
             slow: slow(&policy),
@@ -114,10 +114,10 @@ impl Upstream {
     ///
     /// # Errors
     /// If the policy would do harm, or there is no host. Nothing has changed then.
-    pub fn set(&mut self, policy: Policy, hosts: &[Arc<str>]) -> Result<(), HarmfulPolicy> {
+    pub fn set(&mut self, policy: Policy, hosts: &[Arc<str>]) -> Result<(), InvalidPolicy> {
         policy.check()?;
         if hosts.is_empty() {
-            return Err(HarmfulPolicy::Zero("hosts"));
+            return Err(InvalidPolicy::Zero("hosts"));
         }
         self.hosts.retain(|host| hosts.contains(&host.name));
         for name in hosts {
@@ -185,8 +185,8 @@ impl Upstream {
         let first = self.preferred(now, previous);
         let mut refusal = None;
         // The preferred host, and then all others in their order.
-        for place in (0..count).map(|step| (first + step) % count) {
-            let host = &mut self.hosts[place];
+        for position in (0..count).map(|step| (first + step) % count) {
+            let host = &mut self.hosts[position];
             if host.is_down && down * 2 <= count {
                 continue;
             }
@@ -225,8 +225,8 @@ impl Upstream {
         }
         let one = self.rng.below(count as u64) as usize;
         let other = (one + 1 + self.rng.below(count as u64 - 1) as usize) % count;
-        let cost = |place: usize| {
-            let host = &self.hosts[place];
+        let cost = |position: usize| {
+            let host = &self.hosts[position];
             (host.is_down, host.silence.is_avoided(now), previous == Some(&host.name), host.in_flight)
         };
         if cost(other) < cost(one) { other } else { one }

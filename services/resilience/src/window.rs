@@ -7,12 +7,12 @@ const SLICES: usize = 10;
 
 /// A number of calls.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Tally {
+pub(crate) struct CallCounts {
     pub(crate) calls: u32,
     pub(crate) failures: u32,
 }
 
-impl Tally {
+impl CallCounts {
     pub(crate) fn add(&mut self, has_failed: bool) {
         self.calls += 1;
         self.failures += u32::from(has_failed);
@@ -28,14 +28,14 @@ impl Tally {
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     length_ms: u64,
-    slices: [Tally; SLICES],
+    slices: [CallCounts; SLICES],
     /// The number of the newest slice since the start of the clock.
     newest: u64,
 }
 
 impl Window {
     pub(crate) fn new(length_ms: u64) -> Window {
-        Window { length_ms, slices: [Tally::default(); SLICES], newest: 0 }
+        Window { length_ms, slices: [CallCounts::default(); SLICES], newest: 0 }
     }
 
     pub(crate) fn set_length(&mut self, length_ms: u64) {
@@ -43,7 +43,7 @@ impl Window {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.slices = [Tally::default(); SLICES];
+        self.slices = [CallCounts::default(); SLICES];
     }
 
     pub(crate) fn add(&mut self, now: Time, has_failed: bool) {
@@ -51,9 +51,9 @@ impl Window {
         self.slices[(self.newest % SLICES as u64) as usize].add(has_failed);
     }
 
-    pub(crate) fn sum(&mut self, now: Time) -> Tally {
+    pub(crate) fn sum(&mut self, now: Time) -> CallCounts {
         self.forget(now);
-        self.slices.iter().fold(Tally::default(), |sum, slice| Tally {
+        self.slices.iter().fold(CallCounts::default(), |sum, slice| CallCounts {
             calls: sum.calls + slice.calls,
             failures: sum.failures + slice.failures,
         })
@@ -64,7 +64,7 @@ impl Window {
         let newest = now.0 / length_ns;
         let passed = newest.saturating_sub(self.newest).min(SLICES as u64);
         for number in 0..passed {
-            self.slices[((newest - number) % SLICES as u64) as usize] = Tally::default();
+            self.slices[((newest - number) % SLICES as u64) as usize] = CallCounts::default();
         }
         self.newest = newest;
     }

@@ -61,7 +61,7 @@ pub enum ChoreographyError {
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Happened {
+pub struct ObservedEvent {
     pub name: String,
     /// Recognizes an event that arrives twice.
     pub id: String,
@@ -71,7 +71,7 @@ pub struct Happened {
 /// Everything that has happened to one thing, in the order of arrival.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Instance {
-    pub events: Vec<Happened>,
+    pub events: Vec<ObservedEvent>,
 }
 
 /// An event that should come.
@@ -116,7 +116,7 @@ fn is_valid(name: &str) -> bool {
 
 impl Instance {
     /// Adds an event. Returns false if there is nothing to save, because it is there already or there are too many.
-    pub fn add(&mut self, event: Happened) -> bool {
+    pub fn add(&mut self, event: ObservedEvent) -> bool {
         let is_new = self.events.iter().all(|known| known.id != event.id);
         let has_capacity = self.events.len() < EVENTS_MAX && is_valid(&event.name) && is_valid(&event.id);
         if is_new && has_capacity {
@@ -145,7 +145,7 @@ impl Instance {
 
 #[cfg(test)]
 mod tests {
-    use super::{Choreography, ChoreographyError, Happened, Instance};
+    use super::{Choreography, ChoreographyError, Instance, ObservedEvent};
 
     const DELIVERY: &str = r#"
         [[event]]
@@ -166,7 +166,8 @@ mod tests {
         let check = |events: &[&str], expect: &[(&str, bool)]| {
             let mut instance = Instance::default();
             for (at_ms, name) in events.iter().enumerate() {
-                let event = Happened { name: name.to_string(), id: name.to_string(), at_ms: at_ms as u64 };
+                let event =
+                    ObservedEvent { name: name.to_string(), id: name.to_string(), at_ms: at_ms as u64 };
                 assert!(
                     instance.add(event.clone()) && !instance.add(event),
                     "the second one is a repetition"

@@ -19,10 +19,10 @@ mod versions;
 
 use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
 use crate::record::{Driver, Saga, Status};
-use crate::response::{CallResult, Meaning, Unknown};
+use crate::response::{CallResult, ResponseKind, Unknown};
 use crate::step::Operation;
-use focus::Focus;
-use live::{Live, Phase, unix_ms};
+use focus::CurrentSaga;
+use live::{ActiveSaga, Phase, unix_ms};
 use memory::Memory;
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
@@ -44,7 +44,7 @@ pub struct Coordinator {
     node: String,
     epoch: i64,
     definitions: Versions,
-    sagas: BTreeMap<String, Live>,
+    sagas: BTreeMap<String, ActiveSaga>,
     wake_ups: BTreeSet<(Time, String)>,
     memory: Memory,
     saves: Saves,
@@ -53,7 +53,7 @@ pub struct Coordinator {
     retention: BTreeMap<Duration, i64>,
     last_call: u64,
     rng: Rng,
-    focus: Focus,
+    focus: CurrentSaga,
 }
 
 impl Coordinator {
@@ -72,13 +72,13 @@ impl Coordinator {
             retention: BTreeMap::new(),
             last_call: 0,
             rng: Rng::new(seed),
-            focus: Focus::default(),
+            focus: CurrentSaga::default(),
         }
     }
 
     /// Sets the recorder that saves the id of the current saga, in case this node crashes.
     pub(crate) fn set_recorder(&mut self, recorder: Arc<dyn SagaRecorder>) {
-        self.focus = Focus::new(recorder);
+        self.focus = CurrentSaga::new(recorder);
     }
 
     /// Whether it drives no saga.
@@ -90,7 +90,7 @@ impl Coordinator {
     /// How many sagas it drives, and how many of them need an operator.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let is_stuck = |live: &&Live| live.saga.needs_operator.is_some();
+        let is_stuck = |live: &&ActiveSaga| live.saga.needs_operator.is_some();
         (self.sagas.len(), self.sagas.values().filter(is_stuck).count())
     }
 
@@ -170,7 +170,7 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
-        let is_same = |live: &&mut Live| {
+        let is_same = |live: &&mut ActiveSaga| {
             live.is_new()
                 && live.saga.user() == user.as_deref()
                 && live.saga.is_started_by(definition, &input)
@@ -185,7 +185,7 @@ impl Coordinator {
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
             Some((version, definition)) => {
                 let saga = Saga::new(id.clone(), &definition, version, input, self.driver(now));
-                let begun = Live::begin(saga.with_user(user), definition, request);
+                let begun = ActiveSaga::begin(saga.with_user(user), definition, request);
                 match begun.and_then(|live| self.memory.add(live, &mut self.sagas, true)) {
                     Ok(()) => return self.save(now, &id, out),
                     Err(refusal) => refusal,
@@ -232,7 +232,7 @@ impl Coordinator {
             saga.take_over(self.driver(now));
         }
         let id = saga.id.clone();
-        let mut live = Live { may_have_arrived, ..Live::new(saga, revision, definition) };
+        let mut live = ActiveSaga { may_have_arrived, ..ActiveSaga::new(saga, revision, definition) };
         if *order == Order::Upgrade {
             let newest = self.definitions.newest(&live.saga.definition);
             newest.map_or(Ok(()), |(version, definition)| live.upgrade(version, definition))?;
@@ -254,7 +254,7 @@ impl Coordinator {
         }
         self.focus.set(&saga.id);
         saga.take_over(self.driver(now));
-        let (id, live) = (saga.id.clone(), Live::new(saga, revision, definition));
+        let (id, live) = (saga.id.clone(), ActiveSaga::new(saga, revision, definition));
         if self.memory.add(live, &mut self.sagas, false).is_ok() {
             self.save(now, &id, out);
         }
@@ -262,7 +262,7 @@ impl Coordinator {
 
     /// An operator may have moved a saga to another node. While its calls fail, this node has no other way to notice.
     fn on_driven(&mut self, ids: &BTreeSet<String>, out: &mut Vec<Effect>) {
-        let may_be_lost = |(id, live): &(&String, &Live)| live.is_stuck() && !ids.contains(*id);
+        let may_be_lost = |(id, live): &(&String, &ActiveSaga)| live.is_stuck() && !ids.contains(*id);
         let lost: Vec<String> = self.sagas.iter().filter(may_be_lost).map(|(id, _)| id.clone()).collect();
         lost.into_iter().for_each(|id| self.load(id, out));
     }
@@ -278,9 +278,9 @@ impl Coordinator {
         let runs_ahead =
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
         match live.meaning(at, operation, response) {
-            Meaning::Done(result) => live.saga.on_done(&live.definition, at, operation, result, at_ms),
-            Meaning::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
-            Meaning::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
+            ResponseKind::Done(result) => live.saga.on_done(&live.definition, at, operation, result, at_ms),
+            ResponseKind::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
+            ResponseKind::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
         }
         live.on_outcome();
         // If this node dies, another one repeats the calls since the last record, and gets the same responses.
@@ -398,7 +398,7 @@ impl Coordinator {
                     return out.push(Effect::Ended(saga));
                 }
                 let (definition, refused) = (live.definition.clone(), live.refused.take());
-                *live = Live::new(saga, revision, definition);
+                *live = ActiveSaga::new(saga, revision, definition);
                 if let Some(why) = &refused {
                     live.on_refused_record(why, now + REFUSED_PAUSE);
                 }

@@ -48,14 +48,14 @@ pub(crate) const INPUT: &str = "input";
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
-    saga: Heading,
+    saga: DefinitionHeader,
     #[serde(rename = "step")]
     pub(crate) steps: Vec<Step>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Heading {
+struct DefinitionHeader {
     name: String,
     /// A saga that has not reached its pivot after this time is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -242,7 +242,7 @@ impl Definition {
     /// # Errors
     /// The first placeholder without a value, and the step that needs it.
     pub(crate) fn check_value(&self, first: usize, root: &str, value: &Value) -> Result<(), String> {
-        let scope = template::Only { root, value };
+        let scope = template::SingleRoot { root, value };
         self.steps[first..].iter().try_for_each(|step| {
             let urls = std::iter::once(&step.call).chain(&step.undo);
             let mut urls = urls.filter(|url| url.contains('{'));

@@ -34,7 +34,7 @@ mod timeline;
 #[cfg(test)]
 mod world;
 
-pub use choreography::{Choreography, ChoreographyError, Happened, Instance, Missing};
+pub use choreography::{Choreography, ChoreographyError, Instance, Missing, ObservedEvent};
 pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, SAGAS_MAX, ServiceCall};
 pub use definition::{Definition, DefinitionError, Kind, Step, StepProblem};
 pub use filter::{Filter, Group, Summary};
@@ -45,5 +45,5 @@ pub use keys::{
 pub use record::{Driver, Note, Saga, Status};
 pub use response::CallResult;
 pub use signal::{NoSignal, Signal};
-pub use step::{HalfDone, Operation, StepRecord, StepState};
+pub use step::{CannotCompensate, Operation, StepRecord, StepState};
 pub use timeline::Moment;

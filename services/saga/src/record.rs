@@ -10,7 +10,7 @@ pub use driver::Driver;
 use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::signal::{NoSignal, Signal};
 use crate::sizes::memory_len_bytes;
-use crate::step::{HalfDone, Operation, StepRecord, StepState, undone_by_hand};
+use crate::step::{CannotCompensate, Operation, StepRecord, StepState, undone_by_hand};
 use crate::template::{SAGA_ID, Scope, root_of, walk};
 use quorate_types::bug;
 use serde::{Deserialize, Serialize};
@@ -322,10 +322,11 @@ impl Saga {
         undone: &[String],
         why: &str,
         at_ms: u64,
-    ) -> Result<(), HalfDone> {
+    ) -> Result<(), CannotCompensate> {
         let by_hand = undone_by_hand(definition, &self.steps, undone)?;
-        for place in by_hand {
-            (self.steps[place].state, self.steps[place].undone_at_ms) = (StepState::Undone, Some(at_ms));
+        for position in by_hand {
+            (self.steps[position].state, self.steps[position].undone_at_ms) =
+                (StepState::Undone, Some(at_ms));
         }
         self.fail_step(definition, at, format!("{} did not happen: {why}", self.steps[at].name), at_ms);
         Ok(())

@@ -55,7 +55,7 @@ pub(crate) fn failure(response: &CallResult) -> Option<String> {
 }
 
 #[derive(PartialEq, Debug)]
-pub(crate) enum Meaning {
+pub(crate) enum ResponseKind {
     Done(Value),
     Refused(String),
     /// The outcome is unknown: call again.
@@ -87,9 +87,13 @@ impl Unknown {
 }
 
 /// What the response means. `refusals` is empty for calls that may not be refused.
-pub(crate) fn meaning(response: CallResult, refusals: &[String], result_len_max_bytes: usize) -> Meaning {
+pub(crate) fn meaning(
+    response: CallResult,
+    refusals: &[String],
+    result_len_max_bytes: usize,
+) -> ResponseKind {
     let unknown = |why, retry_after, is_unreached, is_bug| {
-        Meaning::Unknown(Unknown { why, retry_after, is_unreached, is_bug, is_blocked: false })
+        ResponseKind::Unknown(Unknown { why, retry_after, is_unreached, is_bug, is_blocked: false })
     };
     let (status, retry_after, body) = match response {
         CallResult::Response { status, retry_after, body } => (status, retry_after, body),
@@ -97,7 +101,7 @@ pub(crate) fn meaning(response: CallResult, refusals: &[String], result_len_max_
         CallResult::Lost(why) => {
             bug!(SilenceIsRefusal, {
                 if !refusals.is_empty() {
-                    return Meaning::Refused(why);
+                    return ResponseKind::Refused(why);
                 }
             });
             return unknown(why, None, false, false);
@@ -109,8 +113,8 @@ pub(crate) fn meaning(response: CallResult, refusals: &[String], result_len_max_
             let why = format!("the response is longer than {result_len_max_bytes} bytes as JSON");
             unknown(why, None, false, true)
         }
-        200..=299 => Meaning::Done(body),
-        400..=499 if is_refusal(status, &body, refusals) => Meaning::Refused(describe(status, &body)),
+        200..=299 => ResponseKind::Done(body),
+        400..=499 if is_refusal(status, &body, refusals) => ResponseKind::Refused(describe(status, &body)),
         408 | 409 | 425 | 429 | 500..=599 => unknown(describe(status, &body), retry_after, false, false),
         _ => unknown(describe(status, &body), retry_after, false, true),
     }
@@ -131,7 +135,7 @@ fn describe(status: u16, body: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{CallResult, Meaning, meaning};
+    use super::{CallResult, ResponseKind, meaning};
     use serde_json::{Value, json};
 
     #[test]
@@ -140,10 +144,10 @@ mod tests {
         let check = |status: u16, body: Value, expect: &str| {
             let response = CallResult::Response { status, retry_after: None, body };
             let found = match meaning(response, &refusals, 99) {
-                Meaning::Done(_) => "done",
-                Meaning::Refused(_) => "refused",
-                Meaning::Unknown(unknown) if unknown.is_bug => "bug",
-                Meaning::Unknown(_) => "unknown",
+                ResponseKind::Done(_) => "done",
+                ResponseKind::Refused(_) => "refused",
+                ResponseKind::Unknown(unknown) if unknown.is_bug => "bug",
+                ResponseKind::Unknown(_) => "unknown",
             };
             assert_eq!(found, expect, "{status}");
         };
@@ -164,7 +168,7 @@ mod tests {
     fn reasons_are_readable() {
         let respond = |body| CallResult::Response { status: 402, retry_after: None, body };
         let refused = |body| match meaning(respond(body), &["402".to_owned()], 99) {
-            Meaning::Refused(why) => why,
+            ResponseKind::Refused(why) => why,
             other => panic!("{other:?}"),
         };
         assert_eq!(refused(json!({"title": "card declined"})), "card declined (HTTP status 402)");

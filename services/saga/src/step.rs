@@ -64,7 +64,7 @@ fn is_zero(number: &u32) -> bool {
 
 /// Why a saga cannot be undone after a step that did not happen.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum HalfDone {
+pub enum CannotCompensate {
     #[error(
         "{0} was done, and the saga cannot undo it; if somebody has undone it by hand, name it in `undone`, and else \
              use `done` for the current step"
@@ -82,7 +82,7 @@ pub(crate) fn undone_by_hand(
     definition: &Definition,
     steps: &[StepRecord],
     undone: &[String],
-) -> Result<Vec<usize>, HalfDone> {
+) -> Result<Vec<usize>, CannotCompensate> {
     let is_final = |at: &usize| {
         *at >= definition.pivot()
             && steps[*at].state == StepState::Done
@@ -90,10 +90,10 @@ pub(crate) fn undone_by_hand(
     };
     let done: Vec<usize> = (0..steps.len()).filter(is_final).collect();
     if let Some(at) = done.iter().find(|at| !undone.contains(&steps[**at].name)) {
-        return Err(HalfDone::NotUndone(steps[*at].name.clone()));
+        return Err(CannotCompensate::NotUndone(steps[*at].name.clone()));
     }
     match undone.iter().find(|name| !done.iter().any(|at| steps[*at].name == **name)) {
-        Some(other) => Err(HalfDone::NothingToUndo(other.clone())),
+        Some(other) => Err(CannotCompensate::NothingToUndo(other.clone())),
         None => Ok(done),
     }
 }

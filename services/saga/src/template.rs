@@ -30,12 +30,12 @@ pub(crate) fn walk<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 /// Checks one root before the others have values: their placeholders count as filled.
-pub(crate) struct Only<'a> {
+pub(crate) struct SingleRoot<'a> {
     pub(crate) root: &'a str,
     pub(crate) value: &'a Value,
 }
 
-impl Scope for Only<'_> {
+impl Scope for SingleRoot<'_> {
     fn root(&self, name: &str) -> Option<&Value> {
         (name == self.root).then_some(self.value)
     }
@@ -192,7 +192,7 @@ fn escape(url: &mut String, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Only, Scope, Unclosed, paths, paths_of_value, url, value};
+    use super::{Scope, SingleRoot, Unclosed, paths, paths_of_value, url, value};
     use serde_json::{Value, json};
 
     struct All(Value);
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn one_root_is_checked_before_the_others_are_known() {
-        let scope = Only { root: "a", value: &json!({"id": 7, "list": []}) };
+        let scope = SingleRoot { root: "a", value: &json!({"id": 7, "list": []}) };
         assert_eq!(url("http://a/{a.id}/{b.id}/{input.x.y}", &scope), Ok("http://a/7/true/true".to_owned()));
         assert_eq!(url("http://a/{b.id}/{a.name}", &scope), Err("{a.name} has no value".to_owned()));
         assert!(url("http://a/{a.list}", &scope).is_err());

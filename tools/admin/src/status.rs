@@ -251,7 +251,7 @@ fn state(status: &Value) -> String {
     let silent = members.filter(|member| member["state"].as_str().is_some_and(|state| state != "alive"));
     let silent = silent.map(|member| {
         let silence = member["silent_ms"].as_u64().unwrap_or_default() / 1000;
-        format!("cannot reach {} (no answer for {silence} s)", text(&member["name"]))
+        format!("cannot reach {} (no response for {silence} s)", text(&member["name"]))
     });
     let full = "its disk is almost full, so all nodes refuse writes that add data";
     let full = (status["disk_is_low"] == true).then(|| full.to_owned());
@@ -487,7 +487,7 @@ mod tests {
         let status =
             |state| json!({ "name": "n1", "members": [member("n1", None), member("n2", Some(state))] });
         assert_eq!(state(&status("alive")), "up");
-        assert_eq!(state(&status("dead")), "up, but cannot reach n2 (no answer for 35 s)");
+        assert_eq!(state(&status("dead")), "up, but cannot reach n2 (no response for 35 s)");
         let mut full = status("alive");
         full["disk_is_low"] = true.into();
         assert!(state(&full).starts_with("up, but its disk is almost full"));

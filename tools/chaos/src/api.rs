@@ -234,13 +234,13 @@ async fn change(proxy: &mut Proxy, body: &Value) -> Result<Response> {
 
 fn toxics(proxy: &mut Proxy, method: &Method, rest: &[&str], body: &[u8]) -> Result<Response> {
     let mut toxics = Vec::clone(&proxy.toxics());
-    let place = |name: &str| toxics.iter().position(|toxic| &*toxic.name == name).ok_or(ApiError::NoToxic);
+    let position = |name: &str| toxics.iter().position(|toxic| &*toxic.name == name).ok_or(ApiError::NoToxic);
     let toxic = match (method, rest) {
         (&Method::GET, []) => return Ok(ok(&toxics.iter().map(Toxic::json).collect())),
-        (&Method::GET, [name]) => return Ok(ok(&toxics[place(name)?].json())),
+        (&Method::GET, [name]) => return Ok(ok(&toxics[position(name)?].json())),
         (&Method::POST, []) => {
             let toxic = Toxic::parse(&read(body)?)?;
-            if place(&toxic.name).is_ok() {
+            if position(&toxic.name).is_ok() {
                 return Err(ApiError::ToxicExists);
             }
             if toxics.len() >= TOXICS_MAX {
@@ -250,13 +250,13 @@ fn toxics(proxy: &mut Proxy, method: &Method, rest: &[&str], body: &[u8]) -> Res
             toxic
         }
         (&Method::POST | &Method::PATCH, [name]) => {
-            let place = place(name)?;
-            toxics[place] = toxics[place].changed(&read(body)?)?;
-            toxics[place].clone()
+            let position = position(name)?;
+            toxics[position] = toxics[position].changed(&read(body)?)?;
+            toxics[position].clone()
         }
         (&Method::DELETE, [name]) => {
-            let place = place(name)?;
-            toxics.remove(place);
+            let position = position(name)?;
+            toxics.remove(position);
             proxy.set_toxics(toxics);
             return Ok(nothing());
         }

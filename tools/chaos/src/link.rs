@@ -67,7 +67,7 @@ impl Link {
     pub(crate) fn set_toxics(&mut self, now: Time, toxics: impl Iterator<Item = Toxic>) {
         let mut old: Vec<Option<Stage>> = std::mem::take(&mut self.stages).into_iter().map(Some).collect();
         // The new positions of the toxics that stay.
-        let mut places = vec![None; old.len()];
+        let mut positions = vec![None; old.len()];
         for (new_place, toxic) in toxics.enumerate() {
             let is_same = |stage: &Option<Stage>| {
                 stage.as_ref().is_some_and(|stage| {
@@ -75,18 +75,18 @@ impl Link {
                 })
             };
             let stage = match old.iter().position(is_same) {
-                Some(place) => {
-                    places[place] = Some(new_place);
-                    old[place].take()
+                Some(position) => {
+                    positions[position] = Some(new_place);
+                    old[position].take()
                 }
                 None => None,
             };
             self.stages.push(stage.unwrap_or_else(|| Stage::new(now, toxic, &mut self.rng)));
         }
         // The last toxic has the oldest data. They continue at the next one that stays.
-        for (place, stage) in old.into_iter().enumerate().rev() {
+        for (position, stage) in old.into_iter().enumerate().rev() {
             let Some(stage) = stage else { continue };
-            let next = places[place..].iter().flatten().next().copied().unwrap_or(self.stages.len());
+            let next = positions[position..].iter().flatten().next().copied().unwrap_or(self.stages.len());
             // A connection without its data is of no use.
             let has_lost_data = stage.acts && matches!(stage.toxic.kind, Kind::Timeout { .. });
             let close = has_lost_data.then_some((now, Item::Close));
@@ -126,23 +126,23 @@ impl Link {
     }
 
     fn advance(&mut self, now: Time) {
-        for place in 0..self.stages.len() {
-            let stage = &mut self.stages[place];
+        for position in 0..self.stages.len() {
+            let stage = &mut self.stages[position];
             if stage.closes_at <= now {
                 let at = std::mem::replace(&mut stage.closes_at, NEVER);
                 stage.act(0);
-                self.put(at, place + 1, Item::Close);
+                self.put(at, position + 1, Item::Close);
             }
-            while self.stages[place].queue.front().is_some_and(|(at, _)| *at <= now) {
-                let (at, item) = self.stages[place].queue.pop_front().expect("it was there");
-                self.put(at, place + 1, item);
+            while self.stages[position].queue.front().is_some_and(|(at, _)| *at <= now) {
+                let (at, item) = self.stages[position].queue.pop_front().expect("it was there");
+                self.put(at, position + 1, item);
             }
         }
     }
 
     /// Gives an item to a stage, or to the output after the last one.
-    fn put(&mut self, now: Time, place: usize, item: Item) {
-        match self.stages.get_mut(place) {
+    fn put(&mut self, now: Time, position: usize, item: Item) {
+        match self.stages.get_mut(position) {
             None => self.out.push_back(item),
             Some(stage) => self.waiting_len_bytes -= stage.take(now, item, &mut self.rng),
         }

@@ -172,11 +172,11 @@ async fn accept(
     toxics: watch::Receiver<Arc<Vec<Toxic>>>,
     mut rng: Rng,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     // Ends all connections when this task is aborted.
     let mut connections = JoinSet::new();
     loop {
-        let place = places.clone().acquire_owned().await;
+        let permit = permits.clone().acquire_owned().await;
         let (client, _) = listener.next().await;
         // One draw for each connection, so that a connection does not change those after it.
         let mut own = rng.fork();
@@ -186,7 +186,7 @@ async fn accept(
             if let Err(error) = carry(client, &upstream, toxics, rngs).await {
                 tracing::warn!(proxy = name, upstream, %error, "cannot connect to the upstream");
             }
-            drop(place);
+            drop(permit);
         });
         while connections.try_join_next().is_some() {}
     }

@@ -1,14 +1,14 @@
 title: Users do not notice that one instance is broken
-description: One of several instances accepts connections, and never answers.
+description: One of several instances accepts connections, and never responds.
 configuration:
   url: { type: env, key: URL, default: "http://127.0.0.1:8080/" }           # the load balancer
   proxy: { type: env, key: PROXY, default: "http://127.0.0.1:8474/proxies/web1" } # in front of one instance
   seconds: { type: env, key: DURATION, default: "10" }                       # how long it is silent
   timeout: { type: env, key: TIMEOUT, default: "2" }                        # how long users wait, in seconds
 steady-state-hypothesis:
-  title: Each request gets an answer in time
+  title: Each request gets a response in time
   probes:
-    - { type: probe, name: answer, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
+    - { type: probe, name: response, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
 method:
   - type: action
     name: silence one instance

@@ -8,9 +8,9 @@ configuration:
   seconds: { type: env, key: DURATION, default: "10" }                       # how long it is slow
   timeout: { type: env, key: TIMEOUT, default: "2" }                        # how long users wait, in seconds
 steady-state-hypothesis:
-  title: Users of other pages get an answer in time
+  title: Users of other pages get a response in time
   probes:
-    - { type: probe, name: answer, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
+    - { type: probe, name: response, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
 method:
   - type: action
     name: delay all responses of the dependency

@@ -7,9 +7,9 @@ configuration:
   seconds: { type: env, key: DURATION, default: "10" }                       # for the loss, and for the return
   timeout: { type: env, key: TIMEOUT, default: "2" }                        # how long users wait, in seconds
 steady-state-hypothesis:
-  title: Each request gets an answer in time
+  title: Each request gets a response in time
   probes:
-    - { type: probe, name: answer, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
+    - { type: probe, name: response, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
 method:
   - type: action
     name: close all connections to the zone

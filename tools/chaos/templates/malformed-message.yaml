@@ -6,9 +6,9 @@ configuration:
   proxied: { type: env, key: PROXIED, default: "http://127.0.0.1:9001/" }   # the same page through the proxy
   timeout: { type: env, key: TIMEOUT, default: "2" }                        # how long users wait, in seconds
 steady-state-hypothesis:
-  title: Other users still get their answers
+  title: Other users still get their responses
   probes:
-    - { type: probe, name: answer, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
+    - { type: probe, name: response, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
 method:
   - type: action
     name: damage requests

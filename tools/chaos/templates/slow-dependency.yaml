@@ -6,9 +6,9 @@ configuration:
   seconds: { type: env, key: DURATION, default: "5" }                        # how long it is slow
   timeout: { type: env, key: TIMEOUT, default: "2" }                        # how long users wait, in seconds
 steady-state-hypothesis:
-  title: Users get an answer in time
+  title: Users get a response in time
   probes:
-    - { type: probe, name: answer, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
+    - { type: probe, name: response, tolerance: 200, provider: { type: http, url: "${url}", timeout: "${timeout}" } }
 method:
   - type: action
     name: slow down the dependency

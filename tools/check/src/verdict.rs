@@ -20,28 +20,28 @@ pub enum Verdict {
 
 impl Verdict {
     /// The result without its proof.
-    pub fn answer(&self) -> Answer {
+    pub fn kind(&self) -> VerdictKind {
         match self {
-            Verdict::Holds(_) => Answer::Holds,
-            Verdict::Violated(_) => Answer::Violated,
-            Verdict::Unknown(_) => Answer::Unknown,
+            Verdict::Holds(_) => VerdictKind::Holds,
+            Verdict::Violated(_) => VerdictKind::Violated,
+            Verdict::Unknown(_) => VerdictKind::Unknown,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub enum Answer {
+pub enum VerdictKind {
     Holds,
     Violated,
     Unknown,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for VerdictKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Answer::Holds => "holds",
-            Answer::Violated => "violated",
-            Answer::Unknown => "unknown",
+            VerdictKind::Holds => "holds",
+            VerdictKind::Violated => "violated",
+            VerdictKind::Unknown => "unknown",
         })
     }
 }
@@ -107,7 +107,7 @@ impl Violation {
                 stuck.order.iter_mut().for_each(new);
                 stuck.blocked.iter_mut().for_each(|(id, _)| new(id));
             }
-            Refutation::Fact | Refutation::Implied(_) => {}
+            Refutation::Direct | Refutation::Implied(_) => {}
         }
         self
     }
@@ -127,7 +127,7 @@ pub enum Refutation {
     /// A search has tried every order.
     Stuck(Stuck),
     /// The operations contradict the model directly, for example with a value that nobody wrote or a wrong total.
-    Fact,
+    Direct,
     Implied(Level),
 }
 
@@ -225,7 +225,7 @@ pub struct Report {
     /// The anomalies, whatever levels they violate.
     pub findings: Vec<Finding>,
     /// Statistics by name, such as `lost` → `3`.
-    pub facts: Vec<(String, String)>,
+    pub statistics: Vec<(String, String)>,
 }
 
 /// An anomaly and the levels that it excludes.

@@ -98,7 +98,7 @@ fn compare(header: &Header, report: &Report, complain: &mut dyn FnMut(String)) {
             complain(format!("{level} was not judged"));
             continue;
         };
-        let found = verdict.answer().to_string();
+        let found = verdict.kind().to_string();
         if found != *word {
             complain(format!("{level}: {found}, not {word}: {verdict:?}"));
         }

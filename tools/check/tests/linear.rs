@@ -5,9 +5,9 @@ mod linear_models;
 use linear_models::{Counter, Few, Plan, Queue, Switches, random_items, random_run, register};
 use quorate_check::history::{OpId, Point, SessionId};
 use quorate_check::limits::{Budget, Exhausted, InTurn, Limits, Runner};
-use quorate_check::linear::{self, Effort};
+use quorate_check::linear::{self, SearchOptions};
 use quorate_check::model::{Calls, Item, Model};
-use quorate_check::verdict::{Answer, Cause, Refutation, Verdict, Witness};
+use quorate_check::verdict::{Cause, Refutation, Verdict, VerdictKind, Witness};
 use quorate_types::Rng;
 use rustc_hash::FxHashSet;
 
@@ -48,7 +48,7 @@ fn try_from<M: Model>(
 /// own tests.
 fn search<M: Model>(model: &M, items: &[Item<M::Call>], budget: &Budget<'_>, runner: &dyn Runner) -> Verdict {
     let calls = Calls::new(model.clone(), items.to_vec());
-    linear::decide_with(Effort { direct: false, ..Effort::default() }, &calls, budget, runner)
+    linear::decide_with(SearchOptions { direct: false, ..SearchOptions::default() }, &calls, budget, runner)
 }
 
 /// Checks the proof of a verdict, using only the items.
@@ -80,7 +80,7 @@ fn confirm<M: Model>(model: &M, items: &[Item<M::Call>], verdict: &Verdict) {
                 items.iter().filter(|item| violation.ops.contains(&item.id)).cloned().collect();
             if core.len() < items.len() {
                 let again = search(model, &core, &Budget::unlimited(), &InTurn);
-                assert_eq!(again.answer(), Answer::Violated, "the operations alone violate it too");
+                assert_eq!(again.kind(), VerdictKind::Violated, "the operations alone violate it too");
             }
         }
         other => panic!("nothing to confirm in {other:?}"),
@@ -114,7 +114,7 @@ fn compare<M: Model>(
     let mut count = [0, 0];
     for seed in seeds {
         let (model, items) = make(&mut Rng::new(seed));
-        let efforts = [(usize::MAX, 0), (0, usize::MAX), (0, 0), (2, 3)].map(|(deep, broad)| Effort {
+        let efforts = [(usize::MAX, 0), (0, usize::MAX), (0, 0), (2, 3)].map(|(deep, broad)| SearchOptions {
             deep,
             broad,
             direct: false,
@@ -123,14 +123,14 @@ fn compare<M: Model>(
         let [verdict, others @ ..] =
             efforts.map(|effort| linear::decide_with(effort, &calls, &Budget::unlimited(), &InTurn));
         for other in others {
-            assert_eq!(verdict.answer(), other.answer(), "seed {seed}: {items:#?}");
+            assert_eq!(verdict.kind(), other.kind(), "seed {seed}: {items:#?}");
             confirm(&model, &items, &other);
         }
         let direct = linear::decide(&calls, &Budget::unlimited(), &InTurn);
-        assert_eq!(verdict.answer(), direct.answer(), "seed {seed}, without a search: {items:#?}");
+        assert_eq!(verdict.kind(), direct.kind(), "seed {seed}, without a search: {items:#?}");
         let holds = try_all(&model, &items);
-        let expect = if holds { Answer::Holds } else { Answer::Violated };
-        assert_eq!(verdict.answer(), expect, "seed {seed}: {items:#?}");
+        let expect = if holds { VerdictKind::Holds } else { VerdictKind::Violated };
+        assert_eq!(verdict.kind(), expect, "seed {seed}: {items:#?}");
         confirm(&model, &items, &verdict);
         count[usize::from(!holds)] += 1;
     }
@@ -162,8 +162,8 @@ fn busy_histories_agree_with_trying_every_order() {
     compare(4573..4574, |rng| random_items(rng, register(3), (15, 9)));
 }
 
-fn answer<M: Model>(model: &M, items: &[Item<M::Call>]) -> Answer {
-    search(model, items, &Budget::unlimited(), &InTurn).answer()
+fn verdict_kind<M: Model>(model: &M, items: &[Item<M::Call>]) -> VerdictKind {
+    search(model, items, &Budget::unlimited(), &InTurn).kind()
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn names_of_values_and_sessions_do_not_matter() {
         for item in &mut others {
             item.session = SessionId(1000 - item.session.0);
         }
-        assert_eq!(answer(&plain, &items), answer(&renamed, &others), "seed {seed}");
+        assert_eq!(verdict_kind(&plain, &items), verdict_kind(&renamed, &others), "seed {seed}");
     }
 }
 
@@ -206,7 +206,7 @@ fn the_order_of_consecutive_calls_or_returns_does_not_matter() {
         // Give neighbours the same ranks, and reverse the items of equal rank.
         equal.reverse();
         equal.sort_by_key(|item| item.from);
-        assert_eq!(answer(&model, &items), answer(&model, &equal), "seed {seed}");
+        assert_eq!(verdict_kind(&model, &items), verdict_kind(&model, &equal), "seed {seed}");
     }
 }
 
@@ -234,10 +234,10 @@ fn keys_are_checked_separately_with_reproducible_verdicts() {
         confirm_parts(&model, &items, &whole);
         let parts = (0..5).map(|key| {
             let part = items.iter().filter(|item| model.object(&item.call) == Some(key)).cloned();
-            answer(&model, &part.collect::<Vec<_>>())
+            verdict_kind(&model, &part.collect::<Vec<_>>())
         });
-        let holds = parts.into_iter().all(|answer| answer == Answer::Holds);
-        assert_eq!(whole.answer() == Answer::Holds, holds, "seed {seed}");
+        let holds = parts.into_iter().all(|verdict_kind| verdict_kind == VerdictKind::Holds);
+        assert_eq!(whole.kind() == VerdictKind::Holds, holds, "seed {seed}");
         seen[usize::from(holds)] += 1;
         for runner in [&InTurn as &dyn Runner, &Backward] {
             assert_eq!(search(&model, &items, &Budget::unlimited(), runner), whole, "seed {seed}");
@@ -267,14 +267,14 @@ fn confirm_parts(model: &Few, items: &[Item<<Few as Model>::Call>], verdict: &Ve
 }
 
 #[test]
-fn limits_cause_unknown_answers_but_no_wrong_ones() {
+fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
     let mut unknowns = 0;
     for seed in 0..40 {
         let mut model = register(5);
         let plan =
             Plan { ops: 300, processes: 12, keys: 1, doubtful: 20, garbled: [0, 5][seed as usize % 2] };
         let items = random_run(&mut model, &mut Rng::new(seed), plan);
-        let truth = answer(&model, &items);
+        let truth = verdict_kind(&model, &items);
         let tight = (0..14).map(|power| Limits { steps: 1 << power, ..Limits::default() });
         let small = (8..20).map(|power| Limits { memory_bytes: 1 << power, ..Limits::default() });
         for limits in tight.chain(small) {
@@ -288,10 +288,10 @@ fn limits_cause_unknown_answers_but_no_wrong_ones() {
                     assert!(unknown.progress.ends_with("of 300 operations placed"), "{unknown}");
                     unknowns += 1;
                 }
-                _ => assert_eq!(verdict.answer(), truth, "seed {seed}"),
+                _ => assert_eq!(verdict.kind(), truth, "seed {seed}"),
             }
             let again = search(&model, &items, &Budget::new(limits), &InTurn);
-            assert_eq!(verdict, again, "seed {seed}: the same limits give the same answer");
+            assert_eq!(verdict, again, "seed {seed}: the same limits give the same verdict");
         }
     }
     assert!(unknowns > 200, "{unknowns} of 1040");
@@ -336,15 +336,15 @@ fn anomalies_have_names() {
 
 #[test]
 fn operations_of_unknown_outcome_may_take_effect_late_or_never() {
-    let check = |calls: &[Timed], expect| assert_eq!(answer(&register(5), &items(calls)), expect);
+    let check = |calls: &[Timed], expect| assert_eq!(verdict_kind(&register(5), &items(calls)), expect);
     let m = &mut register(5);
     let [w1, w2, r1, r2] = [m.write(0, 1), m.write(0, 2), m.read(0, Some(1)), m.read(0, Some(2))];
-    check(&[(w1, 1, 0), (w2, 2, 3), (r2, 4, 5), (r1, 6, 7)], Answer::Holds);
-    check(&[(w1, 1, 0), (w2, 2, 3), (r2, 4, 5), (r2, 6, 7)], Answer::Holds);
-    check(&[(w1, 1, 0), (w2, 2, 3), (r1, 4, 5), (r2, 6, 7)], Answer::Violated);
-    check(&[(w1, 1, 0), (w1, 2, 0), (w2, 3, 4), (r1, 5, 6), (r1, 7, 8)], Answer::Holds);
-    check(&[], Answer::Holds);
-    check(&[(w1, 1, 0)], Answer::Holds);
+    check(&[(w1, 1, 0), (w2, 2, 3), (r2, 4, 5), (r1, 6, 7)], VerdictKind::Holds);
+    check(&[(w1, 1, 0), (w2, 2, 3), (r2, 4, 5), (r2, 6, 7)], VerdictKind::Holds);
+    check(&[(w1, 1, 0), (w2, 2, 3), (r1, 4, 5), (r2, 6, 7)], VerdictKind::Violated);
+    check(&[(w1, 1, 0), (w1, 2, 0), (w2, 3, 4), (r1, 5, 6), (r1, 7, 8)], VerdictKind::Holds);
+    check(&[], VerdictKind::Holds);
+    check(&[(w1, 1, 0)], VerdictKind::Holds);
 }
 
 #[test]

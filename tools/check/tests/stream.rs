@@ -6,7 +6,7 @@ use quorate_check::history::{History, Op, Outcome, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::{Budget, Exhausted, Limits};
 use quorate_check::stream::{Check, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions, run};
-use quorate_check::verdict::{Answer, Cause, Report, Verdict};
+use quorate_check::verdict::{Cause, Report, Verdict, VerdictKind};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -17,9 +17,9 @@ fn judge<C: Check>(text: &str, check: Result<C, Stop>, budget: &Budget<'_>) -> R
     run(events, "h", check, budget).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-fn answer(report: &Report, level: Level) -> Answer {
+fn verdict_kind(report: &Report, level: Level) -> VerdictKind {
     let verdict = report.levels.iter().find(|(known, _)| *known == level);
-    verdict.map_or_else(|| panic!("no {level} in {report:?}"), |(_, verdict)| verdict.answer())
+    verdict.map_or_else(|| panic!("no {level} in {report:?}"), |(_, verdict)| verdict.kind())
 }
 
 fn whole(text: &str) -> History {
@@ -107,9 +107,9 @@ fn registers_agree_with_every_order_tried() {
         let budget = Budget::unlimited();
         let report = judge(&text, RegisterCheck::new(&budget), &budget);
         let expect = can_follow(&whole(&text), 0, &Value::Nil);
-        let expect = if expect { Answer::Holds } else { Answer::Violated };
-        assert_eq!(answer(&report, Level::Linearizable), expect, "seed {seed}\n{text}\n{report:?}");
-        counts[usize::from(expect == Answer::Holds)] += 1;
+        let expect = if expect { VerdictKind::Holds } else { VerdictKind::Violated };
+        assert_eq!(verdict_kind(&report, Level::Linearizable), expect, "seed {seed}\n{text}\n{report:?}");
+        counts[usize::from(expect == VerdictKind::Holds)] += 1;
     }
     assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
 }
@@ -122,13 +122,13 @@ fn each_key_is_checked_separately() {
         {:type :ok, :process 0, :f :write, :key :x}
         {:type :invoke, :process 1, :f :read, :key :x}\n";
     let budget = Budget::unlimited();
-    for (end, expect) in [("1", Answer::Holds), ("nil", Answer::Violated)] {
+    for (end, expect) in [("1", VerdictKind::Holds), ("nil", VerdictKind::Violated)] {
         let text = format!("{good}{{:type :ok, :process 1, :f :read, :value {end}}}");
         let report = judge(&text, RegisterCheck::new(&budget), &budget);
-        assert_eq!(answer(&report, Level::Linearizable), expect);
+        assert_eq!(verdict_kind(&report, Level::Linearizable), expect);
         let violations: Vec<&str> = report.findings.iter().map(|found| &*found.violation.reason).collect();
         let reason = "operation 2 read nil, which no order of the operations of :x allows (found on line 5)";
-        assert_eq!(violations, if expect == Answer::Violated { vec![reason] } else { vec![] });
+        assert_eq!(violations, if expect == VerdictKind::Violated { vec![reason] } else { vec![] });
     }
 }
 
@@ -174,14 +174,18 @@ fn sets_agree_with_the_definition() {
         let budget = Budget::unlimited();
         let report = judge(&text, SetCheck::new(&budget), &budget);
         let (invariant, linearizable) = match set_by_definition(&whole(&text)) {
-            None => (Answer::Unknown, Answer::Unknown),
+            None => (VerdictKind::Unknown, VerdictKind::Unknown),
             Some([lost, unexpected, stale]) => {
-                let bad = |is_bad, otherwise| if is_bad { Answer::Violated } else { otherwise };
-                (bad(lost || unexpected, Answer::Holds), bad(unexpected || stale, Answer::Unknown))
+                let bad = |is_bad, otherwise| if is_bad { VerdictKind::Violated } else { otherwise };
+                (bad(lost || unexpected, VerdictKind::Holds), bad(unexpected || stale, VerdictKind::Unknown))
             }
         };
-        assert_eq!(answer(&report, Level::Invariant), invariant, "seed {seed}\n{text}\n{report:?}");
-        assert_eq!(answer(&report, Level::Linearizable), linearizable, "seed {seed}\n{text}\n{report:?}");
+        assert_eq!(verdict_kind(&report, Level::Invariant), invariant, "seed {seed}\n{text}\n{report:?}");
+        assert_eq!(
+            verdict_kind(&report, Level::Linearizable),
+            linearizable,
+            "seed {seed}\n{text}\n{report:?}"
+        );
         counts[invariant as usize] += 1;
     }
     assert!(counts[..3].iter().all(|count| *count > 20), "{counts:?}");
@@ -221,8 +225,8 @@ fn counters_agree_with_the_definition() {
         });
         let budget = Budget::unlimited();
         let report = judge(&text, CounterCheck::new(&budget), &budget);
-        let expect = if is_fine { Answer::Holds } else { Answer::Violated };
-        assert_eq!(answer(&report, Level::Invariant), expect, "seed {seed}\n{text}\n{report:?}");
+        let expect = if is_fine { VerdictKind::Holds } else { VerdictKind::Violated };
+        assert_eq!(verdict_kind(&report, Level::Invariant), expect, "seed {seed}\n{text}\n{report:?}");
         counts[usize::from(is_fine)] += 1;
     }
     assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
@@ -304,18 +308,19 @@ fn sessions_never_contradict_the_definition() {
         let budget = Budget::unlimited();
         let report = judge(&text, Sessions::new(Versions::Unordered, &budget), &budget);
         for (at, level) in [Level::ReadYourWrites, Level::MonotonicReads].into_iter().enumerate() {
-            let found = answer(&report, level);
-            let expect = if session_holds(&history, level) { Answer::Holds } else { Answer::Violated };
+            let found = verdict_kind(&report, level);
+            let expect =
+                if session_holds(&history, level) { VerdictKind::Holds } else { VerdictKind::Violated };
             assert!(
-                found == expect || found == Answer::Unknown,
+                found == expect || found == VerdictKind::Unknown,
                 "seed {seed}: {level} {found}\n{text}\n{report:?}"
             );
             counts[at][found as usize] += 1;
         }
         let growing = judge(&text, Sessions::new(Versions::Growing, &budget), &budget);
         for level in [Level::ReadYourWrites, Level::MonotonicReads] {
-            // If the caller guarantees the order of versions, there is always an answer.
-            assert_ne!(answer(&growing, level), Answer::Unknown, "seed {seed}\n{text}");
+            // If the caller guarantees the order of versions, there is always a verdict.
+            assert_ne!(verdict_kind(&growing, level), VerdictKind::Unknown, "seed {seed}\n{text}");
         }
     }
     assert!(counts.iter().flatten().all(|count| *count > 20), "{counts:?}");
@@ -323,17 +328,17 @@ fn sessions_never_contradict_the_definition() {
 
 #[test]
 fn session_guarantees_one_by_one() {
-    use Answer::{Holds, Unknown, Violated};
+    use VerdictKind::{Holds, Unknown, Violated};
     let op = |process: u32, f: &str, value: &str| {
         format!(
             "{{:type :invoke, :process {process}, :f :{f}, :value {value}}}\n{{:type :ok, :process {process}, :f :{f}, :value {value}}}\n"
         )
     };
-    let check = |ops: &[(u32, &str, &str)], versions: Versions, expect: [Answer; 4]| {
+    let check = |ops: &[(u32, &str, &str)], versions: Versions, expect: [VerdictKind; 4]| {
         let text: String = ops.iter().map(|(process, f, value)| op(*process, f, value)).collect();
         let budget = Budget::unlimited();
         let report = judge(&text, Sessions::new(versions, &budget), &budget);
-        let found: Vec<Answer> = report.levels.iter().map(|(_, verdict)| verdict.answer()).collect();
+        let found: Vec<VerdictKind> = report.levels.iter().map(|(_, verdict)| verdict.kind()).collect();
         assert_eq!(found, expect, "{text}\n{report:?}");
     };
     let all_fine =
@@ -402,7 +407,7 @@ fn memory_does_not_grow_with_the_history() {
             "register" => judge(&text, RegisterCheck::new(&budget), &budget),
             _ => judge(&text, Sessions::new(Versions::Unordered, &budget), &budget),
         };
-        let holds = report.levels.iter().any(|(_, verdict)| verdict.answer() == Answer::Holds);
+        let holds = report.levels.iter().any(|(_, verdict)| verdict.kind() == VerdictKind::Holds);
         assert!(holds && report.findings.is_empty(), "{report:?}");
         budget.bytes_peak()
     }
@@ -413,7 +418,7 @@ fn memory_does_not_grow_with_the_history() {
 }
 
 #[test]
-fn answers_are_unknown_if_memory_is_exhausted() {
+fn verdicts_are_unknown_if_memory_is_exhausted() {
     // Writes with unknown outcome, which may appear in later reads, and a call that never returns.
     let mut text = "{:type :invoke, :process 5000, :f :write, :value -1}\n".to_owned();
     for number in 0..2000 {
@@ -435,21 +440,21 @@ fn unsupported_histories_are_errors_or_unknown() {
     let report = judge("{:type :ok, :process 0, :f :read}", RegisterCheck::new(&budget), &budget);
     assert!(matches!(&report.levels[0].1, Verdict::Unknown(unknown) if unknown.cause == Cause::NoRealTime));
     let report = judge("{:type :invoke, :process 0, :f :pop}", SetCheck::new(&budget), &budget);
-    assert!(report.levels.iter().all(|(_, verdict)| verdict.answer() == Answer::Unknown));
+    assert!(report.levels.iter().all(|(_, verdict)| verdict.kind() == VerdictKind::Unknown));
 
     let sessions = |text: &str| {
         let report = judge(text, Sessions::new(Versions::Growing, &budget), &budget);
-        answer(&report, Level::ReadYourWrites)
+        verdict_kind(&report, Level::ReadYourWrites)
     };
     // Operations without a process belong to separate sessions, as do those before and after an unknown outcome.
     let nobody = "{:type :invoke, :f :write, :value 1}\n{:type :ok, :f :write}\n{:type :invoke, :f :read}\n{:type :ok, :f :read}";
-    assert_eq!(sessions(nobody), Answer::Holds);
-    assert_eq!(sessions(&nobody.replace(":type", ":process 1, :type")), Answer::Violated);
+    assert_eq!(sessions(nobody), VerdictKind::Holds);
+    assert_eq!(sessions(&nobody.replace(":type", ":process 1, :type")), VerdictKind::Violated);
     for who in [":process 1", ":process 1, :session 5", ":session 5"] {
         let text = nobody.replace(":type", &format!("{who}, :type"));
-        assert_eq!(sessions(&text), Answer::Violated, "{who}");
+        assert_eq!(sessions(&text), VerdictKind::Violated, "{who}");
         let doubt = text.replacen(":ok", ":info", 1);
-        assert_eq!(sessions(&doubt), Answer::Holds, "{who}");
+        assert_eq!(sessions(&doubt), VerdictKind::Holds, "{who}");
     }
 
     let fails = |text: &str| {

@@ -1,10 +1,10 @@
-//! Compares the methods for unique values with brute force: answers must be equal, orders must be valid, and violations
-//! must be complete.
+//! Compares the methods for unique values with brute force: verdicts must be equal, orders must be valid, and
+//! violations must be complete.
 
 use quorate_check::history::{Op, OpId, Point, SessionId};
 use quorate_check::limits::Budget;
 use quorate_check::linear::unique;
-use quorate_check::model::{Access, Calls, Discipline, Item, Misfit, Model};
+use quorate_check::model::{Access, Calls, Discipline, Item, Model, UnsupportedOp};
 use quorate_check::verdict::{Refutation, Relation, Verdict, Violation, Witness};
 use quorate_types::Rng;
 
@@ -30,8 +30,8 @@ impl Model for Tiny {
 
     const NAME: &'static str = "tiny";
 
-    fn parse(&mut self, op: &Op) -> Result<TinyCall, Misfit> {
-        Err(Misfit::UnknownFunction { model: Self::NAME, f: op.f.to_string(), known: "nothing" })
+    fn parse(&mut self, op: &Op) -> Result<TinyCall, UnsupportedOp> {
+        Err(UnsupportedOp::UnknownFunction { model: Self::NAME, f: op.f.to_string(), known: "nothing" })
     }
 
     fn object(&self, _: &TinyCall) -> Option<u32> {
@@ -145,7 +145,7 @@ fn brute(model: &Tiny, items: &[Item<TinyCall>], done: u32, state: &Vec<(u32, i6
 }
 
 /// An operation with its interval, before ranks are assigned.
-struct Draft {
+struct GraphBuilder {
     from: u64,
     until: u64,
     call: TinyCall,
@@ -168,7 +168,7 @@ fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<Tin
         if certain || rng.chance(1, 2) {
             state = model.step(&state, &call, certain).expect("the call was made for this state");
         }
-        drafts.push(Draft {
+        drafts.push(GraphBuilder {
             from: at - rng.below(spread) - 1,
             until: at + rng.below(spread) + 1,
             call,
@@ -207,7 +207,7 @@ fn next_call(
 }
 
 /// Exchanges or changes results, or moves an interval.
-fn mutate(rng: &mut Rng, drafts: &mut [Draft]) {
+fn mutate(rng: &mut Rng, drafts: &mut [GraphBuilder]) {
     let [a, b] = [0; 2].map(|_| rng.below(drafts.len() as u64) as usize);
     let shift = rng.below(40);
     let is_result =
@@ -236,7 +236,7 @@ fn mutate(rng: &mut Rng, drafts: &mut [Draft]) {
 }
 
 /// Replaces times by ranks. Equal times are ordered arbitrarily.
-fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<TinyCall>> {
+fn ranked(rng: &mut Rng, drafts: Vec<GraphBuilder>) -> Vec<Item<TinyCall>> {
     let mut points = Vec::new();
     for (at, draft) in drafts.iter().enumerate() {
         points.push((draft.from, rng.next_u64(), false, at));
@@ -254,7 +254,7 @@ fn ranked(rng: &mut Rng, drafts: Vec<Draft>) -> Vec<Item<TinyCall>> {
         .into_iter()
         .zip(ranks)
         .map(|(draft, (from, until))| {
-            let Draft { call, certain, .. } = draft;
+            let GraphBuilder { call, certain, .. } = draft;
             Item { id: OpId(0), call, from, until, session: SessionId(0), certain }
         })
         .collect();

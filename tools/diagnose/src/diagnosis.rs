@@ -102,7 +102,7 @@ pub enum Unknown {
 
 /// What the spans of a place were like before the incident.
 #[derive(Default)]
-struct Usual {
+struct Baseline {
     median_ns: u64,
     /// Longer ones are slow.
     slow_ns: u64,
@@ -145,7 +145,7 @@ pub fn diagnose(spans: &mut Spans, window: Option<&Range<f64>>) -> Result<Diagno
     }
     let usual = usual(&spans.all, window.start);
     let is_bad = |span: &Span| {
-        let is_slow = |usual: &Usual| span.duration_ns > usual.slow_ns;
+        let is_slow = |usual: &Baseline| span.duration_ns > usual.slow_ns;
         span.is_error || usual.get(&span.place).is_some_and(is_slow)
     };
     let bad: Vec<bool> = spans.all.iter().map(is_bad).collect();
@@ -184,7 +184,7 @@ fn parents(spans: &[Span]) -> Vec<Option<u32>> {
     parents
 }
 
-fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Usual> {
+fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Baseline> {
     let mut durations: HashMap<ServiceOperation, Vec<u64>> = HashMap::new();
     for span in spans.iter().filter(|span| span.start_ns + span.duration_ns < end && !span.is_error) {
         durations.entry(span.place).or_default().push(span.duration_ns);
@@ -193,7 +193,7 @@ fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Usual> {
         all.sort_unstable();
         let high = all[(all.len() * 95 / 100).min(all.len() - 1)];
         let slow_ns = (high * SLOW_FACTOR).max(high + SLOW_MIN_NS);
-        (place, Usual { median_ns: all[all.len() / 2], slow_ns })
+        (place, Baseline { median_ns: all[all.len() / 2], slow_ns })
     };
     durations.into_iter().map(of).collect()
 }
@@ -203,19 +203,19 @@ fn origins(
     spans: &Spans,
     start: u64,
     window: &Range<u64>,
-    usual: &HashMap<ServiceOperation, Usual>,
+    usual: &HashMap<ServiceOperation, Baseline>,
     is_origin: impl Fn(usize) -> bool,
 ) -> Vec<Origin> {
-    let mut by_place: BTreeMap<ServiceOperation, Vec<(u64, usize, bool)>> = BTreeMap::new();
+    let mut by_operation: BTreeMap<ServiceOperation, Vec<(u64, usize, bool)>> = BTreeMap::new();
     // A slow span can have begun before the first request that was noticed.
     let earliest = window.start.saturating_sub((window.end - window.start) / 10);
     for (at, span) in spans.all.iter().enumerate() {
         if (earliest..window.end).contains(&span.start_ns) {
-            by_place.entry(span.place).or_default().push((span.start_ns, at, is_origin(at)));
+            by_operation.entry(span.place).or_default().push((span.start_ns, at, is_origin(at)));
         }
     }
     let mut found = Vec::new();
-    for (place, mut all) in by_place {
+    for (place, mut all) in by_operation {
         all.sort_unstable();
         let is_run = |run: &[(u64, usize, bool)]| {
             run[0].2 && run.iter().filter(|(.., is_bad)| *is_bad).count() >= RUN_BAD

@@ -21,15 +21,15 @@ const REQUESTS_MIN: u64 = 5;
 
 /// How long fast requests of each kind take.
 fn fast_ns(roots: &[&Span]) -> HashMap<ServiceOperation, u64> {
-    let mut by_place: HashMap<ServiceOperation, Vec<u64>> = HashMap::new();
+    let mut by_operation: HashMap<ServiceOperation, Vec<u64>> = HashMap::new();
     for root in roots.iter().filter(|root| !root.is_error) {
-        by_place.entry(root.place).or_default().push(root.duration_ns);
+        by_operation.entry(root.place).or_default().push(root.duration_ns);
     }
     let fast = |(place, mut all): (ServiceOperation, Vec<u64>)| {
         let rank = all.len() * FAST_PERCENT / 100;
         (place, *all.select_nth_unstable(rank).1)
     };
-    by_place.into_iter().map(fast).collect()
+    by_operation.into_iter().map(fast).collect()
 }
 
 /// Whether a request failed, or took much longer than the fast ones.

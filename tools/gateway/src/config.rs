@@ -2,7 +2,7 @@
 
 use crate::path::plain;
 use http::uri::Authority;
-use quorate_resilience::{HarmfulPolicy, Policy, Priority, switch};
+use quorate_resilience::{InvalidPolicy, Policy, Priority, switch};
 use quorate_tls::{Identity, TlsOptions};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -248,7 +248,7 @@ pub enum ConfigError {
     #[error("upstream `{0}` has no hosts")]
     NoHost(String),
     #[error("upstream `{upstream}`: {source}")]
-    Policy { upstream: String, source: HarmfulPolicy },
+    Policy { upstream: String, source: InvalidPolicy },
     #[error("the route for `{0}` needs a `[store]`, for its rate limit or its idempotency keys")]
     NoStore(String),
     #[error("`[store]`: {0}")]

@@ -1,7 +1,7 @@
 //! Headers that a route sets or removes.
 
 use crate::config::HeaderConfig;
-use crate::headers::{Known, known};
+use crate::headers::{KnownHeader, known};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The names, and the values of those that are set.
@@ -16,7 +16,8 @@ impl HeaderRules {
         let set = config.set.iter().map(|(name, value)| (name, Some(value)));
         let rule = |(name, value): (&String, Option<&String>)| {
             let is_fixed = known(&name.replace('_', "-")).is_some_and(|known| {
-                known.is_hop_by_hop() || matches!(known, Known::ContentLength | Known::Host | Known::Timeout)
+                known.is_hop_by_hop()
+                    || matches!(known, KnownHeader::ContentLength | KnownHeader::Host | KnownHeader::Timeout)
             });
             let parsed = name.parse::<HeaderName>().ok().filter(|_| !is_fixed);
             let value = value.map(|value| HeaderValue::from_str(value)).transpose().ok();

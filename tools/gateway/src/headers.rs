@@ -22,7 +22,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("priority");
 
-/// These describe one connection, and not the message. The first ones of [`Known`], in the same order.
+/// These describe one connection, and not the message. The first ones of [`KnownHeader`], in the same order.
 static HOP_BY_HOP: [HeaderName; 9] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -40,7 +40,7 @@ const ADDED: usize = 5;
 
 /// The headers that a proxy does something with.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum KnownHeader {
     Connection,
     KeepAlive,
     ProxyConnection,
@@ -74,18 +74,18 @@ pub(crate) struct Present(u32);
 impl Present {
     pub(crate) fn of(headers: &HeaderMap) -> Present {
         Present(
-            headers
-                .keys()
-                .fold(0, |all, name| all | known_lowercase(name.as_str().as_bytes()).map_or(0, Known::bit)),
+            headers.keys().fold(0, |all, name| {
+                all | known_lowercase(name.as_str().as_bytes()).map_or(0, KnownHeader::bit)
+            }),
         )
     }
 
-    pub(crate) fn has(self, header: Known) -> bool {
+    pub(crate) fn has(self, header: KnownHeader) -> bool {
         self.0 & header.bit() != 0
     }
 }
 
-impl Known {
+impl KnownHeader {
     fn bit(self) -> u32 {
         1 << self as u32
     }
@@ -97,39 +97,45 @@ impl Known {
 
     /// Whether it says who the client is, or how it is connected. Only proxies know that.
     fn is_claim(self) -> bool {
-        matches!(self, Known::Claim | Known::ForwardedFor | Known::ForwardedHost | Known::ForwardedProto)
+        matches!(
+            self,
+            KnownHeader::Claim
+                | KnownHeader::ForwardedFor
+                | KnownHeader::ForwardedHost
+                | KnownHeader::ForwardedProto
+        )
     }
 }
 
 /// The name may have capital letters.
-pub(crate) fn known(name: &str) -> Option<Known> {
+pub(crate) fn known(name: &str) -> Option<KnownHeader> {
     known_lowercase(name.to_ascii_lowercase().as_bytes())
 }
 
-fn known_lowercase(name: &[u8]) -> Option<Known> {
+fn known_lowercase(name: &[u8]) -> Option<KnownHeader> {
     Some(match name {
-        b"connection" => Known::Connection,
-        b"keep-alive" => Known::KeepAlive,
-        b"proxy-connection" => Known::ProxyConnection,
-        b"proxy-authenticate" => Known::ProxyAuthenticate,
-        b"proxy-authorization" => Known::ProxyAuthorization,
-        b"te" => Known::Te,
-        b"trailer" => Known::Trailer,
-        b"transfer-encoding" => Known::TransferEncoding,
-        b"upgrade" => Known::Upgrade,
-        b"content-length" => Known::ContentLength,
-        b"content-type" => Known::ContentType,
-        b"cookie" => Known::Cookie,
-        b"host" => Known::Host,
-        b"retry-after" => Known::RetryAfter,
-        b"x-forwarded-host" => Known::ForwardedHost,
-        b"x-forwarded-for" => Known::ForwardedFor,
-        b"x-forwarded-proto" => Known::ForwardedProto,
-        b"grpc-status" => Known::GrpcStatus,
-        b"idempotency-key" => Known::IdempotencyKey,
-        b"priority" => Known::Priority,
-        b"grpc-timeout" | b"request-timeout-ms" => Known::Timeout,
-        _ if is_claim(name) => Known::Claim,
+        b"connection" => KnownHeader::Connection,
+        b"keep-alive" => KnownHeader::KeepAlive,
+        b"proxy-connection" => KnownHeader::ProxyConnection,
+        b"proxy-authenticate" => KnownHeader::ProxyAuthenticate,
+        b"proxy-authorization" => KnownHeader::ProxyAuthorization,
+        b"te" => KnownHeader::Te,
+        b"trailer" => KnownHeader::Trailer,
+        b"transfer-encoding" => KnownHeader::TransferEncoding,
+        b"upgrade" => KnownHeader::Upgrade,
+        b"content-length" => KnownHeader::ContentLength,
+        b"content-type" => KnownHeader::ContentType,
+        b"cookie" => KnownHeader::Cookie,
+        b"host" => KnownHeader::Host,
+        b"retry-after" => KnownHeader::RetryAfter,
+        b"x-forwarded-host" => KnownHeader::ForwardedHost,
+        b"x-forwarded-for" => KnownHeader::ForwardedFor,
+        b"x-forwarded-proto" => KnownHeader::ForwardedProto,
+        b"grpc-status" => KnownHeader::GrpcStatus,
+        b"idempotency-key" => KnownHeader::IdempotencyKey,
+        b"priority" => KnownHeader::Priority,
+        b"grpc-timeout" | b"request-timeout-ms" => KnownHeader::Timeout,
+        _ if is_claim(name) => KnownHeader::Claim,
         _ => return None,
     })
 }
@@ -169,10 +175,10 @@ impl Origin {
         earlier: &[&[u8]],
         mut put: impl FnMut(HeaderName, &[u8]),
     ) {
-        if !present.has(Known::ForwardedHost) && !host.is_empty() {
+        if !present.has(KnownHeader::ForwardedHost) && !host.is_empty() {
             put(FORWARDED_HOST, host);
         }
-        if !present.has(Known::ForwardedProto) {
+        if !present.has(KnownHeader::ForwardedProto) {
             put(FORWARDED_PROTO, if self.has_tls { b"https" } else { b"http" });
         }
         if earlier.is_empty() {
@@ -194,7 +200,7 @@ impl Origin {
             return;
         }
         let is_claim =
-            |name: &&HeaderName| known_lowercase(name.as_str().as_bytes()).is_some_and(Known::is_claim);
+            |name: &&HeaderName| known_lowercase(name.as_str().as_bytes()).is_some_and(KnownHeader::is_claim);
         let claims: Vec<HeaderName> = headers.keys().filter(is_claim).cloned().collect();
         claims.iter().for_each(|name| drop(headers.remove(name)));
     }
@@ -273,9 +279,10 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, present: Present) -> Pr
         return present;
     }
     // gRPC clients announce with it that they read trailers.
-    let reads_trailers = present.has(Known::Te) && headers.get(TE).is_some_and(|value| value == "trailers");
-    let has_named = present.has(Known::Connection) && remove_named(headers);
-    for (_, name) in HOP_BY_HOP.iter().enumerate().filter(|(place, _)| present.0 & 1 << place != 0) {
+    let reads_trailers =
+        present.has(KnownHeader::Te) && headers.get(TE).is_some_and(|value| value == "trailers");
+    let has_named = present.has(KnownHeader::Connection) && remove_named(headers);
+    for (_, name) in HOP_BY_HOP.iter().enumerate().filter(|(position, _)| present.0 & 1 << position != 0) {
         headers.remove(name);
     }
     if reads_trailers {
@@ -315,7 +322,7 @@ pub(crate) fn forward<B>(request: &mut Request<B>, present: Present, client: &Or
         HeaderValue::from_bytes(value).into_iter().for_each(|value| drop(headers.insert(&name, value)));
     });
     // HTTP/2 may split the cookies, HTTP/1.1 may not (RFC 9113, section 8.2.3).
-    if present.has(Known::Cookie) && headers.get_all(COOKIE).iter().nth(1).is_some() {
+    if present.has(KnownHeader::Cookie) && headers.get_all(COOKIE).iter().nth(1).is_some() {
         let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
             headers.insert(COOKIE, joined);

@@ -3,7 +3,7 @@
 use crate::access_log::AccessLog;
 use crate::body::Body;
 use crate::config::{Config, ConfigError};
-use crate::headers::{self, GRPC_STATUS, Known, Origin, PRIORITY, Present};
+use crate::headers::{self, GRPC_STATUS, KnownHeader, Origin, PRIORITY, Present};
 use crate::routes::{Route, Table};
 use crate::tunnel::Tunnel;
 use arc_swap::ArcSwap;
@@ -59,10 +59,10 @@ impl Proxy {
         client: &Origin,
     ) -> Response<Body> {
         let present = Present::of(request.headers());
-        let is_grpc = present.has(Known::ContentType) && headers::is_grpc(request.headers());
+        let is_grpc = present.has(KnownHeader::ContentType) && headers::is_grpc(request.headers());
         let upload = request.body_mut().upload();
         let options = Options { upload, ..options(&request, present, route) };
-        let upgrade = present.has(Known::Upgrade) && request.version() == Version::HTTP_11;
+        let upgrade = present.has(KnownHeader::Upgrade) && request.version() == Version::HTTP_11;
         // With another protocol, such as h2c, a client could send requests past the routes and their limits.
         let is_websocket = |protocol: &&HeaderValue| protocol.as_bytes().eq_ignore_ascii_case(b"websocket");
         let upgrade = upgrade.then(|| request.headers().get(UPGRADE).filter(is_websocket).cloned()).flatten();
@@ -127,15 +127,17 @@ fn copy(request: &Request<Body>) -> Option<Box<Request<Body>>> {
 }
 
 fn options(request: &Request<Body>, present: Present, route: &Route) -> Options {
-    let is_safe =
-        route.config.idempotent || request.method().is_idempotent() || present.has(Known::IdempotencyKey);
+    let is_safe = route.config.idempotent
+        || request.method().is_idempotent()
+        || present.has(KnownHeader::IdempotencyKey);
     let repeat = match request.body() {
         Body::Streamed(_) => Repeat::Never,
         Body::Whole(_) if is_safe => Repeat::Always,
         Body::Whole(_) => Repeat::IfUnreached,
     };
-    let time_left = present.has(Known::Timeout).then(|| headers::time_left(request.headers())).flatten();
-    let priority = match present.has(Known::Priority) {
+    let time_left =
+        present.has(KnownHeader::Timeout).then(|| headers::time_left(request.headers())).flatten();
+    let priority = match present.has(KnownHeader::Priority) {
         true => {
             let value = request.headers().get(PRIORITY).and_then(|value| value.to_str().ok());
             headers::priority(value, route.config.priority)
@@ -154,19 +156,19 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
             // With the version of an HTTP/1.0 upstream, the client would get no chunks, and miss a truncated body.
             *response.version_mut() = Version::HTTP_11;
             let present = Present::of(response.headers());
-            if present.has(Known::TransferEncoding) && !headers::end(response) {
+            if present.has(KnownHeader::TransferEncoding) && !headers::end(response) {
                 let text = "the service sent an invalid response";
                 *response = refused(false, StatusCode::BAD_GATEWAY, text, None);
                 return Outcome::Failed;
             }
             let status = response.status();
-            let has_retry_after = present.has(Known::RetryAfter);
+            let has_retry_after = present.has(KnownHeader::RetryAfter);
             let grpc_status =
-                present.has(Known::GrpcStatus).then(|| response.headers().get(GRPC_STATUS)).flatten();
+                present.has(KnownHeader::GrpcStatus).then(|| response.headers().get(GRPC_STATUS)).flatten();
             let outcome = headers::outcome(status, grpc_status.map(HeaderValue::as_bytes), has_retry_after);
             if status != StatusCode::SWITCHING_PROTOCOLS {
                 // Over HTTP/1.1, hyper sends only the trailers that the response declares.
-                let declared = present.has(Known::Trailer).then(|| response.headers().get_all(TRAILER));
+                let declared = present.has(KnownHeader::Trailer).then(|| response.headers().get_all(TRAILER));
                 let declared: Vec<HeaderValue> = declared.into_iter().flatten().cloned().collect();
                 headers::remove_hop_by_hop(response.headers_mut(), present);
                 response.headers_mut().extend(declared.into_iter().map(|names| (TRAILER, names)));

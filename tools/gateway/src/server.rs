@@ -8,7 +8,7 @@ use crate::guards;
 use crate::headers::Origin;
 use crate::health;
 use crate::proxy::Proxy;
-use crate::slots::{Slots, Taken};
+use crate::slots::{SlotBody, Slots};
 use http::{HeaderValue, Request};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -179,7 +179,7 @@ where
                 drop(client.tunnel.set(tunnel));
             }
             let slot = client.slot.clone();
-            Ok::<_, Infallible>(response.map(|body| Taken { body, slot, entry }))
+            Ok::<_, Infallible>(response.map(|body| SlotBody { body, slot, entry }))
         }
     });
     let mut builder = Builder::new(TokioExecutor::new());

@@ -73,14 +73,14 @@ impl ConnectionSlot {
 }
 
 /// The body of a response. Its connection is in use while the client reads it.
-pub(crate) struct Taken<B> {
+pub(crate) struct SlotBody<B> {
     pub(crate) body: B,
     pub(crate) slot: Arc<ConnectionSlot>,
     /// The request in the access log.
     pub(crate) entry: Option<Box<Entry>>,
 }
 
-impl<B: Body + Unpin> Body for Taken<B> {
+impl<B: Body + Unpin> Body for SlotBody<B> {
     type Data = B::Data;
     type Error = B::Error;
 

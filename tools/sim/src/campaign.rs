@@ -45,11 +45,11 @@ pub struct Summary {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     pub seed: u64,
-    pub how: How,
+    pub how: FailureKind,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum How {
+pub enum FailureKind {
     /// An invariant was violated, and again in the same way in a second run.
     Broken(Violation),
     /// Two runs differed. Either the simulator has a bug, or the code under test depends on something that is not
@@ -76,7 +76,7 @@ pub struct Progress<'a> {
 struct SeedResult {
     counts: Counts,
     coverage: BTreeMap<&'static str, u64>,
-    how: Option<How>,
+    how: Option<FailureKind>,
     inconclusive: Option<String>,
 }
 
@@ -180,13 +180,13 @@ fn run_seed(seed: u64, job: &(dyn Fn(u64) -> Outcome + Sync)) -> SeedResult {
     let digest = outcome.trace.digest();
     let Outcome { violation, inconclusive, counts, coverage, .. } = outcome;
     let how = violation.map(|violation| match guarded(seed, job) {
-        Err(description) => How::Panicked { description },
+        Err(description) => FailureKind::Panicked { description },
         Ok(again) if again.trace.digest() == digest && again.violation.as_ref() == Some(&violation) => {
-            How::Broken(violation)
+            FailureKind::Broken(violation)
         }
         Ok(again) => {
             let digests = [digest, again.trace.digest()];
-            How::NotDeterministic { found: [Some(violation), again.violation], digests }
+            FailureKind::NotDeterministic { found: [Some(violation), again.violation], digests }
         }
     });
     SeedResult { counts, coverage, how, inconclusive }
@@ -206,20 +206,20 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 
 impl SeedResult {
     fn panicked(description: String) -> Self {
-        let how = Some(How::Panicked { description });
+        let how = Some(FailureKind::Panicked { description });
         SeedResult { counts: Counts::default(), coverage: BTreeMap::new(), how, inconclusive: None }
     }
 }
 
-impl fmt::Display for How {
+impl fmt::Display for FailureKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            How::Broken(violation) => write!(f, "{violation}"),
-            How::NotDeterministic { digests: [first, second], found } => {
+            FailureKind::Broken(violation) => write!(f, "{violation}"),
+            FailureKind::NotDeterministic { digests: [first, second], found } => {
                 let found = found.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join("; ");
                 write!(f, "not deterministic: run twice it gave {first:016x} and {second:016x} ({found})")
             }
-            How::Panicked { description } => write!(f, "the simulator panicked: {description}"),
+            FailureKind::Panicked { description } => write!(f, "the simulator panicked: {description}"),
         }
     }
 }

@@ -46,7 +46,7 @@ pub enum EventKind {
     },
     Lost {
         message: u64,
-        /// `cut`, `loss` or `down`.
+        /// `partition`, `loss` or `down`.
         why: &'static str,
     },
     /// The role, the term or the known leader changed.

@@ -40,8 +40,8 @@ impl<'a> Ring<'a> {
         Ring { members: members.iter().map(|member| (member, points(member))).collect() }
     }
 
-    /// The nodes that keep `shard`, nearest first: `copies` of them, or all if there are fewer.
-    fn replicas(&self, shard: u64, copies: usize) -> Vec<NodeId> {
+    /// The nodes that keep `shard`, nearest first: `replication_factor` of them, or all if there are fewer.
+    fn replicas(&self, shard: u64, replication_factor: usize) -> Vec<NodeId> {
         let start = hash(0, shard);
         let distance = |points: &[u64]| {
             let next = points.get(points.partition_point(|point| *point < start)).or(points.first());
@@ -56,7 +56,7 @@ impl<'a> Ring<'a> {
             .into_iter()
             .map(|(_, member)| member)
             .partition(|member| regions.insert(&member.region));
-        first.into_iter().chain(others).take(copies).map(|member| member.node).collect()
+        first.into_iter().chain(others).take(replication_factor).map(|member| member.node).collect()
     }
 }
 
@@ -68,15 +68,15 @@ fn hash(owner: u64, number: u64) -> u64 {
 }
 
 const SHARDS: u64 = 256;
-const COPIES: usize = 3;
+const REPLICATION_FACTOR: usize = 3;
 
 fn members(count: u64, regions: u64) -> Vec<RingMember> {
     let member = |id| RingMember { node: NodeId(id), region: format!("region {}", id % regions), weight: 1 };
     (1..=count).map(member).collect()
 }
 
-fn replicas(shard: u64, members: &[RingMember], copies: usize) -> Vec<NodeId> {
-    Ring::new(members).replicas(shard, copies)
+fn replicas(shard: u64, members: &[RingMember], replication_factor: usize) -> Vec<NodeId> {
+    Ring::new(members).replicas(shard, replication_factor)
 }
 
 #[test]
@@ -85,12 +85,12 @@ fn a_node_takes_its_share_and_nothing_moves_between_others() {
         let (before, after) = (members(count - 1, regions), members(count, regions));
         let mut taken = 0;
         for shard in 0..SHARDS {
-            let old: BTreeSet<NodeId> = replicas(shard, &before, COPIES).into_iter().collect();
-            let new: BTreeSet<NodeId> = replicas(shard, &after, COPIES).into_iter().collect();
+            let old: BTreeSet<NodeId> = replicas(shard, &before, REPLICATION_FACTOR).into_iter().collect();
+            let new: BTreeSet<NodeId> = replicas(shard, &after, REPLICATION_FACTOR).into_iter().collect();
             assert!(new.difference(&old).all(|node| *node == NodeId(count)), "only the new node takes data");
             taken += u64::from(new.contains(&NodeId(count)));
         }
-        let fair = SHARDS * COPIES as u64 / count;
+        let fair = SHARDS * REPLICATION_FACTOR as u64 / count;
         let is_fair = taken > fair * 2 / 3 && taken < fair * 3 / 2;
         assert!(is_fair || regions > 1, "node {count} takes {taken}, fair is {fair}");
     }
@@ -100,11 +100,13 @@ fn a_node_takes_its_share_and_nothing_moves_between_others() {
 fn a_heavier_node_keeps_more() {
     let mut members = members(8, 1);
     members[0].weight = 3;
-    let mut copies = BTreeMap::new();
+    let mut replication_factor = BTreeMap::new();
     for shard in 0..SHARDS {
-        replicas(shard, &members, 1).into_iter().for_each(|node| *copies.entry(node).or_insert(0) += 1);
+        replicas(shard, &members, 1)
+            .into_iter()
+            .for_each(|node| *replication_factor.entry(node).or_insert(0) += 1);
     }
-    let (heavy, others) = (copies[&NodeId(1)], SHARDS - copies[&NodeId(1)]);
+    let (heavy, others) = (replication_factor[&NodeId(1)], SHARDS - replication_factor[&NodeId(1)]);
     assert!(heavy * 7 > others * 2, "a node of weight 3 keeps {heavy}, seven others keep {others}");
 }
 
@@ -113,11 +115,11 @@ fn each_region_has_a_copy_first() {
     let members = members(9, 3);
     for shard in 0..SHARDS {
         let regions: BTreeSet<u64> =
-            replicas(shard, &members, COPIES).iter().map(|node| node.0 % 3).collect();
+            replicas(shard, &members, REPLICATION_FACTOR).iter().map(|node| node.0 % 3).collect();
         assert_eq!(regions.len(), 3, "shard {shard}");
     }
     assert_eq!(replicas(1, &members, 20).len(), 9, "fewer nodes than copies");
-    assert_eq!(replicas(1, &[], COPIES), []);
+    assert_eq!(replicas(1, &[], REPLICATION_FACTOR), []);
 }
 
 #[test]
@@ -126,13 +128,17 @@ fn the_fullest_node_of_a_ring_has_more_than_with_the_even_placement() {
         let member = |id: u64| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
         let groups = (256..256 + SHARDS as u32).map(GroupId).collect();
         let nodes = (1..=count).map(NodeId).collect();
-        let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(COPIES as u8) };
+        let start = MemberCommand::StartReplicas {
+            groups,
+            nodes,
+            replication_factor: Some(REPLICATION_FACTOR as u8),
+        };
         let list = Members::of((1..=count).map(member), 1).apply(&start).expect("allowed");
         let even = fullest(list.replicas.values().flat_map(|placement| placement.target.iter().copied()));
         let members = members(count, 1);
         let ring = Ring::new(&members);
-        let hashed = fullest((0..SHARDS).flat_map(|shard| ring.replicas(shard, COPIES)));
-        assert_eq!(even, (SHARDS * COPIES as u64).div_ceil(count), "{count} nodes");
+        let hashed = fullest((0..SHARDS).flat_map(|shard| ring.replicas(shard, REPLICATION_FACTOR)));
+        assert_eq!(even, (SHARDS * REPLICATION_FACTOR as u64).div_ceil(count), "{count} nodes");
         assert!(hashed > even + even / 20, "{count} nodes: {hashed} on a ring, {even} when placed evenly");
     }
 }

@@ -58,7 +58,7 @@ fn every_kind(description: &str) -> Vec<Event> {
         (Actor::Node(NodeId(2)), EventKind::Delivered { message: 1, from: NodeId(1) }),
         (Actor::Node(NodeId(2)), EventKind::Delivered { message: 1, from: NodeId(1) }),
         (node, sent(u64::MAX, "Vote")),
-        (Actor::Node(NodeId(2)), EventKind::Lost { message: u64::MAX, why: "cut" }),
+        (Actor::Node(NodeId(2)), EventKind::Lost { message: u64::MAX, why: "partition" }),
         (Actor::Node(NodeId(2)), EventKind::Delivered { message: 77, from: NodeId(9) }),
         (node, EventKind::Persisted { last: LogIndex(7) }),
         (node, EventKind::Applied { index: LogIndex(7), term: Term(2) }),
@@ -190,7 +190,7 @@ fn the_text_contains_invariant_command_and_size() {
         "at 0.011ms          an operator transfers the leadership to node 2",
         "refuses to start: calm words",
         "gets #1 from node 1: Append in term",
-        "is lost (cut): Vote in term",
+        "is lost (partition): Vote in term",
     ] {
         assert!(text.contains(told), "{told} is missing in:\n{text}");
     }

@@ -64,7 +64,7 @@ fn fault(at_us: u64, nodes: u64, rng: &mut Rng) -> Fault {
     let kind = match rng.below(8) {
         0 => FaultKind::Crash { target, after_effects: rng.below(9), power: true },
         1 => FaultKind::Isolate { target, direction: Direction::Both },
-        2 => FaultKind::Cut { shape: Shape::Halves, links },
+        2 => FaultKind::Partition { shape: Shape::Halves, links },
         3 => FaultKind::Clog { links },
         4 => FaultKind::Degrade { loss_per_mille: 100, duplicate_per_mille: 50, slow_us: 90 },
         5 => FaultKind::ClockJump { target, by_ms: -100 },
@@ -180,13 +180,14 @@ fn everything_necessary_stays() {
 #[test]
 fn unnecessary_links_are_removed() {
     let run = |scenario: &Scenario| {
-        let cuts = |fault: &&Fault| matches!(&fault.kind, FaultKind::Cut { links, .. } if !links.is_empty());
+        let cuts =
+            |fault: &&Fault| matches!(&fault.kind, FaultKind::Partition { links, .. } if !links.is_empty());
         scenario.faults.iter().find(cuts).and_then(|fault| violation(INVARIANT, fault.at_us))
     };
     let (shrunk, _) = shrunk(large(5), &ENOUGH, run);
     let kinds: Vec<&FaultKind> = shrunk.scenario.faults.iter().map(|fault| &fault.kind).collect();
     assert_eq!(shrunk.scenario.nodes, 2);
-    assert!(matches!(kinds[..], [FaultKind::Cut { shape: Shape::Random, links }] if links.len() == 1));
+    assert!(matches!(kinds[..], [FaultKind::Partition { shape: Shape::Random, links }] if links.len() == 1));
 }
 
 #[test]

@@ -4,8 +4,9 @@ use super::Violation;
 use crate::source::{blank, line_of, words};
 use crate::tree::Tree;
 
-const DRAWERS: [&str; 8] = ["utils", "util", "common", "helpers", "helper", "misc", "manager", "stuff"];
-const TWIN_ENDINGS: [&str; 6] = ["_v1", "_v2", "_v3", "_old", "_new", "_legacy"];
+const CATCH_ALL_NAMES: [&str; 8] =
+    ["utils", "util", "common", "helpers", "helper", "misc", "manager", "stuff"];
+const COPY_SUFFIXES: [&str; 6] = ["_v1", "_v2", "_v3", "_old", "_new", "_legacy"];
 const VAGUE_TYPES: [&str; 7] = ["State", "Call", "Place", "Ask", "Asked", "Told", "Question"];
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
@@ -14,14 +15,14 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         let name = path.rsplit('/').next().unwrap_or(path);
         let is_module = name.ends_with(".rs") || !name.contains('.');
         let stem = name.trim_end_matches(".rs");
-        if is_module && DRAWERS.contains(&stem) {
+        if is_module && CATCH_ALL_NAMES.contains(&stem) {
             found.push(Violation::new(
                 path,
                 0,
                 format!("`{stem}` says nothing: name the module for its subject"),
             ));
         }
-        if is_module && TWIN_ENDINGS.iter().any(|end| stem.ends_with(end)) {
+        if is_module && COPY_SUFFIXES.iter().any(|end| stem.ends_with(end)) {
             found.push(Violation::new(
                 path,
                 0,

@@ -2,7 +2,7 @@
 
 use super::run::record_len_bytes;
 use super::stack::Stack;
-use super::{FileSet, Goal, Record, Records, SortedFile};
+use super::{FileSet, MergeGoal, Record, Records, SortedFile};
 use crate::{Batch, Bounds, Direction, TableError, TableId, is_empty};
 use quorate_types::Bytes;
 use quorate_types::codec::Reader;
@@ -94,18 +94,18 @@ impl MemoryFiles {
             steps += self.written - before;
         }
         for _ in 0..steps {
-            self.merge(Goal::Bounded, u64::MAX);
+            self.merge(MergeGoal::Bounded, u64::MAX);
         }
     }
 
     /// Executes one merge step, and returns whether there was one.
-    fn merge(&mut self, goal: Goal, free_len_bytes: u64) -> bool {
+    fn merge(&mut self, goal: MergeGoal, free_len_bytes: u64) -> bool {
         let write = &mut |records: &[Record]| write(&mut self.written, records);
         self.set.plan(goal) && self.set.merge(free_len_bytes, write).expect(INFALLIBLE)
     }
 
     /// Merges on a disk of this size, until nothing is left to merge or the disk is full.
-    fn merge_all(&mut self, goal: Goal, capacity: u64) -> Result<(), String> {
+    fn merge_all(&mut self, goal: MergeGoal, capacity: u64) -> Result<(), String> {
         for _ in 0..STEPS_PER_FILE_MAX * (self.set.files().count() + 1) {
             if !self.merge(goal, capacity.saturating_sub(self.set.len_bytes())) {
                 return Ok(());
@@ -147,15 +147,15 @@ impl MemoryFiles {
         let tables = files.set.tables().count() as u64;
 
         let mut unlimited = files.clone();
-        unlimited.merge_all(Goal::Bounded, u64::MAX)?;
+        unlimited.merge_all(MergeGoal::Bounded, u64::MAX)?;
         let (len_bytes, limit) = (unlimited.set.len_bytes(), 2 * live + tables * FILE_LEN_BYTES);
         if len_bytes > limit {
             return Err(format!("after all merges, {live} bytes of rows still occupy {len_bytes} bytes"));
         }
 
         let capacity = files.set.len_bytes() + (files.set.run_count() as u64 + 2) * file_len_bytes;
-        files.merge_all(Goal::LowDisk, capacity)?;
-        if files.set.plan(Goal::LowDisk) {
+        files.merge_all(MergeGoal::LowDisk, capacity)?;
+        if files.set.plan(MergeGoal::LowDisk) {
             return Err(format!("the merges of {live} bytes of rows fill a disk of {capacity} bytes"));
         }
         if files.recover() != rows {
@@ -167,7 +167,7 @@ impl MemoryFiles {
 
 #[cfg(test)]
 mod tests {
-    use super::{Goal, MemoryFiles};
+    use super::{MemoryFiles, MergeGoal};
     use crate::{Batch, Direction, MemoryTables, Read, TableId, Tables};
     use quorate_types::bug::missed;
     use quorate_types::{Bug, Bytes, Rng};
@@ -215,9 +215,9 @@ mod tests {
             model.commit(batch.clone()).unwrap();
             files.flush(std::iter::once(batch));
             for _ in 0..rng.below(4) {
-                let goals = [Goal::LowDisk, Goal::Defragment];
+                let goals = [MergeGoal::LowDisk, MergeGoal::Defragment];
                 files.merge(
-                    goals.get(rng.below(30) as usize).copied().unwrap_or(Goal::Bounded),
+                    goals.get(rng.below(30) as usize).copied().unwrap_or(MergeGoal::Bounded),
                     rng.below(2_000),
                 );
                 compare(&files, &model, &mut rng, keys);
@@ -247,7 +247,7 @@ mod tests {
             let mut batch = Batch::new();
             (0..8).for_each(|row| batch.put(TABLE, key(8 * flush + row), vec![0; 20].into()));
             files.flush(std::iter::once(batch));
-            while files.merge(Goal::Bounded, u64::MAX) {}
+            while files.merge(MergeGoal::Bounded, u64::MAX) {}
             assert!(!files.set.is_behind(), "{} runs", files.set.run_count());
         }
         assert_eq!(files.written, 500);

@@ -67,7 +67,7 @@ pub type WriteFile<'a, F> = &'a mut dyn FnMut(&[Record]) -> Result<F, TableError
 
 /// How much garbage may remain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Goal {
+pub enum MergeGoal {
     /// Less than 30 % of each table, or half a file.
     Bounded,
     /// None, because the disk is almost full. Merges in progress finish first.
@@ -151,7 +151,7 @@ impl<F: SortedFile> FileSet<F> {
     }
 
     /// Starts the merges that `goal` requires. Returns whether any merge is in progress.
-    pub fn plan(&mut self, goal: Goal) -> bool {
+    pub fn plan(&mut self, goal: MergeGoal) -> bool {
         self.tables.values_mut().for_each(|stack| stack.plan(goal, self.file_len_bytes));
         self.tables.values().any(|stack| stack.merges().next().is_some())
     }

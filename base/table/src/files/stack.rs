@@ -2,7 +2,7 @@
 
 use super::cursor::Merged;
 use super::run::{Run, Sampled, record_len_bytes};
-use super::{Goal, Record, SortedFile, WriteFile};
+use super::{MergeGoal, Record, SortedFile, WriteFile};
 use crate::{Bounds, Direction, Rows, TableError};
 use quorate_types::codec::{DecodeError, Reader, Write};
 use quorate_types::{Bytes, bug};
@@ -110,15 +110,17 @@ impl<F: SortedFile> Stack<F> {
         Ok(())
     }
 
-    pub(super) fn plan(&mut self, goal: Goal, file_len_bytes: u64) {
+    pub(super) fn plan(&mut self, goal: MergeGoal, file_len_bytes: u64) {
         let (garbage, total) = self.sizes();
         let is_reclaiming = self.merges().next() == Some(0);
         let has_tombstones = || self.files().any(F::has_tombstones);
         let merges_all = match goal {
-            Goal::Defragment => self.tiers.len() > 1 || has_tombstones(),
+            MergeGoal::Defragment => self.tiers.len() > 1 || has_tombstones(),
             _ if is_reclaiming => false,
-            Goal::LowDisk => garbage > 0 || has_tombstones(),
-            Goal::Bounded => garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total,
+            MergeGoal::LowDisk => garbage > 0 || has_tombstones(),
+            MergeGoal::Bounded => {
+                garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total
+            }
         };
         let tiers = if merges_all { Some(0..self.tiers.len()) } else { self.similar_runs(file_len_bytes) };
         if let Some(tiers) = tiers {

@@ -1,10 +1,10 @@
 //! `quorate check`: which consistency models a history satisfies.
 
-mod judged;
+mod checked_file;
 mod streamed;
 
+use checked_file::CheckedFile;
 use indicatif::{ProgressBar, ProgressState};
-use judged::Judged;
 use quorate_admin::check_limits::{Meter, Metered, Threads};
 use quorate_check::explain;
 use quorate_check::format::{self, BadInput, Format, Loaded, Reason};
@@ -12,7 +12,7 @@ use quorate_check::history::{History, Value};
 use quorate_check::judge::{self, BadHistory, Settings};
 use quorate_check::level::Level;
 use quorate_check::subject::Subject;
-use quorate_check::verdict::Answer;
+use quorate_check::verdict::VerdictKind;
 use quorate_command::args;
 use quorate_command::failure::Failure;
 use quorate_command::output::progress_line;
@@ -100,7 +100,7 @@ impl Args {
         if self.html.is_some() && self.files.len() > 1 {
             return Err(Failure::BadInput("--html shows a single history: specify one file".to_owned()));
         }
-        let mut worst = Ending::Holds;
+        let mut worst = ExitReason::Holds;
         for path in &self.files {
             worst = worst.max(self.check(path)?);
         }
@@ -108,7 +108,7 @@ impl Args {
     }
 
     /// Checks one file and prints the result.
-    fn check(&self, path: &Path) -> Result<Ending, Failure> {
+    fn check(&self, path: &Path) -> Result<ExitReason, Failure> {
         let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
         let meter = Arc::new(Meter::start(self.time, self.memory));
         let progress = show_progress(&name, &meter);
@@ -119,23 +119,23 @@ impl Args {
                 Ok(streamed) => {
                     let text = if self.json { format!("{}\n", streamed.json()) } else { streamed.text() };
                     io::stdout().lock().write_all(text.as_bytes())?;
-                    Ok(Ending::of(streamed.answer()))
+                    Ok(ExitReason::of(streamed.verdict_kind()))
                 }
-                Err(obstacle) => self.print_obstacle(&name, &obstacle),
+                Err(check_error) => self.print_error(&name, &check_error),
             };
         }
-        let judged = self.judge(path, &name, &meter);
+        let checked_file = self.judge(path, &name, &meter);
         drop(progress);
-        match judged {
-            Ok(judged) => {
-                self.print(&judged)?;
-                Ok(Ending::of(judged.answer()))
+        match checked_file {
+            Ok(checked_file) => {
+                self.print(&checked_file)?;
+                Ok(ExitReason::of(checked_file.verdict_kind()))
             }
-            Err(obstacle) => self.print_obstacle(&name, &obstacle),
+            Err(check_error) => self.print_error(&name, &check_error),
         }
     }
 
-    fn judge(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Judged, Obstacle> {
+    fn judge(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<CheckedFile, CheckError> {
         let Loaded { mut history, format } = self.load(path, name, meter)?;
         format::split_keys(&mut history);
         if let Some(initial) = &self.initial {
@@ -146,21 +146,21 @@ impl Args {
             Some(subject) => (subject, "as requested".to_owned()),
             None => {
                 let inferred = Subject::infer(&history)
-                    .map_err(|error| Obstacle::Input(format!("{name}: {error}; specify --model")))?;
+                    .map_err(|error| CheckError::Input(format!("{name}: {error}; specify --model")))?;
                 (inferred.subject, inferred.because.to_owned())
             }
         };
         let threads = Threads(self.threads.unwrap_or_else(cores));
         let settings = Settings { level: self.level, allowance: &**meter, runner: &threads };
         let demanded = self.level.unwrap_or_else(|| judge::demanded(subject, &history));
-        let bad = |bad: BadHistory| Obstacle::Input(at_line(name, &history, &bad));
+        let bad = |bad: BadHistory| CheckError::Input(at_line(name, &history, &bad));
         let report = judge::judge(&history, subject, settings).map_err(bad)?;
         let confirmed = judge::confirm(&history, subject, &report, &**meter).map_err(bad)?;
         let (name, took) = (name.to_owned(), meter.progress().1);
-        Ok(Judged { name, format, history, subject, chosen, demanded, report, confirmed, read, took })
+        Ok(CheckedFile { name, format, history, subject, chosen, demanded, report, confirmed, read, took })
     }
 
-    fn load(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Loaded, Obstacle> {
+    fn load(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Loaded, CheckError> {
         meter.begin("reading");
         let input =
             BufReader::with_capacity(READ_LEN_BYTES, Metered::new(open(path, name)?, Arc::clone(meter)));
@@ -168,23 +168,23 @@ impl Args {
             Err(BadInput { reason: Reason::OutOfOrder { .. }, .. }) if !is_stdin(path) => {
                 let mut bytes = Vec::new();
                 let read = Metered::new(open(path, name)?, Arc::clone(meter)).read_to_end(&mut bytes);
-                read.map_err(|error| Obstacle::Input(format!("{name}: {error}")))?;
-                format::read_as(name, &bytes, self.format).map_err(Obstacle::from)
+                read.map_err(|error| CheckError::Input(format!("{name}: {error}")))?;
+                format::read_as(name, &bytes, self.format).map_err(CheckError::from)
             }
-            loaded => loaded.map_err(Obstacle::from),
+            loaded => loaded.map_err(CheckError::from),
         }
     }
 
-    fn print(&self, judged: &Judged) -> Result<(), Failure> {
+    fn print(&self, checked_file: &CheckedFile) -> Result<(), Failure> {
         if let Some(path) = &self.html {
-            let page = explain::html(&judged.history, &judged.report, &judged.name);
+            let page = explain::html(&checked_file.history, &checked_file.report, &checked_file.name);
             std::fs::write(path, page).map_err(|source| Failure::File { path: path.clone(), source })?;
         }
         let mut out = io::stdout().lock();
         match (self.json, self.files.len()) {
-            (true, _) => writeln!(out, "{}", judged.json())?,
-            (false, 1) => out.write_all(judged.text().as_bytes())?,
-            (false, _) => writeln!(out, "{}", judged.line())?,
+            (true, _) => writeln!(out, "{}", checked_file.json())?,
+            (false, 1) => out.write_all(checked_file.text().as_bytes())?,
+            (false, _) => writeln!(out, "{}", checked_file.line())?,
         }
         if let (false, Some(path)) = (self.json, &self.html) {
             writeln!(out, "report written to {}", path.display())?;
@@ -192,80 +192,81 @@ impl Args {
         Ok(())
     }
 
-    fn judge_stream(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Streamed, Obstacle> {
+    fn judge_stream(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Streamed, CheckError> {
         let input =
             BufReader::with_capacity(READ_LEN_BYTES, Metered::new(open(path, name)?, Arc::clone(meter)));
         streamed::judge(name, input, self.format, self.model, self.level, meter)
     }
 
-    fn print_obstacle(&self, name: &str, obstacle: &Obstacle) -> Result<Ending, Failure> {
+    fn print_error(&self, name: &str, check_error: &CheckError) -> Result<ExitReason, Failure> {
         if self.json {
-            let answer = if obstacle.ending() == Ending::Unknown { "unknown" } else { "invalid input" };
+            let verdict_kind =
+                if check_error.exit_reason() == ExitReason::Unknown { "unknown" } else { "invalid input" };
             println!(
                 "{}",
-                serde_json::json!({ "file": name, "answer": answer, "why": obstacle.to_string() })
+                serde_json::json!({ "file": name, "verdict": verdict_kind, "why": check_error.to_string() })
             );
         } else {
-            eprintln!("quorate: {obstacle}");
+            eprintln!("quorate: {check_error}");
         }
         io::stdout().flush()?;
-        Ok(obstacle.ending())
+        Ok(check_error.exit_reason())
     }
 }
 
 /// How a check ended. Of several files, the greatest value counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Ending {
+enum ExitReason {
     Holds,
     Unknown,
     Violated,
     BadInput,
 }
 
-impl Ending {
-    fn of(answer: Answer) -> Self {
-        match answer {
-            Answer::Holds => Ending::Holds,
-            Answer::Violated => Ending::Violated,
-            Answer::Unknown => Ending::Unknown,
+impl ExitReason {
+    fn of(verdict_kind: VerdictKind) -> Self {
+        match verdict_kind {
+            VerdictKind::Holds => ExitReason::Holds,
+            VerdictKind::Violated => ExitReason::Violated,
+            VerdictKind::Unknown => ExitReason::Unknown,
         }
     }
 
     fn exit_code(self) -> u8 {
         match self {
-            Ending::Holds => 0,
-            Ending::Violated => 1,
-            Ending::Unknown => 2,
-            Ending::BadInput => BAD_INPUT,
+            ExitReason::Holds => 0,
+            ExitReason::Violated => 1,
+            ExitReason::Unknown => 2,
+            ExitReason::BadInput => BAD_INPUT,
         }
     }
 }
 
 /// Why a file was not checked.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum CheckError {
     #[error("{0}")]
     Input(String),
     #[error("{0}: a limit was reached before the end of the file: raise --time or --memory")]
     Limit(String),
 }
 
-impl Obstacle {
-    fn ending(&self) -> Ending {
+impl CheckError {
+    fn exit_reason(&self) -> ExitReason {
         match self {
-            Obstacle::Input(_) => Ending::BadInput,
-            Obstacle::Limit(_) => Ending::Unknown,
+            CheckError::Input(_) => ExitReason::BadInput,
+            CheckError::Limit(_) => ExitReason::Unknown,
         }
     }
 }
 
-impl From<BadInput> for Obstacle {
+impl From<BadInput> for CheckError {
     fn from(bad: BadInput) -> Self {
         match &bad.reason {
             Reason::Io(error) if error.kind() == io::ErrorKind::QuotaExceeded => {
-                Obstacle::Limit(format!("{}: {error}", bad.file))
+                CheckError::Limit(format!("{}: {error}", bad.file))
             }
-            _ => Obstacle::Input(bad.to_string()),
+            _ => CheckError::Input(bad.to_string()),
         }
     }
 }
@@ -283,11 +284,11 @@ fn at_line(name: &str, history: &History, bad: &BadHistory) -> String {
     }
 }
 
-fn open(path: &Path, name: &str) -> Result<Box<dyn Read>, Obstacle> {
+fn open(path: &Path, name: &str) -> Result<Box<dyn Read>, CheckError> {
     if is_stdin(path) {
         return Ok(Box::new(io::stdin().lock()));
     }
-    let file = File::open(path).map_err(|error| Obstacle::Input(format!("{name}: {error}")))?;
+    let file = File::open(path).map_err(|error| CheckError::Input(format!("{name}: {error}")))?;
     Ok(Box::new(file))
 }
 

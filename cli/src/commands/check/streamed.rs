@@ -1,6 +1,6 @@
 //! `quorate check --stream`: histories that do not fit into memory.
 
-use super::Obstacle;
+use super::CheckError;
 use quorate_admin::check_limits::Meter;
 use quorate_check::format::{self, BadInput, Event, EventKind, Format};
 use quorate_check::judge::{Allowance, Share};
@@ -8,7 +8,7 @@ use quorate_check::level::Level;
 use quorate_check::model::Kind;
 use quorate_check::stream::{self, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions};
 use quorate_check::subject::Subject;
-use quorate_check::verdict::{Answer, Report, Verdict};
+use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use serde_json::{Value, json};
 use std::io::BufRead;
 
@@ -30,7 +30,7 @@ pub(super) fn judge(
     model: Option<Subject>,
     level: Option<Level>,
     meter: &Meter,
-) -> Result<Streamed, Obstacle> {
+) -> Result<Streamed, CheckError> {
     let budget = meter.budget("reading and checking", Share::Rest);
     let events = format::events(name, input, format)?;
     let mut has_tuples = false;
@@ -41,9 +41,9 @@ pub(super) fn judge(
     });
     let kind = match model {
         Some(Subject::Objects(kind)) => kind,
-        _ => return Err(Obstacle::Input(KNOWN.to_owned())),
+        _ => return Err(CheckError::Input(KNOWN.to_owned())),
     };
-    let gave_up = |stop: Stop| Obstacle::Limit(format!("{name}: {stop}"));
+    let gave_up = |stop: Stop| CheckError::Limit(format!("{name}: {stop}"));
     let guarantees =
         [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
     let (demanded, report) = match (kind, level) {
@@ -63,11 +63,11 @@ pub(super) fn judge(
             let check = SetCheck::new(&budget).map_err(gave_up)?;
             (Level::Invariant, stream::run(events, name, check, &budget)?)
         }
-        _ => return Err(Obstacle::Input(KNOWN.to_owned())),
+        _ => return Err(CheckError::Input(KNOWN.to_owned())),
     };
     if has_tuples {
         let advice = "values are pairs of a key and a value: check the file without --stream, or put the keys into the field :key";
-        return Err(Obstacle::Input(format!("{name}: {advice}")));
+        return Err(CheckError::Input(format!("{name}: {advice}")));
     }
     Ok(Streamed { name: name.to_owned(), demanded, report })
 }
@@ -81,35 +81,39 @@ fn names_key_in_tuple(event: &Event) -> bool {
 }
 
 impl Streamed {
-    /// The answer for the requested level.
-    pub(super) fn answer(&self) -> Answer {
-        self.report.verdict(self.demanded).map_or(Answer::Unknown, Verdict::answer)
+    /// The verdict for the requested level.
+    pub(super) fn verdict_kind(&self) -> VerdictKind {
+        self.report.verdict(self.demanded).map_or(VerdictKind::Unknown, Verdict::kind)
     }
 
     /// The full report as text.
     pub(super) fn text(&self) -> String {
         let mut lines = vec![format!("{}: checked as {} while reading", self.name, self.report.model)];
         for (level, verdict) in &self.report.levels {
-            lines.push(format!("  {level:<36}{:<10}{}", verdict.answer(), remark(verdict)));
+            lines.push(format!("  {level:<36}{:<10}{}", verdict.kind(), remark(verdict)));
         }
-        lines.extend(self.report.facts.iter().map(|(name, value)| format!("  {name:<36}{value}")));
+        lines.extend(self.report.statistics.iter().map(|(name, value)| format!("  {name:<36}{value}")));
         lines.join("\n") + "\n"
     }
 
     /// The full report as JSON.
     pub(super) fn json(&self) -> Value {
         let levels = self.report.levels.iter().map(|(level, verdict)| {
-            json!({ "level": level.name(), "answer": verdict.answer().to_string(), "why": remark(verdict) })
+            json!({ "level": level.name(), "verdict": verdict.kind().to_string(), "why": remark(verdict) })
         });
-        let facts: serde_json::Map<String, Value> =
-            self.report.facts.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+        let statistics: serde_json::Map<String, Value> = self
+            .report
+            .statistics
+            .iter()
+            .map(|(name, value)| (name.clone(), value.as_str().into()))
+            .collect();
         json!({
             "file": self.name,
             "model": self.report.model,
             "demanded": self.demanded.name(),
-            "answer": self.answer().to_string(),
+            "verdict": self.verdict_kind().to_string(),
             "levels": levels.collect::<Vec<_>>(),
-            "facts": facts,
+            "statistics": statistics,
         })
     }
 }

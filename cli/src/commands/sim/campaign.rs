@@ -2,11 +2,11 @@
 
 use super::failing::{Failing, Origin};
 use super::summary::{Work, span, table};
-use super::{Args, Ending, RequiredCoverage};
+use super::{Args, ExitReason, RequiredCoverage};
 use indicatif::ProgressBar;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json, progress_line};
-use quorate_sim::campaign::{self, How, Plan, Summary};
+use quorate_sim::campaign::{self, FailureKind, Plan, Summary};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ const NEVER_SHOWN: usize = 20;
 const INCONCLUSIVE_SHOWN: usize = 5;
 
 /// Runs the seeds, prints the results, and analyzes the first failure.
-pub(super) fn run(args: &Args) -> Result<Ending, Failure> {
+pub(super) fn run(args: &Args) -> Result<ExitReason, Failure> {
     let plan = Plan { seeds: args.range(), threads: args.thread_count(), max_failures: MAX_FAILURES };
     let job = args.drawn.job()?;
     let started = Instant::now();
@@ -61,7 +61,7 @@ impl Campaign<'_> {
     /// The first failure that can be analyzed.
     fn failing(&self) -> Result<Option<Failing>, Failure> {
         let Some(failure) = self.summary.failures.first() else { return Ok(None) };
-        let How::Broken(violation) = &failure.how else { return Ok(None) };
+        let FailureKind::Broken(violation) = &failure.how else { return Ok(None) };
         let seed = failure.seed;
         let save = Some(PathBuf::from(format!("quorate-sim-{seed}.toml")));
         let arguments = self.args.drawn.again(seed);
@@ -70,11 +70,11 @@ impl Campaign<'_> {
         Failing::pursue(self.args, scenario, violation.clone(), &origin).map(Some)
     }
 
-    fn print(&self, failing: Option<&Failing>) -> Result<Ending, Failure> {
-        let ending = self.ending();
+    fn print(&self, failing: Option<&Failing>) -> Result<ExitReason, Failure> {
+        let exit_reason = self.exit_reason();
         if self.args.json {
             print_json(&self.json(failing))?;
-            return Ok(ending);
+            return Ok(exit_reason);
         }
         let mut out = io::stdout().lock();
         let summary = &self.summary;
@@ -102,8 +102,8 @@ impl Campaign<'_> {
         if let Some(failing) = failing {
             write!(out, "\n{}", failing.text())?;
         }
-        writeln!(out, "{}", ending.name())?;
-        Ok(ending)
+        writeln!(out, "{}", exit_reason.name())?;
+        Ok(exit_reason)
     }
 
     fn json(&self, failing: Option<&Failing>) -> Value {
@@ -114,7 +114,7 @@ impl Campaign<'_> {
             .map(|failure| json!({ "seed": failure.seed, "how": failure.how.to_string() }))
             .collect();
         json!({
-            "answer": self.ending().name(),
+            "verdict": self.exit_reason().name(),
             "first_seed": self.plan.seeds.start,
             "run": self.work().json(),
             "failures": failures,
@@ -150,13 +150,13 @@ impl Campaign<'_> {
         self.never_reached().iter().any(is_demanded)
     }
 
-    fn ending(&self) -> Ending {
+    fn exit_reason(&self) -> ExitReason {
         if !self.summary.failures.is_empty() {
-            Ending::Violated
+            ExitReason::Violated
         } else if self.lacks_coverage() || !self.summary.inconclusive.is_empty() {
-            Ending::Inconclusive
+            ExitReason::Inconclusive
         } else {
-            Ending::Held
+            ExitReason::Held
         }
     }
 }

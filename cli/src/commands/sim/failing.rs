@@ -1,7 +1,7 @@
 //! A run with a violation: minimizes, saves, explains and draws it.
 
 use super::drawn::command;
-use super::{Args, Ending};
+use super::{Args, ExitReason};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, progress_line};
 use quorate_sim::shrink::{self, Options, Shrunk, Size, shrink};
@@ -115,8 +115,8 @@ impl Failing {
     }
 
     /// The exit status of a command that found this.
-    pub(super) fn ending() -> Ending {
-        Ending::Violated
+    pub(super) fn exit_reason() -> ExitReason {
+        ExitReason::Violated
     }
 }
 

@@ -104,20 +104,22 @@ enum RequiredCoverage {
 impl Args {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         // A failure must not have the exit code of a violation.
-        self.ending().map(|ending| ExitCode::from(ending.exit_code())).map_err(|failure| match failure {
-            Failure::Stdio(_) => failure,
-            failure => Failure::BadInput(failure.to_string()),
+        self.exit_reason().map(|exit_reason| ExitCode::from(exit_reason.exit_code())).map_err(|failure| {
+            match failure {
+                Failure::Stdio(_) => failure,
+                failure => Failure::BadInput(failure.to_string()),
+            }
         })
     }
 
-    fn ending(&self) -> Result<Ending, Failure> {
+    fn exit_reason(&self) -> Result<ExitReason, Failure> {
         if self.list {
             list::print()?;
-            return Ok(Ending::Held);
+            return Ok(ExitReason::Held);
         }
         if self.compare {
             comparison::print(self.json)?;
-            return Ok(Ending::Held);
+            return Ok(ExitReason::Held);
         }
         if let Some(path) = &self.scenario {
             let scenario = self.drawn.with_bug(read(path)?)?;
@@ -157,26 +159,26 @@ fn read(path: &PathBuf) -> Result<Scenario, Failure> {
 
 /// How a command ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Ending {
+enum ExitReason {
     Held,
     Violated,
     Inconclusive,
 }
 
-impl Ending {
+impl ExitReason {
     fn exit_code(self) -> u8 {
         match self {
-            Ending::Held => 0,
-            Ending::Violated => 1,
-            Ending::Inconclusive => 2,
+            ExitReason::Held => 0,
+            ExitReason::Violated => 1,
+            ExitReason::Inconclusive => 2,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Ending::Held => "held",
-            Ending::Violated => "violated",
-            Ending::Inconclusive => "inconclusive",
+            ExitReason::Held => "held",
+            ExitReason::Violated => "violated",
+            ExitReason::Inconclusive => "inconclusive",
         }
     }
 }

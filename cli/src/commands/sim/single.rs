@@ -3,7 +3,7 @@
 use super::drawn::command;
 use super::failing::{Failing, Origin, write};
 use super::summary::{Work, table};
-use super::{Args, Ending};
+use super::{Args, ExitReason};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_sim::trace::Explanation;
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Runs the scenario and shows what happened. `arguments` run it again.
-pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<Ending, Failure> {
+pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<ExitReason, Failure> {
     let started = Instant::now();
     let outcome = quorate_sim::run(scenario, args.trace || args.html.is_some());
     let took = started.elapsed();
@@ -33,11 +33,13 @@ pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<E
     let failing = Failing::pursue(args, scenario.clone(), violation, &origin)?;
     if args.json {
         let work = work(&outcome, took).json();
-        print_json(&json!({ "answer": Failing::ending().name(), "run": work, "failure": failing.json() }))?;
+        print_json(
+            &json!({ "verdict": Failing::exit_reason().name(), "run": work, "failure": failing.json() }),
+        )?;
     } else {
         io::stdout().lock().write_all(failing.text().as_bytes())?;
     }
-    Ok(Failing::ending())
+    Ok(Failing::exit_reason())
 }
 
 fn held(
@@ -46,7 +48,7 @@ fn held(
     arguments: &str,
     outcome: &Outcome,
     took: Duration,
-) -> Result<Ending, Failure> {
+) -> Result<ExitReason, Failure> {
     if let Some(path) = &args.save {
         write(path, &scenario.to_toml())?;
     }
@@ -56,15 +58,16 @@ fn held(
         let story = Explanation { scenario, violation, events, command: &command, coverage };
         write(path, &explain::html(&story))?;
     }
-    let ending = if outcome.inconclusive.is_some() { Ending::Inconclusive } else { Ending::Held };
+    let exit_reason =
+        if outcome.inconclusive.is_some() { ExitReason::Inconclusive } else { ExitReason::Held };
     let work = work(outcome, took);
     let digest = format!("{:016x}", outcome.trace.digest());
     if args.json {
         print_json(&json!({
-            "answer": ending.name(), "run": work.json(), "digest": digest, "events": outcome.trace.count(),
+            "verdict": exit_reason.name(), "run": work.json(), "digest": digest, "events": outcome.trace.count(),
             "coverage": outcome.coverage, "inconclusive": outcome.inconclusive,
         }))?;
-        return Ok(ending);
+        return Ok(exit_reason);
     }
     let mut out = io::stdout().lock();
     let note = if scenario.note.is_empty() { String::new() } else { format!(" ({})", scenario.note) };
@@ -90,19 +93,19 @@ fn held(
     if let Some(path) = &args.html {
         writeln!(out, "report written to {}", path.display())?;
     }
-    Ok(ending)
+    Ok(exit_reason)
 }
 
 fn work(outcome: &Outcome, took: Duration) -> Work<'_> {
     Work { seeds: 1, counts: &outcome.counts, took, threads: 1 }
 }
 
-fn not_deterministic(args: &Args, runs: [&Outcome; 2]) -> Result<Ending, Failure> {
+fn not_deterministic(args: &Args, runs: [&Outcome; 2]) -> Result<ExitReason, Failure> {
     let digests = runs.map(|run| format!("{:016x}", run.trace.digest()));
     if args.json {
-        print_json(&json!({ "answer": "not deterministic", "digests": digests }))?;
+        print_json(&json!({ "verdict": "not deterministic", "digests": digests }))?;
     } else {
         println!("not deterministic: two runs gave {} and {}", digests[0], digests[1]);
     }
-    Ok(Ending::Violated)
+    Ok(ExitReason::Violated)
 }

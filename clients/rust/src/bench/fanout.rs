@@ -120,7 +120,7 @@ async fn put_in_turn(
         }
         let begun = Instant::now();
         let stamp = begun.saturating_duration_since(run.epoch).as_nanos() as u64;
-        let body = run.maker.stamped_put(number, &mut rng, stamp);
+        let body = run.generator.stamped_put(number, &mut rng, stamp);
         if let Err(kind) = call(&run, &lane, &run.methods.put, body).await {
             settle(&run, &tally, begun, Instant::now(), Err(kind));
             tokio::time::sleep(FAILURE_PAUSE).await;

@@ -44,10 +44,10 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
 }
 
 /// The resource usage of the generator and the servers.
-fn resource_usage(options: &Options) -> std::io::Result<Vec<Use>> {
+fn resource_usage(options: &Options) -> std::io::Result<Vec<ResourceUsage>> {
     let measure = |process: Process| {
         let rss_bytes = process.memory().map_or(0, |memory| memory.resident_bytes);
-        Ok(Use { cpu: process.cpu_time()?.total(), rss_bytes })
+        Ok(ResourceUsage { cpu: process.cpu_time()?.total(), rss_bytes })
     };
     let servers = options.server_pids.iter().copied().map(Process::with_id);
     std::iter::once(Process::current()).chain(servers).map(measure).collect()
@@ -55,12 +55,18 @@ fn resource_usage(options: &Options) -> std::io::Result<Vec<Use>> {
 
 /// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Use {
+struct ResourceUsage {
     cpu: Duration,
     rss_bytes: u64,
 }
 
-fn report(run: &Run, total: &Tally, elapsed: Duration, before: &[Use], after: &[Use]) -> Report {
+fn report(
+    run: &Run,
+    total: &Tally,
+    elapsed: Duration,
+    before: &[ResourceUsage],
+    after: &[ResourceUsage],
+) -> Report {
     let Options { workload, connections, in_flight, value_bytes, .. } = run.options;
     let operations = total.latency.len();
     let per_op_us = |time: Duration| time.as_secs_f64() * 1e6 / operations.max(1) as f64;
@@ -166,7 +172,7 @@ async fn call_in_turn(run: Arc<Run>, lane: Rc<Lane>, tally: Rc<RefCell<Tally>>, 
     let mut now = Instant::now();
     while let Some(number) = run.take(now) {
         let begun = now;
-        let (kind, body) = run.maker.call(number, &mut rng);
+        let (kind, body) = run.generator.call(number, &mut rng);
         let outcome = call(&run, &lane, run.method(kind), body).await;
         let outcome = outcome.and_then(|response| request::judge(kind, response));
         now = Instant::now();

@@ -12,7 +12,7 @@ const POOL_BYTES: usize = 1 << 16;
 
 /// Makes keys and values.
 #[derive(Clone)]
-pub(super) struct Maker {
+pub(super) struct RequestGenerator {
     prefix: String,
     keys: u64,
     distribution: Distribution,
@@ -30,12 +30,12 @@ pub(super) enum Kind {
     Txn,
 }
 
-impl Maker {
+impl RequestGenerator {
     pub(super) fn new(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed);
         let u64_count = (POOL_BYTES + options.value_bytes).div_ceil(size_of::<u64>());
         let pool: Vec<u8> = (0..u64_count).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
-        Maker {
+        RequestGenerator {
             prefix: options.prefix.clone(),
             keys: options.keys,
             distribution: options.distribution,
@@ -132,17 +132,17 @@ mod tests {
     use quorate_proto::etcdserverpb as pb;
     use quorate_types::Rng;
 
-    use super::{Kind, Maker};
+    use super::{Kind, RequestGenerator};
     use crate::bench::wire::decode;
     use crate::bench::{Distribution, Options, Workload};
 
     #[test]
     fn sequential_keys_are_distinct_until_they_begin_again() {
-        let maker = Maker::new(&Options { keys: 3, value_bytes: 5, ..Default::default() });
+        let generator = RequestGenerator::new(&Options { keys: 3, value_bytes: 5, ..Default::default() });
         let mut rng = Rng::new(7);
         let keys: Vec<_> = (0..4)
             .map(|number| {
-                let (kind, body) = maker.call(number, &mut rng);
+                let (kind, body) = generator.call(number, &mut rng);
                 assert_eq!(kind, Kind::Put);
                 let put: pb::PutRequest = decode(body).expect("a framed put");
                 assert_eq!(put.value.len(), 5);
@@ -161,20 +161,20 @@ mod tests {
             distribution: Distribution::Uniform,
             ..Default::default()
         };
-        let maker = Maker::new(&options);
+        let generator = RequestGenerator::new(&options);
         let mut rng = Rng::new(3);
-        let reads = (0..1000).filter(|&number| maker.call(number, &mut rng).0 == Kind::Range).count();
+        let reads = (0..1000).filter(|&number| generator.call(number, &mut rng).0 == Kind::Range).count();
         assert!((850..950).contains(&reads), "{reads} of 1000");
     }
 
     #[test]
     fn filling_writes_every_key_once() {
         let options = Options { workload: Workload::Fill { puts_per_txn: 3 }, keys: 6, ..Default::default() };
-        let maker = Maker::new(&options);
+        let generator = RequestGenerator::new(&options);
         let mut rng = Rng::new(1);
         let mut keys = Vec::new();
         for number in 0..2 {
-            let (kind, body) = maker.call(number, &mut rng);
+            let (kind, body) = generator.call(number, &mut rng);
             assert_eq!(kind, Kind::Txn);
             let txn: pb::TxnRequest = decode(body).expect("a framed transaction");
             keys.extend(txn.success.into_iter().filter_map(|op| match op.request {
@@ -182,14 +182,14 @@ mod tests {
                 _ => None,
             }));
         }
-        let all: Vec<_> = (0..6).map(|index| maker.numbered(index)).collect();
+        let all: Vec<_> = (0..6).map(|index| generator.numbered(index)).collect();
         assert_eq!(keys, all);
     }
 
     #[test]
     fn a_page_begins_anywhere_and_ends_with_the_prefix() {
         let options = Options { workload: Workload::Page { limit: 100 }, ..Default::default() };
-        let (_, body) = Maker::new(&options).call(5, &mut Rng::new(1));
+        let (_, body) = RequestGenerator::new(&options).call(5, &mut Rng::new(1));
         let range: pb::RangeRequest = decode(body).expect("a framed range");
         assert_eq!((&range.key[..], &range.range_end[..]), (&b"bench/0000000000000005"[..], &b"bench0"[..]));
         assert_eq!(range.limit, 100);
@@ -197,8 +197,9 @@ mod tests {
 
     #[test]
     fn a_stamp_fits_into_the_smallest_value() {
-        let maker = Maker::new(&Options { value_bytes: 1, ..Default::default() });
-        let put: pb::PutRequest = decode(maker.stamped_put(0, &mut Rng::new(1), 77)).expect("a framed put");
+        let generator = RequestGenerator::new(&Options { value_bytes: 1, ..Default::default() });
+        let put: pb::PutRequest =
+            decode(generator.stamped_put(0, &mut Rng::new(1), 77)).expect("a framed put");
         assert_eq!(put.value[..], 77_u64.to_le_bytes());
     }
 }

@@ -10,7 +10,7 @@ use http::{HeaderValue, Request};
 use tokio::time::timeout;
 
 use super::lane::Lane;
-use super::request::{Kind, Maker};
+use super::request::{Kind, RequestGenerator};
 use super::tally::{Gap, Tally};
 use super::target::Target;
 use super::wire::{self, Failure};
@@ -26,7 +26,7 @@ pub(super) struct Run {
     pub(super) targets: Vec<Target>,
     /// The start of the timestamps in values.
     pub(super) epoch: Instant,
-    pub(super) maker: Maker,
+    pub(super) generator: RequestGenerator,
     pub(super) methods: Methods,
     /// The number of calls so far.
     taken: AtomicU64,
@@ -67,7 +67,7 @@ impl Run {
             options: options.clone(),
             targets: targets.to_vec(),
             epoch: Instant::now(),
-            maker: Maker::new(options),
+            generator: RequestGenerator::new(options),
             methods: Methods {
                 range: method("/etcdserverpb.KV/Range"),
                 put: method("/etcdserverpb.KV/Put"),

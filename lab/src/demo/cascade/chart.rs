@@ -21,9 +21,9 @@ struct Panel {
 
 const PANELS: [Panel; 2] = [
     Panel {
-        title: "requests that were answered in time",
+        title: "requests that were served in time",
         unit: " %",
-        value: |second| 100.0 * second.answered as f64 / second.requests.max(1) as f64,
+        value: |second| 100.0 * second.served as f64 / second.requests.max(1) as f64,
     },
     Panel {
         title: "database queries for each request",
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn both_shops_are_in_both_panels() {
-        let second = |answered| Second { requests: 10, answered, queries: 30, wasted: 0 };
+        let second = |served| Second { requests: 10, served, queries: 30, wasted: 0 };
         let svg = draw([&[second(0)], &[second(10)]], &PHASES);
         assert_eq!(svg.matches("<polyline").count(), 4);
         // 0 % is at the bottom of the panel, and 100 % at its top.

@@ -39,7 +39,7 @@ const PHASES: Phases = Phases { slow: 5, repaired: 12, end: 26 };
 struct Second {
     requests: u64,
     /// Requests of this second that got a response in time.
-    answered: u64,
+    served: u64,
     queries: u64,
     /// Queries whose result came too late for anybody.
     wasted: u64,
@@ -102,8 +102,7 @@ impl Args {
         // Then, a failure says nothing about the shops.
         let busy = lateness.warning().filter(|_| verdict.is_err());
         if self.json {
-            let shop =
-                |place: usize| json!({ "answered_percent": goodput[place], "seconds": seconds[place] });
+            let shop = |position: usize| json!({ "served_percent": goodput[position], "seconds": seconds[position] });
             print_json(&json!({
                 "without_policies": shop(0),
                 "with_policies": shop(1),
@@ -154,7 +153,7 @@ async fn show(logs: [Arc<Log>; 2]) {
 
 /// The share of requests with a timely response, as a bar of 20 characters and as a number.
 fn bar(second: &Second) -> String {
-    let percent = 100 * second.answered / second.requests.max(1);
+    let percent = 100 * second.served / second.requests.max(1);
     let filled = "█".repeat((percent / 5) as usize);
     let color = match percent {
         _ if !std::io::stdout().is_terminal() || std::env::var_os("NO_COLOR").is_some() => "",
@@ -171,9 +170,9 @@ fn summary(seconds: &[Vec<Second>; 2], goodput: [Goodput; 2], is_as_expected: bo
     let mut row = |name: &str, of: &dyn Fn(usize) -> String| {
         text += &format!("{name:<42}{:>18}{:>16}\n", of(0), of(1));
     };
-    row("answered before the failure", &|shop| format!("{} %", goodput[shop].before));
-    row("answered while one query was slow", &|shop| format!("{} %", goodput[shop].slow));
-    row("answered after it was repaired", &|shop| format!("{} %", goodput[shop].after));
+    row("served before the failure", &|shop| format!("{} %", goodput[shop].before));
+    row("served while one query was slow", &|shop| format!("{} %", goodput[shop].slow));
+    row("served after it was repaired", &|shop| format!("{} %", goodput[shop].after));
     let after = |shop: usize, of: fn(&Second) -> u64| -> u64 {
         seconds[shop][PHASES.repaired as usize..].iter().map(of).sum()
     };

@@ -127,7 +127,7 @@ impl Shop {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "GET");
             let (shop, context, deadline) = (self.clone(), span.context, self.passed_on(&attempt));
             let work = async move { shop.query(number, context, deadline).await };
-            answered(span, service.server.clone().serve(deadline, work))
+            served(span, service.server.clone().serve(deadline, work))
         });
         self.outcome(response.await)
     }
@@ -141,7 +141,7 @@ impl Shop {
                 let is_slow = number == REPORTS && shop.is_slow.load(Ordering::Relaxed);
                 shop.queries.run(is_slow, deadline).await
             };
-            answered(span, self.database.clone().serve(deadline, work))
+            served(span, self.database.clone().serve(deadline, work))
         });
         self.outcome(response.await)
     }
@@ -162,7 +162,7 @@ impl Shop {
 }
 
 /// Ends the span with the outcome, and returns the outcome.
-async fn answered(span: Span, outcome: impl Future<Output = Outcome>) -> (Outcome, Outcome) {
+async fn served(span: Span, outcome: impl Future<Output = Outcome>) -> (Outcome, Outcome) {
     let outcome = outcome.await;
     span.end(outcome);
     (outcome, outcome)

@@ -65,7 +65,7 @@ async fn arrive(shop: Arc<Shop>, log: Arc<Log>, service: usize, phases: Phases) 
         users.spawn(async move {
             let deadline = Instant::now() + TIMEOUT;
             if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded) {
-                log.change(second, |second| second.answered += 1);
+                log.change(second, |second| second.served += 1);
             }
         });
         while users.try_join_next().is_some() {}

@@ -25,7 +25,7 @@ impl Goodput {
         let percent = |from: u64, to: u64| {
             let phase = &seconds[from as usize..to as usize];
             let sum = |of: fn(&Second) -> u64| phase.iter().map(of).sum::<u64>();
-            100 * sum(|second| second.answered) / sum(|second| second.requests).max(1)
+            100 * sum(|second| second.served) / sum(|second| second.requests).max(1)
         };
         Goodput {
             before: percent(0, phases.slow),
@@ -42,18 +42,18 @@ impl Goodput {
 pub(super) fn check(usual: Goodput, protected: Goodput) -> Result<(), String> {
     let expect = |holds: bool, what: String| if holds { Ok(()) } else { Err(what) };
     let healthy = usual.before.min(protected.before);
-    expect(healthy >= RECOVERED_PERCENT, format!("only {healthy} % were answered before the failure"))?;
+    expect(healthy >= RECOVERED_PERCENT, format!("only {healthy} % were served before the failure"))?;
     expect(
         usual.after < DOWN_PERCENT,
-        format!("the shop without policies recovered by itself: {} % were answered at the end", usual.after),
+        format!("the shop without policies recovered by itself: {} % were served at the end", usual.after),
     )?;
     expect(
         protected.slow >= SLOW_PERCENT,
-        format!("with policies, only {} % were answered while the query was slow", protected.slow),
+        format!("with policies, only {} % were served while the query was slow", protected.slow),
     )?;
     expect(
         protected.after >= RECOVERED_PERCENT,
-        format!("with policies, only {} % were answered at the end", protected.after),
+        format!("with policies, only {} % were served at the end", protected.after),
     )
 }
 

@@ -51,11 +51,11 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
         svg.moment(at, (MARGIN, bottom));
         svg.text((at + 4.0, MARGIN + 12.0), "", what);
     }
-    for (place, Line { name, color, of }) in LINES.iter().enumerate() {
+    for (position, Line { name, color, of }) in LINES.iter().enumerate() {
         let points = seconds.iter().enumerate().filter(|(_, second)| of(second) > 0);
         let points = points.map(|(at, second)| (x(at as f64 + 0.5, seconds.len()), y(of(second) as f64)));
         svg.curve(points, color);
-        let at = MARGIN + 260.0 * place as f64;
+        let at = MARGIN + 260.0 * position as f64;
         svg.text((at, HEIGHT - 12.0), &format!("fill=\"{color}\""), name);
     }
     svg.finish()

@@ -32,11 +32,11 @@ pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), Strin
             link.put(&[b"ZREVRANK", BOARD, name(*player).as_bytes()]);
         }
         let ranks = link.exchange().await.map_err(|error| format!("{node}: {error}"))?;
-        for ((place, (player, _)), rank) in page.iter().enumerate().zip(ranks) {
-            let place = i64::try_from(from * PAGE + place).unwrap_or(i64::MAX);
-            if rank != Reply::Integer(place) {
+        for ((position, (player, _)), rank) in page.iter().enumerate().zip(ranks) {
+            let position = i64::try_from(from * PAGE + position).unwrap_or(i64::MAX);
+            if rank != Reply::Integer(position) {
                 return Err(format!(
-                    "{} is at rank {place}, but its reported rank is {rank:?}",
+                    "{} is at rank {position}, but its reported rank is {rank:?}",
                     name(*player)
                 ));
             }

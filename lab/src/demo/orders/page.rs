@@ -37,7 +37,7 @@ pub(super) fn page(ended: &Ended) -> String {
          done</h1>\n<p>Each dot is an order: when it was placed, and how long it took. Click it to see what happened.</p>\n",
         grouped(sagas.len() as u64)
     );
-    page += &chart(&sagas, &ended.troubles);
+    page += &chart(&sagas, &ended.faults);
     for color in ["#2a7", "#06c", "#d70", "#a0a"] {
         let (mut alike, name) =
             (sagas.iter().filter(|saga| outcome(saga).1 == color), |saga| outcome(saga).0);
@@ -65,9 +65,9 @@ fn add_order(page: &mut String, saga: &Saga) {
     page.push_str("</table></details>\n");
 }
 
-/// `troubles` have their Unix times in milliseconds.
-fn chart(sagas: &[&Saga], troubles: &[(u64, &str)]) -> String {
-    let mut svg = Svg::new(RIGHT + 20.0, BOTTOM + 20.0 + 16.0 * troubles.len() as f64);
+/// `faults` have their Unix times in milliseconds.
+fn chart(sagas: &[&Saga], faults: &[(u64, &str)]) -> String {
+    let mut svg = Svg::new(RIGHT + 20.0, BOTTOM + 20.0 + 16.0 * faults.len() as f64);
     let created = || sagas.iter().map(|saga| saga.created_at_ms);
     let (first, last) = (created().min().unwrap_or(0), created().max().unwrap_or(0));
     let x = |at_ms: u64| {
@@ -78,7 +78,7 @@ fn chart(sagas: &[&Saga], troubles: &[(u64, &str)]) -> String {
     for (time_ms, label) in TIMES_MS {
         svg.grid_line((LEFT, RIGHT), y(time_ms), label);
     }
-    for (row, (at_ms, text)) in troubles.iter().enumerate() {
+    for (row, (at_ms, text)) in faults.iter().enumerate() {
         let bottom = BOTTOM + 16.0 * (row as f64 + 1.0);
         svg.moment(x(*at_ms), (TOP, bottom));
         let anchor = if x(*at_ms) > RIGHT / 2.0 { "text-anchor=\"end\"" } else { "" };

@@ -34,7 +34,7 @@ const READERS: u32 = 16;
 
 /// What goes wrong, or works again.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Trouble {
+pub(super) enum Fault {
     PaymentSlow,
     PaymentFast,
     InventoryDown,
@@ -42,14 +42,14 @@ pub(super) enum Trouble {
     NodeKilled,
 }
 
-impl Trouble {
+impl Fault {
     pub(super) fn describe(self) -> &'static str {
         match self {
-            Trouble::PaymentSlow => "the payment service becomes slow, and loses every fourth response",
-            Trouble::PaymentFast => "the payment service is fast again",
-            Trouble::InventoryDown => "the inventory is down",
-            Trouble::InventoryUp => "the inventory is back",
-            Trouble::NodeKilled => "killing n1, which drives a third of the orders",
+            Fault::PaymentSlow => "the payment service becomes slow, and loses every fourth response",
+            Fault::PaymentFast => "the payment service is fast again",
+            Fault::InventoryDown => "the inventory is down",
+            Fault::InventoryUp => "the inventory is back",
+            Fault::NodeKilled => "killing n1, which drives a third of the orders",
         }
     }
 }
@@ -185,13 +185,13 @@ impl Shop {
         )
     }
 
-    pub(super) async fn cause(&mut self, trouble: Trouble, children: &Children) -> Result<(), Failure> {
-        match trouble {
-            Trouble::PaymentSlow => self.payment.slow_down(SLOW),
-            Trouble::PaymentFast => self.payment.slow_down(Duration::ZERO),
-            Trouble::InventoryDown => self.inventory.go_down(),
-            Trouble::InventoryUp => self.inventory.resume().await?,
-            Trouble::NodeKilled => children.signals.send(0, Signal::Kill),
+    pub(super) async fn cause(&mut self, fault: Fault, children: &Children) -> Result<(), Failure> {
+        match fault {
+            Fault::PaymentSlow => self.payment.slow_down(SLOW),
+            Fault::PaymentFast => self.payment.slow_down(Duration::ZERO),
+            Fault::InventoryDown => self.inventory.go_down(),
+            Fault::InventoryUp => self.inventory.resume().await?,
+            Fault::NodeKilled => children.signals.send(0, Signal::Kill),
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl Cluster {
         let network = RegionNetwork::start(round_trip, &REGIONS, &mut members).await?;
         let declarations =
             Declarations::parse(DECLARATIONS).map_err(|error| Failure::new(error.to_string()))?;
-        let secret = PeerSecret::draw()?;
+        let secret = PeerSecret::generate()?;
         let config = |member: &Member| NodeConfig {
             name: member.name.clone(),
             cluster_token: TOKEN.to_owned(),

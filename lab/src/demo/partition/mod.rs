@@ -7,7 +7,7 @@ mod screen;
 mod summary;
 
 use super::lateness::Lateness;
-use crate::levels::clients::{self, Scene};
+use crate::levels::clients::{self, SharedState};
 use crate::levels::keyspaces::KEYSPACES;
 use crate::levels::{REGIONS, verdict};
 use crate::regions::round_trip;
@@ -112,7 +112,7 @@ impl Args {
         let reconnected = BEFORE_S + self.partition.as_secs();
         let schedule = Schedule { region: CUT_OFF, cut: BEFORE_S, reconnected, end: reconnected + AFTER_S };
         let timeout = MIN_TIMEOUT.max(TIMEOUT_ROUND_TRIPS * self.latency);
-        let scene = Arc::new(Scene::new(cluster.redis.clone(), timeout, PAUSE));
+        let scene = Arc::new(SharedState::new(cluster.redis.clone(), timeout, PAUSE));
         let mut clients = JoinSet::new();
         for keyspace in 0..KEYSPACES.len() {
             for region in 0..REGIONS.len() {

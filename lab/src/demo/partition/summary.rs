@@ -103,7 +103,7 @@ impl Summary {
                 keyspace.guarantee.map_or("every visit counts once", quorate_check::level::Level::name);
             text += &format!(
                 "  {:<9}{guarantee:<25}{:<10}{} requests\n",
-                keyspace.name, checked.answer, checked.operations
+                keyspace.name, checked.verdict_kind, checked.operations
             );
         }
         let losses = KEYSPACES.iter().zip(&self.checked);
@@ -144,7 +144,7 @@ impl Summary {
                     "could_write": self.served(number, true),
                     "max_staleness_ms": ms(Some(self.partitioned(number).max_staleness())),
                     "requests": checked.operations,
-                    "answer": checked.answer.to_string(),
+                    "verdict": checked.verdict_kind.to_string(),
                     "loss": checked.loss,
                 })
             });

@@ -21,25 +21,29 @@ const CHAIN_LEN: usize = 45;
 type Named<T> = (String, T);
 
 /// A request in both encodings.
-pub(super) struct Extreme {
+pub(super) struct ExtremeRequest {
     pub(super) name: String,
     pub(super) encoded: Vec<u8>,
     pub(super) json: String,
 }
 
-impl Extreme {
-    fn of((name, message): Named<DynamicMessage>) -> Extreme {
-        Extreme { name, encoded: message.encode_to_vec(), json: serde_json::to_string(&message).unwrap() }
+impl ExtremeRequest {
+    fn of((name, message): Named<DynamicMessage>) -> ExtremeRequest {
+        ExtremeRequest {
+            name,
+            encoded: message.encode_to_vec(),
+            json: serde_json::to_string(&message).unwrap(),
+        }
     }
 }
 
 /// Messages that concern all data. Each has one extreme value, in one of its fields at any depth.
-pub(super) fn extremes(kind: &MessageDescriptor) -> Vec<Extreme> {
-    let mut all: Vec<Extreme> = varied(kind, &[]).into_iter().map(Extreme::of).collect();
+pub(super) fn extremes(kind: &MessageDescriptor) -> Vec<ExtremeRequest> {
+    let mut all: Vec<ExtremeRequest> = varied(kind, &[]).into_iter().map(ExtremeRequest::of).collect();
     for field in kind.fields().filter(FieldDescriptor::is_list) {
         let one = with(kind, &field, Value::List(vec![Value::default_value(&field.kind())])).encode_to_vec();
         let item = if field.kind().as_message().is_some() { "{}," } else { "\"\"," };
-        all.push(Extreme {
+        all.push(ExtremeRequest {
             name: format!("the most empty {}", field.name()),
             encoded: one.repeat(LONGEST_BYTES / one.len()),
             json: format!(
@@ -49,20 +53,21 @@ pub(super) fn extremes(kind: &MessageDescriptor) -> Vec<Extreme> {
             ),
         });
         all.extend(
-            chain(kind, &field).map(|chain| Extreme::of((format!("a chain of {}", field.name()), chain))),
+            chain(kind, &field)
+                .map(|chain| ExtremeRequest::of((format!("a chain of {}", field.name()), chain))),
         );
     }
     all
 }
 
 /// Requests of Envoy, whose definitions are not part of the JSON API.
-pub(super) fn rate_limit_extremes() -> Vec<Extreme> {
+pub(super) fn rate_limit_extremes() -> Vec<ExtremeRequest> {
     let extreme = |(descriptors, entries)| {
         let descriptor = RateLimitDescriptor { entries: vec![Entry::default(); entries], hits_addend: None };
         let (domain, name) = ("d".to_owned(), format!("{descriptors} descriptors of {entries} entries"));
         let request =
             RateLimitRequest { domain, descriptors: vec![descriptor; descriptors], hits_addend: u32::MAX };
-        Extreme { name, encoded: request.encode_to_vec(), json: String::new() }
+        ExtremeRequest { name, encoded: request.encode_to_vec(), json: String::new() }
     };
     [(MANY, MANY), (1, LONGEST_BYTES / 2), (LONGEST_BYTES / 2, 0)].map(extreme).into()
 }

@@ -11,7 +11,7 @@ mod pages;
 
 use crate::counters::Method;
 use crate::http_api::routes;
-use messages::Extreme;
+use messages::ExtremeRequest;
 use node::Target;
 use prost_reflect::DescriptorPool;
 use quorate_kv::REPEATED_STEPS_MAX;
@@ -64,7 +64,7 @@ impl Search {
         // Candidates wait for their turn, and most streams have no end.
         let may_wait = method.kind() != "unary" || matches!(method, Method::Lock | Method::Campaign);
         let target = Target::start().await;
-        for Extreme { name, encoded, json } in extremes {
+        for ExtremeRequest { name, encoded, json } in extremes {
             let name = format!("{} with {name}", method.path());
             target.fill().await;
             self.check(&name, target.call(method, &encoded, copies, may_wait)).await;

@@ -32,13 +32,13 @@ pub(super) struct BudgetState {
 #[derive(Default)]
 pub(super) struct Clients {
     held_len_bytes: u64,
-    clients: BTreeMap<u64, Holding>,
+    clients: BTreeMap<u64, Usage>,
     /// Waiting clients, each once, in the order of their turns.
     turns: VecDeque<u64>,
 }
 
 #[derive(Default)]
-struct Holding {
+struct Usage {
     held_len_bytes: u64,
     waiting: VecDeque<Waiting>,
 }
@@ -132,7 +132,7 @@ impl Clients {
     }
 
     fn forget_idle(&mut self, client: u64) {
-        let is_idle = |holding: &Holding| holding.held_len_bytes == 0 && holding.waiting.is_empty();
+        let is_idle = |holding: &Usage| holding.held_len_bytes == 0 && holding.waiting.is_empty();
         if self.clients.get(&client).is_some_and(is_idle) {
             self.clients.remove(&client);
         }

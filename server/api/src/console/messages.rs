@@ -21,7 +21,7 @@ pub(crate) enum Severity {
 
 /// Whether anything is wrong in the cluster, and what to do.
 #[derive(Serialize, PartialEq, Eq, Debug)]
-pub(crate) struct Heading {
+pub(crate) struct HealthSummary {
     pub state: Severity,
     pub text: String,
     pub advice: String,
@@ -94,14 +94,14 @@ pub(crate) fn now(info: &Info, of: &KeyspaceInfo) -> Now {
 }
 
 /// `keyspaces`: their names, and what their clients can expect.
-pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
+pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> HealthSummary {
     let silent: Vec<_> = info.members.iter().filter(|member| member.silence.is_some()).collect();
     let names: Vec<&str> = silent.iter().map(|member| &*member.name).collect();
     let refusing: Vec<&str> =
         keyspaces.iter().filter(|(_, now)| now.state == Severity::Bad).map(|(name, _)| *name).collect();
     if let Some(failure) = &info.failure {
         let text = format!("{} has stopped serving requests.", info.name(info.me));
-        return Heading { state: Severity::Bad, text, advice: failure.clone() };
+        return HealthSummary { state: Severity::Bad, text, advice: failure.clone() };
     }
     if !refusing.is_empty() {
         let verb = if refusing.len() == 1 { "refuses" } else { "refuse" };
@@ -119,7 +119,7 @@ pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
                 list(&names)
             ),
         };
-        return Heading { state: Severity::Bad, text: what, advice };
+        return HealthSummary { state: Severity::Bad, text: what, advice };
     }
     if let Some(longest) = silent.iter().filter_map(|member| member.silence).max() {
         let verb = if names.len() == 1 { "has" } else { "have" };
@@ -134,7 +134,7 @@ pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
             "If {} does not come back, replace it: quorate member replace {} PEER-URL",
             names[0], names[0]
         );
-        return Heading {
+        return HealthSummary {
             state: Severity::Warning,
             text: format!("{} {verb} not responded for {}. All keyspaces work.", list(&names), time(longest)),
             advice: format!("{risk} {replace}"),
@@ -147,7 +147,7 @@ pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
             time(Duration::from_millis(ahead_ms.unsigned_abs())),
             if ahead_ms > 0 { "ahead" } else { "behind" },
         );
-        return Heading {
+        return HealthSummary {
             state: Severity::Warning,
             text: format!("The clock of {} is {off} {direction}. All keyspaces work.", member.name),
             advice: "Synchronize the clocks, for example with chrony: in causal and eventual keyspaces, the last write wins."
@@ -156,7 +156,7 @@ pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
     }
     let (nodes, keyspaces) = (info.members.len(), keyspaces.len());
     let plural = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-    Heading {
+    HealthSummary {
         state: Severity::Good,
         text: "Everything works.".to_owned(),
         advice: format!("{} and {} respond.", plural(nodes, "node"), plural(keyspaces, "keyspace")),
@@ -165,7 +165,7 @@ pub(crate) fn heading(info: &Info, keyspaces: &[(&str, &Now)]) -> Heading {
 
 #[cfg(test)]
 mod tests {
-    use super::{Heading, Now, Severity, heading, list, now, time};
+    use super::{HealthSummary, Now, Severity, heading, list, now, time};
     use crate::console::info::tests::{info, keyspace, sample};
     use quorate_driver::{Availability, KeyspaceSample};
     use quorate_node::declaration::Level;
@@ -215,7 +215,7 @@ mod tests {
         let mut info = info(&[(1, vec![]), (2, vec![]), (3, vec![])]);
         let works = Now { state: Severity::Good, text: String::new() };
         let refuses = Now { state: Severity::Bad, text: String::new() };
-        let texts = |heading: Heading| (heading.state, heading.text, heading.advice);
+        let texts = |heading: HealthSummary| (heading.state, heading.text, heading.advice);
         let (state, text, advice) = texts(heading(&info, &[("orders", &works)]));
         assert_eq!(
             (state, &*text, &*advice),

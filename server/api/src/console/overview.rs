@@ -1,7 +1,7 @@
 //! The overview of a cluster: what is wrong, what clients got, and what each level means at the moment.
 
 use super::info::{Info, KeyspaceInfo};
-use super::messages::{Heading, Now, heading, now};
+use super::messages::{HealthSummary, Now, heading, now};
 use super::timeline::{self, Lane, Role, Served};
 use quorate_driver::{Handle, KeyspaceSample};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub struct Overview {
     node: String,
     /// The Unix time.
     at: u64,
-    heading: Heading,
+    heading: HealthSummary,
     timeline: Timeline,
     keyspaces: Vec<KeyspaceRow>,
     nodes: Vec<NodeRow>,
@@ -115,7 +115,7 @@ fn keyspace_row(info: &Info, of: &KeyspaceInfo) -> KeyspaceRow {
     let mut rates = vec![0; POINTS as usize];
     let (mut recent, mut median, mut p99) = (0, Duration::ZERO, Duration::ZERO);
     for (second, sample) in timeline::samples(info, &of.name) {
-        let requests = sample.answered + sample.refused;
+        let requests = sample.succeeded + sample.refused;
         if let Some(point) = second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
         {
             *point += requests;
@@ -249,9 +249,9 @@ mod tests {
 
     #[test]
     fn rates_and_latencies_are_recent() {
-        let busy = |answered, p99| {
+        let busy = |succeeded, p99| {
             let p99 = Duration::from_millis(p99);
-            KeyspaceSample { answered, p99, applied: 10 * answered, ..keyspace("orders") }
+            KeyspaceSample { succeeded, p99, applied: 10 * succeeded, ..keyspace("orders") }
         };
         let of_node =
             |rate| (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect();

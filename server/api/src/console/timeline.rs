@@ -46,7 +46,7 @@ pub(crate) enum Role {
 pub(crate) enum Served {
     /// There were no requests.
     Idle,
-    Answered,
+    Succeeded,
     /// Some reads may have been stale.
     Stale,
     /// Some requests were refused, or would have been.
@@ -117,9 +117,9 @@ pub(crate) fn samples<'a>(info: &'a Info, name: &'a str) -> impl Iterator<Item =
 fn served(samples: &[&KeyspaceSample]) -> Served {
     let of_node = |sample: &&KeyspaceSample| match sample {
         KeyspaceSample { refused: 1.., .. } => Served::Refused,
-        KeyspaceSample { answered: 0, .. } => Served::Idle,
+        KeyspaceSample { succeeded: 0, .. } => Served::Idle,
         KeyspaceSample { staleness: Some(staleness), .. } if *staleness > STALE => Served::Stale,
-        _ => Served::Answered,
+        _ => Served::Succeeded,
     };
     let nobody_serves = samples.iter().all(|sample| sample.availability == Availability::Nothing);
     if nobody_serves { Served::Refused } else { samples.iter().map(of_node).max().unwrap_or(Served::Idle) }
@@ -160,15 +160,15 @@ mod tests {
             assert_eq!(keyspaces(&info)[0].spans[0].kind, expect);
         };
         let idle = keyspace("orders");
-        let answered = KeyspaceSample { answered: 5, ..idle.clone() };
-        let stale = KeyspaceSample { staleness: Some(2 * super::STALE), ..answered.clone() };
-        let refused = KeyspaceSample { refused: 1, ..answered.clone() };
+        let succeeded = KeyspaceSample { succeeded: 5, ..idle.clone() };
+        let stale = KeyspaceSample { staleness: Some(2 * super::STALE), ..succeeded.clone() };
+        let refused = KeyspaceSample { refused: 1, ..succeeded.clone() };
         let off = KeyspaceSample { availability: Availability::Nothing, ..idle.clone() };
         check([idle.clone(), idle.clone()], Served::Idle);
-        check([idle, answered.clone()], Served::Answered);
-        check([answered.clone(), stale.clone()], Served::Stale);
+        check([idle, succeeded.clone()], Served::Succeeded);
+        check([succeeded.clone(), stale.clone()], Served::Stale);
         check([refused, stale], Served::Refused);
-        check([off.clone(), answered], Served::Answered);
+        check([off.clone(), succeeded], Served::Succeeded);
         check([off.clone(), off], Served::Refused);
     }
 }

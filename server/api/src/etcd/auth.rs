@@ -3,7 +3,7 @@
 //! Users and roles are in the default keyspace. Deviation: enabling access control that is already enabled, or
 //! disabling it twice, also writes to the log. The response is the same as in etcd.
 
-use crate::call::{Done, Rpc};
+use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
 use quorate_kv::{AuthCommand, Command, Envelope, View};
@@ -16,7 +16,7 @@ use std::time::SystemTime;
 const SECRET_LEN_BYTES: usize = 32;
 
 /// Changes users or roles.
-pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<Done, Status> {
+pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<WriteOutcome, Status> {
     call.execute(Command::Auth(change)).await
 }
 

@@ -146,7 +146,8 @@ pub(crate) fn delete_response(
 /// The responses of the operations have headers with only a revision: the one that was current after the operation. A
 /// nested transaction has an empty header.
 pub(crate) fn txn_response(header: ResponseHeader, response: TxnResponse) -> pb::TxnResponse {
-    let mut reached = Reached { end: Revision(header.revision), changed: false, changes: changes(&response) };
+    let mut reached =
+        OperationRevisions { end: Revision(header.revision), changed: false, changes: changes(&response) };
     reached.txn(header, response)
 }
 
@@ -161,7 +162,7 @@ fn changes(response: &TxnResponse) -> bool {
 }
 
 /// The revision after each operation of a transaction.
-struct Reached {
+struct OperationRevisions {
     /// The revision after the last operation.
     end: Revision,
     /// Whether any operation changes something.
@@ -170,7 +171,7 @@ struct Reached {
     changed: bool,
 }
 
-impl Reached {
+impl OperationRevisions {
     fn header(&self) -> ResponseHeader {
         let before_change = self.changes && !self.changed;
         ResponseHeader { revision: self.end.0 - i64::from(before_change), ..ResponseHeader::default() }

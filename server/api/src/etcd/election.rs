@@ -5,7 +5,7 @@
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use super::{convert::key_value, convert::lease_id, kv};
-use crate::call::{Done, Rpc};
+use crate::call::{Rpc, WriteOutcome};
 use crate::grpc::{Code, Reply, Status};
 use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation, Outcome,
@@ -22,12 +22,12 @@ pub(super) async fn campaign(call: Rpc, request: pb::CampaignRequest) -> Result<
     queue::enter(call, contender, elected).await
 }
 
-fn elected(call: &Rpc, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
+fn elected(call: &Rpc, queued_key: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
     let leader = pb::LeaderKey {
-        name: place.name.clone(),
-        key: place.key.clone(),
-        rev: place.token.0,
-        lease: place.lease.0,
+        name: queued_key.name.clone(),
+        key: queued_key.key.clone(),
+        rev: queued_key.token.0,
+        lease: queued_key.lease.0,
     };
     let header = Some(call.header(seen.revision));
     call.reply(&pb::CampaignResponse { header, leader: Some(leader) }, seen.index)
@@ -73,7 +73,11 @@ fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey, Status> {
 }
 
 /// Executes `operation` if the key still belongs to the leader. Returns whether it does.
-async fn as_leader(call: &Rpc, leader: &pb::LeaderKey, operation: Operation) -> Result<(Done, bool), Status> {
+async fn as_leader(
+    call: &Rpc,
+    leader: &pb::LeaderKey,
+    operation: Operation,
+) -> Result<(WriteOutcome, bool), Status> {
     kv::allow_conditions(call)?;
     let is_same = Compare {
         range: KeyRange::one(leader.key.clone()),

@@ -16,7 +16,7 @@ const NEVER_COMPACTED: i64 = -1;
 pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
     let header = Some(call.header(view.revision()));
-    let (hash, _) = call.claimant().on_thread(0, move || view.hash()).await?;
+    let (hash, _) = call.memory_waiter().on_thread(0, move || view.hash()).await?;
     Reply::new(&pb::HashResponse { header, hash: hash.map_err(|failed| error::read(&failed))? })
 }
 
@@ -24,7 +24,7 @@ pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status
 pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
     let header = Some(call.header(view.revision()));
-    let (found, _) = call.claimant().on_thread(0, move || view.hash_history(request.revision)).await?;
+    let (found, _) = call.memory_waiter().on_thread(0, move || view.hash_history(request.revision)).await?;
     let found = found.map_err(|refused| error::read(&refused))?;
     let compacted = Some(found.compacted).filter(|compacted| *compacted > Revision(0));
     Reply::new(&pb::HashKvResponse {

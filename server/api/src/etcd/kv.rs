@@ -105,9 +105,9 @@ impl Reading for TxnReading {
         self.view.cost(&Command::Txn(self.request.clone()), limit)
     }
 
-    fn run(&self, reserved: Cost) -> Result<Reply, ReadFailure> {
+    fn run(&self, max_cost: Cost) -> Result<Reply, ReadFailure> {
         let TxnReading { call, view, request } = self;
-        let response = convert::txn_response(call.header(view.revision()), view.read_txn(request, reserved)?);
+        let response = convert::txn_response(call.header(view.revision()), view.read_txn(request, max_cost)?);
         Ok(call.reply(&response, view.applied().0)?)
     }
 }

@@ -1,7 +1,7 @@
 //! The Lease service.
 
 use super::convert::lease_id;
-use crate::call::{Done, Rpc};
+use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
 use crate::large_requests::{ReadFailure, Reading, SizedReading};
@@ -32,7 +32,11 @@ pub(super) async fn grant(call: Rpc, request: pb::LeaseGrantRequest) -> Result<R
 }
 
 /// Grants a lease with this id, or with a random one.
-pub(super) async fn granted(call: &Rpc, requested: Option<LeaseId>, ttl_s: i64) -> Result<Done, Status> {
+pub(super) async fn granted(
+    call: &Rpc,
+    requested: Option<LeaseId>,
+    ttl_s: i64,
+) -> Result<WriteOutcome, Status> {
     let mut draws = 0;
     loop {
         let id = requested.map_or_else(draw, Ok)?;
@@ -84,13 +88,13 @@ impl Reading for LeaseReading {
         }
     }
 
-    fn run(&self, reserved: Cost) -> Result<Reply, ReadFailure> {
+    fn run(&self, max_cost: Cost) -> Result<Reply, ReadFailure> {
         let LeaseReading { call, view, request } = self;
         // First, because the check of the permissions reads all keys, too.
-        self.measure(reserved)?;
+        self.measure(max_cost)?;
         let needs = [Need::Anybody, Need::ReadLease(LeaseId(request.id))];
         call.permit(view, if request.keys { &needs } else { &needs[..1] })?;
-        let now_ns = call.served.keyspace.cluster_time_ns();
+        let now_ns = call.served.keyspace.log_time_ns();
         let lease = view.lease(LeaseId(request.id), request.keys, now_ns).map_err(ReadError::from)?;
         let header = Some(call.header(view.revision()));
         let gone =

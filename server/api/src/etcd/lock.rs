@@ -19,8 +19,8 @@ pub(super) async fn lock(call: Rpc, request: pb::LockRequest) -> Result<Reply, S
     queue::enter(call, contender, locked).await
 }
 
-fn locked(call: &Rpc, place: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
-    let response = pb::LockResponse { header: Some(call.header(seen.revision)), key: place.key.clone() };
+fn locked(call: &Rpc, queued_key: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
+    let response = pb::LockResponse { header: Some(call.header(seen.revision)), key: queued_key.key.clone() };
     call.reply(&response, seen.index)
 }
 

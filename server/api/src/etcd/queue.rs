@@ -13,7 +13,7 @@
 
 use super::{kv, lease};
 use crate::budget::Permit;
-use crate::call::{Done, Rpc};
+use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
 use crate::large_requests::{RangeReading, SMALL};
@@ -151,8 +151,8 @@ fn listed(client: KeyValue) -> KeyValue {
 
 /// The first key in the queue for a list, unless finding it takes long.
 pub(crate) fn first_listed(view: &View, name: &[u8]) -> Option<KeyValue> {
-    let reserved = Cost { steps: SMALL.steps / 16, ..SMALL };
-    view.range_within(&oldest(range(name)), reserved).ok()?.kvs.pop().map(listed)
+    let max_cost = Cost { steps: SMALL.steps / 16, ..SMALL };
+    view.range_within(&oldest(range(name)), max_cost).ok()?.kvs.pop().map(listed)
 }
 
 /// The first key in the queue, and its memory.
@@ -172,7 +172,7 @@ async fn find(
     request: RangeRequest,
 ) -> Result<(Option<KeyValue>, Permit), Status> {
     let convert = |found: RangeResponse| Ok(found.kvs.into_iter().next());
-    call.claimant().read(RangeReading { view: view.clone(), request, convert }).await
+    call.memory_waiter().read(RangeReading { view: view.clone(), request, convert }).await
 }
 
 fn oldest(range: KeyRange) -> RangeRequest {
@@ -216,7 +216,7 @@ async fn stand(
     mut client: oneshot::Sender<Result<Reply, Status>>,
 ) {
     let lost = contender.lost;
-    let (place, served) = match QueuedKey::take(&call, contender).await {
+    let (queued_key, served) = match QueuedKey::take(&call, contender).await {
         Ok(taken) => taken,
         Err(status) => {
             let _ = client.send(Err(uncoded(status)));
@@ -226,25 +226,25 @@ async fn stand(
     let had_to_wait = served.is_none();
     let end = match served {
         Some(seen) => Ok(seen),
-        None => Turn::new(&call, &place).wait(&mut client).await,
+        None => Waiter::new(&call, &queued_key).wait(&mut client).await,
     };
     let reply = match end {
-        Ok(seen) => respond(&call, &place, seen),
+        Ok(seen) => respond(&call, &queued_key, seen),
         Err(End::Lost) => {
-            if place.has_own_lease {
-                place.give_back(&mut call).await;
+            if queued_key.has_own_lease {
+                queued_key.give_back(&mut call).await;
             }
             Err(Status::new(Code::Unknown, lost))
         }
         Err(End::Failed(status)) => {
-            place.give_back(&mut call).await;
+            queued_key.give_back(&mut call).await;
             Err(status)
         }
     };
     let is_served = reply.is_ok();
     // If the client had its turn before this call, it keeps it.
-    if client.send(reply).is_err() && is_served && (had_to_wait || place.has_own_lease) {
-        place.give_back(&mut call).await;
+    if client.send(reply).is_err() && is_served && (had_to_wait || queued_key.has_own_lease) {
+        queued_key.give_back(&mut call).await;
     }
 }
 
@@ -280,7 +280,7 @@ impl QueuedKey {
             // No other client knows this lease. If it cannot be revoked, it expires.
             let _ = call.execute(Command::LeaseRevoke { id: lease }).await;
         }
-        let Done { outcome, revision, index, .. } = done?;
+        let WriteOutcome { outcome, revision, index, .. } = done?;
         let Outcome::Txn(response) = outcome else {
             unreachable!("a transaction has a transaction's outcome")
         };
@@ -291,8 +291,9 @@ impl QueuedKey {
         };
         let token = own.kvs[0].create_revision;
         let is_first = oldest.kvs[0].create_revision == token;
-        let place = QueuedKey { name: contender.name, key, token, lease, written: revision, has_own_lease };
-        Ok((place, is_first.then_some(Seen { revision, index })))
+        let queued_key =
+            QueuedKey { name: contender.name, key, token, lease, written: revision, has_own_lease };
+        Ok((queued_key, is_first.then_some(Seen { revision, index })))
     }
 
     /// Leaves the queue, if the key is still as this call wrote it. It retries as long as any request may take. Then
@@ -345,18 +346,18 @@ impl QueuedKey {
 }
 
 /// A client that waits for its turn.
-struct Turn<'a> {
+struct Waiter<'a> {
     call: &'a Rpc,
-    place: &'a QueuedKey,
+    queued_key: &'a QueuedKey,
     stream: WatchStream,
     /// The previous key that is watched besides the own one, and its watcher.
     watched: Option<(Bytes, i64)>,
     next_watcher: i64,
 }
 
-impl<'a> Turn<'a> {
-    fn new(call: &'a Rpc, place: &'a QueuedKey) -> Self {
-        Turn { call, place, stream: call.served.keyspace.watch(), watched: None, next_watcher: 1 }
+impl<'a> Waiter<'a> {
+    fn new(call: &'a Rpc, queued_key: &'a QueuedKey) -> Self {
+        Waiter { call, queued_key, stream: call.served.keyspace.watch(), watched: None, next_watcher: 1 }
     }
 
     async fn wait(mut self, client: &mut oneshot::Sender<Result<Reply, Status>>) -> Result<Seen, End> {
@@ -364,7 +365,7 @@ impl<'a> Turn<'a> {
         loop {
             // Never older than what a watcher has reported, nor than the response to this call's write.
             let view = self.call.served.keyspace.local_view();
-            let Some(before) = self.place.before(self.call, &view).await? else { break };
+            let Some(before) = self.queued_key.before(self.call, &view).await? else { break };
             self.watch(before, view.revision()).await;
             tokio::select! {
                 changed = self.changed() => changed?,
@@ -376,7 +377,7 @@ impl<'a> Turn<'a> {
             view = self.call.newest_view() => view?,
             () = passed(deadline) => return Err(error::deadline_exceeded().into()),
         };
-        match self.place.before(self.call, &view).await? {
+        match self.queued_key.before(self.call, &view).await? {
             None => Ok(Seen { revision: view.revision(), index: view.applied().0 }),
             Some(_) => unreachable!("a key that is created later has a later create revision"),
         }
@@ -392,7 +393,7 @@ impl<'a> Turn<'a> {
             }
             Some((_, id)) => self.stream.sender.request(WatchRequest::Cancel { id }).await,
             None => {
-                self.create(self.place.key.clone(), seen).await;
+                self.create(self.queued_key.key.clone(), seen).await;
             }
         }
         let id = self.create(before.clone(), seen).await;
@@ -437,9 +438,9 @@ impl<'a> Turn<'a> {
                         _ => {}
                     }
                 }
-                _ = renewal.tick(), if self.place.has_own_lease => {
+                _ = renewal.tick(), if self.queued_key.has_own_lease => {
                     // If the lease cannot be renewed, it expires, and the watched key is deleted.
-                    let _ = self.call.served.renewals.renew(vec![self.place.lease]).await;
+                    let _ = self.call.served.renewals.renew(vec![self.queued_key.lease]).await;
                 }
                 () = stopping.raised() => return Err(error::stopped()),
                 () = leaderless.raised(), if needs_leader => return Err(error::no_leader()),

@@ -111,7 +111,7 @@ impl Paging {
             let len_max_bytes = 2 * self.call.server.options.max_request_len_bytes as u64;
             let response_len_bytes = if rows > 1 { len_max_bytes } else { u64::MAX };
             match self.view.range_within(&self.request, Cost { response_len_bytes, ..Cost::ANY }) {
-                Err(ReadError::Refused(Refusal::NotReserved)) => self.rows = rows.div_ceil(4),
+                Err(ReadError::Refused(Refusal::NeedsLargerBudget)) => self.rows = rows.div_ceil(4),
                 read => return read,
             }
         }

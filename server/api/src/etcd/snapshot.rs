@@ -85,7 +85,7 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
         });
     }
     let keyspace = &call.served.keyspace;
-    let (view, now_ns) = (keyspace.local_view(), keyspace.cluster_time_ns());
+    let (view, now_ns) = (keyspace.local_view(), keyspace.log_time_ns());
     let name = Some(keyspace.name().to_owned()).filter(|name| name != DEFAULT_KEYSPACE);
     let made = blocking(move || export(&view, name.as_deref(), now_ns, &scratch, &is_wanted)).await?;
     made.map_err(status)

@@ -33,10 +33,10 @@ pub(crate) enum Body {
         handled: Option<Handled>,
     },
     /// A converted body.
-    Made(Made),
+    Generated(Generated),
 }
 
-pub(crate) type Made = Pin<Box<dyn http_body::Body<Data = Bytes, Error = Infallible> + Send>>;
+pub(crate) type Generated = Pin<Box<dyn http_body::Body<Data = Bytes, Error = Infallible> + Send>>;
 
 /// Counts a call when it ends. If it is dropped without a status, the client has canceled the call.
 pub(crate) struct Handled {
@@ -111,7 +111,7 @@ impl http_body::Body for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let frame = match self.get_mut() {
-            Body::Made(body) => return body.as_mut().poll_frame(context),
+            Body::Generated(body) => return body.as_mut().poll_frame(context),
             Body::Whole(bytes) => bytes.take().map(Frame::data),
             Body::Unary { frame, trailers, .. } => {
                 frame.take().map(Frame::data).or_else(|| trailers.take().map(Frame::trailers))
@@ -139,7 +139,7 @@ impl http_body::Body for Body {
             Body::Whole(bytes) => bytes.is_none(),
             Body::Unary { frame, trailers, .. } => frame.is_none() && trailers.is_none(),
             Body::Stream { handled, .. } => handled.is_none(),
-            Body::Made(body) => body.is_end_stream(),
+            Body::Generated(body) => body.is_end_stream(),
         }
     }
 

@@ -138,7 +138,7 @@ impl Serialize for Json<'_> {
                 Ok(text) => serializer.serialize_str(text),
                 Err(_) => serializer.collect_map([("base64", STANDARD.encode(bytes))]),
             },
-            Reply::Kept(kept) => Json(kept.reply()).serialize(serializer),
+            Reply::Memoized(memoized) => Json(memoized.reply()).serialize(serializer),
         }
     }
 }
@@ -158,6 +158,6 @@ mod tests {
         check(Reply::Bulk(vec![0xff].into()), r#"{"base64":"/w=="}"#);
         check(Reply::Array(vec![Reply::text("a"), Reply::error("ERR b")]), r#"["a",{"error":"ERR b"}]"#);
         check(Reply::Pairs(vec![(Reply::text("a"), Reply::Integer(1))]), r#"[["a",1]]"#);
-        check(Reply::Set(vec![Reply::text("a")]).kept(), r#"["a"]"#);
+        check(Reply::Set(vec![Reply::text("a")]).memoized(), r#"["a"]"#);
     }
 }

@@ -81,7 +81,7 @@ pub(super) fn stream(server: Arc<Server>, request: &Request<RequestBody>) -> Res
         let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
         Some((Ok::<_, Infallible>(Frame::data(event)), (server, credentials, true)))
     });
-    let mut response = Response::new(Body::Made(Box::pin(StreamBody::new(events))));
+    let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -6,7 +6,7 @@ use super::extract::{Authenticated, Page};
 use crate::admission;
 use crate::error;
 use crate::etcd::queue;
-use crate::large_requests::Claimant;
+use crate::large_requests::MemoryWaiter;
 use crate::server::Server;
 use http::StatusCode;
 use http::request::Parts;
@@ -26,9 +26,9 @@ const NO_LOCKS: &[u8] = b"idempotency/";
 
 /// The locks whose keys the client may read. The first client of each one holds it.
 pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) -> Page {
-    let claimant = Claimant { server: &server, timeout: CAPACITY_TIMEOUT };
+    let memory_waiter = MemoryWaiter { server: &server, timeout: CAPACITY_TIMEOUT };
     let server = server.clone();
-    Page(match claimant.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
+    Page(match memory_waiter.on_thread(LIST_LEN_BYTES, move || list(&server, &parts)).await {
         Ok((page, _)) => page,
         Err(status) => json_error(StatusCode::SERVICE_UNAVAILABLE, status.message()),
     })
@@ -36,7 +36,7 @@ pub(super) async fn locks(Authenticated(server): Authenticated, parts: Parts) ->
 
 fn list(server: &Server, request: &Parts) -> Response {
     let keyspace = &server.default_keyspace().keyspace;
-    let (view, now_ns) = (keyspace.local_view(), keyspace.cluster_time_ns());
+    let (view, now_ns) = (keyspace.local_view(), keyspace.log_time_ns());
     let queues = match queue::all(&view) {
         Ok(queues) => queues,
         Err(failed) => return json_error(StatusCode::INTERNAL_SERVER_ERROR, error::read(&failed).message()),

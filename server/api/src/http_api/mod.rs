@@ -24,7 +24,7 @@ pub use metrics::METRICS;
 use crate::admission;
 use crate::grpc::Body;
 use crate::json_api;
-use crate::large_requests::Claimant;
+use crate::large_requests::MemoryWaiter;
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::request_body::{RequestBody, Reservation};
 use crate::server::Server;
@@ -144,7 +144,7 @@ async fn to_parse(server: &Server, body: Bytes, parsed_len_bytes: usize) -> Resu
     if parsed_len_bytes as u64 <= PAGE_LEN_BYTES {
         return Ok(body);
     }
-    let permit = Claimant { server, timeout: CAPACITY_TIMEOUT }
+    let permit = MemoryWaiter { server, timeout: CAPACITY_TIMEOUT }
         .capacity(&server.decoded, parsed_len_bytes as u64)
         .await;
     Ok(permit.map_err(|_| json_error(StatusCode::SERVICE_UNAVAILABLE, "too many requests"))?.keep(body))

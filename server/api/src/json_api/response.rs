@@ -49,7 +49,7 @@ pub(super) async fn start_response(
                 return Err(status);
             }
             let lines = Lines::new(server, body, route.output.clone(), first);
-            Ok(StartedResponse { body: Body::Made(Box::pin(lines)) })
+            Ok(StartedResponse { body: Body::Generated(Box::pin(lines)) })
         }
     }
 }

@@ -326,7 +326,7 @@ impl Store for RedisStore {
         let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
             slots: slots(shard, count),
             leader: self.inner.leader(status).map(|id| id.0),
-            copies: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
+            replicas: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
         let synced = match keyspace.durability() {
             _ if self.inner.handle.data_dir().is_none() => Synced::Never,

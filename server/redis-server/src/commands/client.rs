@@ -119,7 +119,7 @@ fn line(connected: &Arc<Connected>) -> String {
 }
 
 /// The filters of `CLIENT KILL`.
-struct Wanted {
+struct KillFilter {
     id: Option<u64>,
     address: Option<Bytes>,
     local_address: Option<Bytes>,
@@ -128,9 +128,9 @@ struct Wanted {
     spares_itself: bool,
 }
 
-impl Wanted {
-    fn parse(options: &[Bytes]) -> Result<Wanted, Reply> {
-        let mut wanted = Wanted {
+impl KillFilter {
+    fn parse(options: &[Bytes]) -> Result<KillFilter, Reply> {
+        let mut wanted = KillFilter {
             id: None,
             address: None,
             local_address: None,
@@ -172,10 +172,10 @@ pub(crate) fn kill(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     // The old form has only an address, and includes the caller's connection.
     let is_old = arguments.len() == 3;
     let wanted = if is_old {
-        Wanted::parse(&[Bytes::from_static(b"ADDR"), arguments[2].clone()])
-            .map(|wanted| Wanted { spares_itself: false, ..wanted })
+        KillFilter::parse(&[Bytes::from_static(b"ADDR"), arguments[2].clone()])
+            .map(|wanted| KillFilter { spares_itself: false, ..wanted })
     } else {
-        Wanted::parse(&arguments[2..])
+        KillFilter::parse(&arguments[2..])
     };
     let wanted = match wanted {
         Ok(wanted) => wanted,

@@ -171,8 +171,8 @@ mod tests {
             position: None,
         };
         let info = Info { nodes: (1..=5).map(node).collect(), ..Info::default() };
-        let check = |leader, copies: &[u64], expect: &[u64]| {
-            let shard = ShardInfo { slots: 0..=9, leader, copies: copies.to_vec() };
+        let check = |leader, replicas: &[u64], expect: &[u64]| {
+            let shard = ShardInfo { slots: 0..=9, leader, replicas: replicas.to_vec() };
             assert_eq!(serving(&info, &shard).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
         };
         check(Some(4), &[2, 3, 4], &[4, 2, 3]);

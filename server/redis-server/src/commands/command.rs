@@ -74,9 +74,9 @@ impl Row {
 }
 
 /// Both tables. The caller passes the server commands, because their table refers to functions in this module.
-struct Catalogue(&'static [ServerCommand]);
+struct CommandTables(&'static [ServerCommand]);
 
-impl Catalogue {
+impl CommandTables {
     /// All commands, including subcommands.
     fn all(&self) -> impl Iterator<Item = Row> {
         quorate_redis_data::commands().iter().map(Row::data).chain(self.0.iter().map(Row::own))
@@ -206,9 +206,9 @@ impl Catalogue {
 }
 
 pub(crate) fn respond(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {
-    Catalogue(own).respond(arguments)
+    CommandTables(own).respond(arguments)
 }
 
 pub(crate) fn help(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {
-    Catalogue(own).help(&String::from_utf8_lossy(&arguments[0]))
+    CommandTables(own).help(&String::from_utf8_lossy(&arguments[0]))
 }

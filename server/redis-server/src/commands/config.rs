@@ -5,7 +5,7 @@
 
 use super::syntax_error;
 use crate::info::{Info, Synced};
-use crate::port::{Changeable, Port};
+use crate::port::{Port, RuntimeSettings};
 use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::parse_memory_size;
@@ -67,7 +67,7 @@ fn synced(info: &Info) -> &'static str {
     }
 }
 
-fn changeable(state: &ConnectionState) -> &Changeable {
+fn changeable(state: &ConnectionState) -> &RuntimeSettings {
     &state.port.changeable
 }
 

@@ -3,7 +3,7 @@
 use super::Connection;
 use crate::commands::connection;
 use crate::server_command::ServerCommand;
-use crate::state::Wanted;
+use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::transaction::{Queued, Transaction};
 use bytes::Bytes;
@@ -139,7 +139,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         queued: &[Option<(&'static ServerCommand, Vec<Bytes>)>],
         replies: Vec<Reply>,
     ) -> io::Result<()> {
-        let is_wanted = self.state.wanted == Wanted::All;
+        let is_wanted = self.state.wanted == ReplyMode::All;
         if is_wanted {
             self.wire.output.extend_from_slice(format!("*{}\r\n", queued.len()).as_bytes());
         }
@@ -157,8 +157,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
         }
         self.wire.keep_beside(0);
-        if self.state.wanted == Wanted::AllButNext {
-            self.state.wanted = Wanted::All;
+        if self.state.wanted == ReplyMode::AllButNext {
+            self.state.wanted = ReplyMode::All;
         }
         Ok(())
     }

@@ -11,11 +11,11 @@ mod subscriptions;
 mod tracking;
 mod waiting;
 
-use crate::client_memory::Held;
+use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
 use crate::server_command::{Run, ServerCommand, Step};
-use crate::state::{ConnectionState, Wanted};
+use crate::state::{ConnectionState, ReplyMode};
 use crate::store::{Client, Session, Store};
 use crate::table::{self, Found};
 use crate::transaction::{Queued, Transaction};
@@ -63,7 +63,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(crate) fn new(stream: T, store: S, client: Client, state: ConnectionState) -> Self {
         let session = store.session(&client);
         let limits = limits(&state, &session);
-        let held = Held::new(state.port.clone(), state.connected().clone());
+        let held = MemoryGuard::new(state.port.clone(), state.connected().clone());
         let wire = Wire::new(stream, RequestParser::new(limits), held);
         let (batch, watched) = (Vec::new(), BTreeMap::new());
         let mut connection = Connection {
@@ -361,12 +361,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let mode = arguments[2].to_ascii_lowercase();
         match &mode[..] {
             b"on" => {
-                self.state.wanted = Wanted::All;
+                self.state.wanted = ReplyMode::All;
                 return Some(Reply::OK);
             }
-            b"off" => self.state.wanted = Wanted::None,
-            b"skip" if self.state.wanted == Wanted::None => {}
-            b"skip" => self.state.wanted = Wanted::AllButNext,
+            b"off" => self.state.wanted = ReplyMode::None,
+            b"skip" if self.state.wanted == ReplyMode::None => {}
+            b"skip" => self.state.wanted = ReplyMode::AllButNext,
             _ => return Some(crate::commands::syntax_error()),
         }
         None
@@ -433,10 +433,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         for reply in &replies {
             self.state.port.statistics.replied(reply);
             match self.state.wanted {
-                Wanted::All if are_short => reply.write(self.state.protocol, &mut self.wire.output),
-                Wanted::All => self.write(reply).await?,
-                Wanted::AllButNext => self.state.wanted = Wanted::All,
-                Wanted::None => {}
+                ReplyMode::All if are_short => reply.write(self.state.protocol, &mut self.wire.output),
+                ReplyMode::All => self.write(reply).await?,
+                ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,
+                ReplyMode::None => {}
             }
         }
         self.wire.keep_beside(0);
@@ -458,9 +458,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.port.statistics.replied(reply);
         self.collect_messages();
         match self.state.wanted {
-            Wanted::All => reply.write(self.state.protocol, &mut self.wire.output),
-            Wanted::AllButNext => self.state.wanted = Wanted::All,
-            Wanted::None => {}
+            ReplyMode::All => reply.write(self.state.protocol, &mut self.wire.output),
+            ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,
+            ReplyMode::None => {}
         }
     }
 

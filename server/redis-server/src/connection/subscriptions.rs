@@ -6,7 +6,7 @@
 use super::Connection;
 use crate::failure::CommandFailure;
 use crate::mailbox::Mailbox;
-use crate::state::Wanted;
+use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
@@ -177,8 +177,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// `CLIENT REPLY SKIP` counts a command whose confirmations were written nevertheless.
     fn skip_reply(&mut self) {
-        if self.state.wanted == Wanted::AllButNext {
-            self.state.wanted = Wanted::All;
+        if self.state.wanted == ReplyMode::AllButNext {
+            self.state.wanted = ReplyMode::All;
         }
     }
 

@@ -431,7 +431,7 @@ impl Store for InMemory {
             shards: vec![ShardInfo {
                 slots: 0..=SLOTS - 1,
                 leader: leader.as_ref().map(|node| node.id),
-                copies: Vec::new(),
+                replicas: Vec::new(),
             }],
             nodes: leader.into_iter().collect(),
             databases: databases.filter(|one| one.keys > 0).collect(),

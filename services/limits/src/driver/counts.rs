@@ -39,12 +39,12 @@ pub(crate) struct Counts<L> {
 struct Key {
     waiting: Mutex<Vec<Waiting>>,
     /// The holder of this lock decides all waiting requests.
-    known: TurnMutex<Known>,
+    known: TurnMutex<CachedCounter>,
 }
 
 /// What the record store contained last.
 #[derive(Default)]
-struct Known {
+struct CachedCounter {
     due: Time,
     revision: i64,
 }
@@ -85,7 +85,7 @@ impl<L: RecordStore> Counts<L> {
     async fn decide(
         &self,
         name: &str,
-        known: &mut Known,
+        known: &mut CachedCounter,
         waiting: &[Waiting],
     ) -> Result<Vec<Count>, RecordStoreError> {
         for _ in 0..ROUNDS_MAX {
@@ -102,7 +102,7 @@ impl<L: RecordStore> Counts<L> {
             }
             match self.save(name, known.revision, now, due).await {
                 Ok(Committed::At(revision)) => {
-                    *known = Known { due, revision };
+                    *known = CachedCounter { due, revision };
                     return Ok(counts);
                 }
                 Ok(Committed::Conflict(_)) => *known = self.read(name).await?,
@@ -145,11 +145,11 @@ impl<L: RecordStore> Counts<L> {
         committed
     }
 
-    async fn read(&self, key: &str) -> Result<Known, RecordStoreError> {
-        let Some(entry) = self.record_store.get(key).await? else { return Ok(Known::default()) };
+    async fn read(&self, key: &str) -> Result<CachedCounter, RecordStoreError> {
+        let Some(entry) = self.record_store.get(key).await? else { return Ok(CachedCounter::default()) };
         let due = str::from_utf8(&entry.value).ok().and_then(|due| due.parse().ok());
         let due = due.ok_or_else(|| RecordStoreError::Refused(format!("{key} contains no counter")))?;
-        Ok(Known { due: Time(due), revision: entry.revision })
+        Ok(CachedCounter { due: Time(due), revision: entry.revision })
     }
 }
 

@@ -32,7 +32,7 @@ impl Connection {
             Ok::<_, io::Error>((link, reply))
         });
         let exchange =
-            exchange.await.map_err(|_| Failure::Passing(format!("no response within {TIMEOUT:?}")))?;
+            exchange.await.map_err(|_| Failure::Transient(format!("no response within {TIMEOUT:?}")))?;
         let (link, reply) = exchange?;
         match reply {
             Reply::Error(text) => {
@@ -41,7 +41,7 @@ impl Connection {
                     self.link = Some(link);
                     return Err(Failure::Final(reason));
                 }
-                Err(Failure::Passing(reason))
+                Err(Failure::Transient(reason))
             }
             reply => {
                 self.link = Some(link);

@@ -29,14 +29,14 @@ pub(super) struct Topic {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        Failure::Passing(error.to_string())
+        Failure::Transient(error.to_string())
     }
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
     let response = tokio::time::timeout(TIMEOUT, request).await;
     Ok(response
-        .map_err(|_| Failure::Passing(format!("no Kafka broker has responded within {TIMEOUT:?}")))??)
+        .map_err(|_| Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}")))??)
 }
 
 impl Topic {
@@ -56,7 +56,7 @@ impl Topic {
         let client = in_time(self.client.get_or_try_init(|| self.brokers.connect())).await?;
         let topics = in_time(client.list_topics()).await?;
         let Some(topic) = topics.into_iter().find(|topic| topic.name == self.name) else {
-            return Err(Failure::Passing(format!("there is no topic {}", self.name)));
+            return Err(Failure::Transient(format!("there is no topic {}", self.name)));
         };
         let mut partitions = Vec::new();
         for partition in topic.partitions.into_iter().skip(from) {
@@ -117,7 +117,7 @@ impl KafkaPartition {
                 in_time(self.client.fetch_records(self.empty.end, 1..READ_LEN_BYTES, wait_ms)).await
             }
             Ok(fetched) => Ok(fetched?),
-            Err(_) => Err(Failure::Passing(format!("no Kafka broker has responded within {TIMEOUT:?}"))),
+            Err(_) => Err(Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}"))),
         }
     }
 

@@ -75,7 +75,7 @@ impl Positions {
     /// Claims the messages after `at`, or renews the claim: no other consumer moves the position then, unless this one
     /// stops renewing it. Returns false if another consumer is active.
     pub async fn claim(&mut self, at: &mut String) -> Result<bool, Failure> {
-        let number = getrandom::u64().map_err(|error| Failure::Passing(error.to_string()))?;
+        let number = getrandom::u64().map_err(|error| Failure::Transient(error.to_string()))?;
         let position = format!("{}{CLAIM}{number:016x}", split_claim(at).0);
         let claim = Step { position: position.clone(), command: Vec::new() };
         let applied = self.apply(at, &[claim]).await?;
@@ -104,9 +104,9 @@ impl Positions {
                     let done = usize::try_from(*done).unwrap_or_default();
                     Ok(Applied::Steps(done, Some(failure).filter(|failure| !failure.is_empty())))
                 }
-                _ => Err(Failure::Passing(format!("the Redis server responds with {replies:?}"))),
+                _ => Err(Failure::Transient(format!("the Redis server responds with {replies:?}"))),
             },
-            other => Err(Failure::Passing(format!("the Redis server responds with {other:?}"))),
+            other => Err(Failure::Transient(format!("the Redis server responds with {other:?}"))),
         }
     }
 }

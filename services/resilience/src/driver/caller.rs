@@ -2,7 +2,7 @@
 
 use crate::driver::timers::Timers;
 use crate::driver::upload::Upload;
-use crate::{Attempt, HarmfulPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream};
+use crate::{Attempt, InvalidPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream};
 use quorate_types::{Lock, Rng, Time};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -79,7 +79,7 @@ impl Caller {
     ///
     /// # Errors
     /// If the policy would do harm, or there is no host.
-    pub fn new(policy: Policy, hosts: &[Arc<str>], seed: u64) -> Result<Caller, HarmfulPolicy> {
+    pub fn new(policy: Policy, hosts: &[Arc<str>], seed: u64) -> Result<Caller, InvalidPolicy> {
         let upstream = Mutex::new(Upstream::new(policy, hosts, Rng::new(seed))?);
         let (timers, hedge_timers) = (Timers::default(), Timers::default());
         Ok(Caller { upstream, timers, hedge_timers, started: Instant::now() })

@@ -1,7 +1,7 @@
 //! Reads the upstreams of a gateway's configuration file, so that programs and the gateway use the same policies.
 
 use crate::driver::caller::Caller;
-use crate::{HarmfulPolicy, Policy};
+use crate::{InvalidPolicy, Policy};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub enum ConfigError {
     #[error("there is no upstream `{0}`")]
     Missing(String),
     #[error("upstream `{upstream}`: {source}")]
-    Harmful { upstream: String, source: HarmfulPolicy },
+    Harmful { upstream: String, source: InvalidPolicy },
 }
 
 impl Caller {

@@ -13,15 +13,15 @@ pub(crate) trait SagaRecorder: Send + Sync {
 }
 
 #[derive(Default)]
-pub(super) struct Focus {
+pub(super) struct CurrentSaga {
     recorder: Option<Arc<dyn SagaRecorder>>,
     /// What was recorded last.
     id: String,
 }
 
-impl Focus {
-    pub(super) fn new(recorder: Arc<dyn SagaRecorder>) -> Focus {
-        Focus { recorder: Some(recorder), id: String::new() }
+impl CurrentSaga {
+    pub(super) fn new(recorder: Arc<dyn SagaRecorder>) -> CurrentSaga {
+        CurrentSaga { recorder: Some(recorder), id: String::new() }
     }
 
     pub(super) fn on(&mut self, saga: &Saga) {

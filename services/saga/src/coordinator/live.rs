@@ -6,7 +6,7 @@ use super::{Effect, Order, Refusal, ServiceCall};
 use crate::definition::{Definition, INPUT, Kind, Step};
 use crate::keys::{ended_key, lock_key, running_key};
 use crate::record::{Saga, Status};
-use crate::response::{CallResult, Meaning, Unknown, meaning};
+use crate::response::{CallResult, ResponseKind, Unknown, meaning};
 use crate::signal::Signal;
 use crate::sizes::shortened;
 use crate::step::{Operation, StepRecord, StepState};
@@ -30,7 +30,7 @@ const RARE_RETRY: Backoff = Backoff { first: Duration::from_secs(5), max: Durati
 /// The longest pause that a service can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
-pub(super) struct Live {
+pub(super) struct ActiveSaga {
     pub(super) saga: Saga,
     /// The revision of the stored record; 0 if there is none yet.
     pub(super) revision: i64,
@@ -93,11 +93,11 @@ pub(super) fn unix_ms(time: Time) -> u64 {
     time.0 / 1_000_000
 }
 
-impl Live {
-    pub(super) fn new(saga: Saga, revision: i64, definition: Arc<Definition>) -> Live {
+impl ActiveSaga {
+    pub(super) fn new(saga: Saga, revision: i64, definition: Arc<Definition>) -> ActiveSaga {
         let mut knows_all = !saga.may_be_ahead();
         bug!(OtherDriverIgnored, knows_all = true);
-        Live {
+        ActiveSaga {
             saga,
             revision,
             definition,
@@ -118,7 +118,11 @@ impl Live {
     ///
     /// # Errors
     /// If its input is invalid.
-    pub(super) fn begin(mut saga: Saga, definition: Arc<Definition>, request: u64) -> Result<Live, Refusal> {
+    pub(super) fn begin(
+        mut saga: Saga,
+        definition: Arc<Definition>,
+        request: u64,
+    ) -> Result<ActiveSaga, Refusal> {
         check_input(&saga.input)?;
         definition.check_value(0, INPUT, &saga.input).map_err(Refusal::NoValue)?;
         let locks = definition.locks().iter().map(|lock| template::text(lock, &saga.values()));
@@ -127,8 +131,8 @@ impl Live {
             return Err(Refusal::NoLock);
         }
         saga.locks = locks.into_iter().collect();
-        let live = Live::new(saga, 0, definition);
-        Ok(Live { requests: vec![request], may_have_arrived: false, knows_all: true, ..live })
+        let live = ActiveSaga::new(saga, 0, definition);
+        Ok(ActiveSaga { requests: vec![request], may_have_arrived: false, knows_all: true, ..live })
     }
 
     /// Whether it was never saved, as far as this node knows.
@@ -175,16 +179,16 @@ impl Live {
 
     /// Interprets the result of a call. A response without a value that is needed later does not count: otherwise, the
     /// saga would advance to a step that can never be called.
-    pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> Meaning {
+    pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> ResponseKind {
         let refusals = self.saga.refusals(&self.definition, at, operation);
         let meaning = meaning(response, refusals, self.definition.result_len_max_bytes());
-        let Meaning::Done(result) = &meaning else { return meaning };
+        let ResponseKind::Done(result) = &meaning else { return meaning };
         match self.check_result(at, operation, result) {
             Ok(()) => meaning,
             Err(why) => {
                 let why = format!("the response is incomplete: {why}");
                 let unknown = Unknown::impossible(why);
-                Meaning::Unknown(Unknown { is_unreached: false, ..unknown })
+                ResponseKind::Unknown(Unknown { is_unreached: false, ..unknown })
             }
         }
     }

@@ -4,7 +4,7 @@
 //! have in flight, whenever a client changes it and when this node takes it over.
 
 use super::Refusal;
-use super::live::Live;
+use super::live::ActiveSaga;
 use crate::definition::Step;
 use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
 use crate::template::{filled_len_bytes, paths, paths_of_value};
@@ -30,8 +30,8 @@ impl Memory {
     /// Charges a saga like [`Memory::admit`], and adds it to `sagas`, unless there are too many.
     pub(super) fn add(
         &mut self,
-        live: Live,
-        sagas: &mut BTreeMap<String, Live>,
+        live: ActiveSaga,
+        sagas: &mut BTreeMap<String, ActiveSaga>,
         has_new_values: bool,
     ) -> Result<(), Refusal> {
         if sagas.len() >= SAGAS_MAX && !sagas.contains_key(&live.saga.id) {
@@ -49,8 +49,8 @@ impl Memory {
     /// If there is no memory for it. Nothing was charged.
     fn admit(
         &mut self,
-        live: &Live,
-        sagas: &BTreeMap<String, Live>,
+        live: &ActiveSaga,
+        sagas: &BTreeMap<String, ActiveSaga>,
         has_new_values: bool,
     ) -> Result<(), Refusal> {
         let (id, len_bytes) = (&live.saga.id, len_bytes(live));
@@ -78,7 +78,7 @@ impl Memory {
 }
 
 /// The memory of the record, and of the largest requests that are sent at the same time.
-fn len_bytes(live: &Live) -> usize {
+fn len_bytes(live: &ActiveSaga) -> usize {
     let (values, input_len_bytes) = (live.saga.values(), memory_len_bytes(&live.saga.input));
     let filled = |paths: Vec<&str>| filled_len_bytes(&paths, &values).unwrap_or(VALUE_LEN_MAX_BYTES);
     let request = |step: &Step| {
@@ -93,7 +93,7 @@ fn len_bytes(live: &Live) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Live, Memory, Refusal};
+    use super::{ActiveSaga, Memory, Refusal};
     use crate::definition::Definition;
     use crate::record::{Driver, Saga};
     use serde_json::{Value, json};
@@ -101,12 +101,12 @@ mod tests {
     use std::sync::Arc;
 
     /// A saga whose steps are all called at once.
-    fn saga(id: usize, steps: usize, input: Value) -> Live {
+    fn saga(id: usize, steps: usize, input: Value) -> ActiveSaga {
         let step = |n| json!({ "name": format!("s{n}"), "kind": "read-only", "call": "http://a/", "parallel": n > 0 });
         let text = json!({ "saga": { "name": "d" }, "step": (0..steps).map(step).collect::<Vec<_>>() });
         let definition = Arc::new(Definition::parse(&text.to_string()).expect("valid"));
         let driver = Driver { node: "n".to_owned(), epoch: 1, since_ms: 0 };
-        Live::new(Saga::new(id.to_string(), &definition, 1, input, driver), 0, definition)
+        ActiveSaga::new(Saga::new(id.to_string(), &definition, 1, input, driver), 0, definition)
     }
 
     #[test]

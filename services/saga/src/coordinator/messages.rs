@@ -7,7 +7,7 @@ use crate::signal::{NoSignal, Signal};
 use crate::sizes::{
     INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer, memory_len_bytes,
 };
-use crate::step::{HalfDone, Operation};
+use crate::step::{CannotCompensate, Operation};
 use quorate_record_store::Commit;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -99,7 +99,7 @@ pub enum Refusal {
     #[error("version {version} has steps with other names or kinds, so this saga cannot continue with it")]
     OtherSteps { version: u32 },
     #[error(transparent)]
-    HalfDone(#[from] HalfDone),
+    CannotCompensate(#[from] CannotCompensate),
     #[error(transparent)]
     NoSignal(#[from] NoSignal),
     #[error("the saga and its requests need too much memory: use an input with fewer objects and values")]

@@ -1,7 +1,7 @@
 //! Which records are saved next, and which of them share a commit.
 
-use super::focus::Focus;
-use super::live::Live;
+use super::focus::CurrentSaga;
+use super::live::ActiveSaga;
 use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -44,9 +44,9 @@ impl Saves {
     /// records of ended sagas.
     pub(super) fn begin(
         &mut self,
-        sagas: &BTreeMap<String, Live>,
+        sagas: &BTreeMap<String, ActiveSaga>,
         retention: &BTreeMap<Duration, i64>,
-        focus: &mut Focus,
+        focus: &mut CurrentSaga,
     ) -> Option<Commit> {
         if !self.committing.is_empty() {
             return None;

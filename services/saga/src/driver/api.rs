@@ -337,7 +337,7 @@ fn failed(error: &SagaError) -> Response {
             | Refusal::PastPivot
             | Refusal::OtherStep
             | Refusal::OtherSteps { .. }
-            | Refusal::HalfDone(_)
+            | Refusal::CannotCompensate(_)
             | Refusal::NoSignal(_)
             | Refusal::Locked,
         ) => StatusCode::CONFLICT,

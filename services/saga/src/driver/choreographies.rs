@@ -1,7 +1,7 @@
 //! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in `docs/sagas.md`. Events arrive
 //! in the format of CloudEvents.
 
-use crate::{CHOREOGRAPHIES, Choreography, Happened, INSTANCES, Instance, Missing};
+use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};
 use quorate_http::{Request, Response, json_error, json_response};
 use quorate_idempotency::{Leases, api};
@@ -91,7 +91,7 @@ impl Choreographies {
             return Ok(json_error(StatusCode::BAD_REQUEST, &text));
         }
         let key = format!("{INSTANCES}{name}/{}", escaped(subject));
-        let event = Happened { name: kind.to_owned(), id: id.to_owned(), at_ms: now_ms() };
+        let event = ObservedEvent { name: kind.to_owned(), id: id.to_owned(), at_ms: now_ms() };
         for _ in 0..ROUNDS_MAX {
             let found = record_store.get(&key).await?;
             let revision = found.as_ref().map_or(0, |entry| entry.revision);

@@ -18,7 +18,7 @@
 //! the end of whole numbers then take no space.
 
 use crate::delta::{Delta, DeltaId, Key, Kind, Part, RegisterId};
-use crate::register::{Register, Share};
+use crate::register::{Register, ReplicaIncrements};
 use crate::stamp::Stamp;
 use crate::value::{Combine, Value};
 use quorate_types::Bytes;
@@ -246,7 +246,7 @@ impl Decoder {
         })
     }
 
-    fn share(&mut self, id: &RegisterId) -> Result<Share, DecodeError> {
+    fn share(&mut self, id: &RegisterId) -> Result<ReplicaIncrements, DecodeError> {
         let (since, last) = (self.stamp()?, self.stamp()?);
         let combine = match self.input.u8()? {
             0 => Combine::Sum,
@@ -254,7 +254,7 @@ impl Decoder {
             2 => Combine::Min,
             _ => return Err(DecodeError::Invalid { field: "share" }),
         };
-        Ok(Share { since, last, combine, amount: self.value(id)? })
+        Ok(ReplicaIncrements { since, last, combine, amount: self.value(id)? })
     }
 
     fn key(&mut self) -> Result<Key, DecodeError> {
@@ -308,7 +308,7 @@ fn small<T: TryFrom<u64>>(number: u64) -> Result<T, DecodeError> {
 mod tests {
     use super::{Encoder, decode};
     use crate::delta::{Delta, Key, Kind, RegisterId};
-    use crate::register::{Register, Share};
+    use crate::register::{Register, ReplicaIncrements};
     use crate::stamp::Stamp;
     use crate::value::{Combine, Value};
     use proptest::prelude::*;
@@ -327,7 +327,7 @@ mod tests {
             id,
             register: Register { written: now.next(), value, ..Register::default() },
         };
-        let share = Share {
+        let share = ReplicaIncrements {
             since: earlier,
             last: now,
             combine: Combine::Max,

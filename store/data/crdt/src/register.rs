@@ -21,12 +21,12 @@ pub struct Register {
     /// tombstone.
     pub replaces_key: bool,
     /// At most one for each replica, ordered by replica. All are newer than `written`.
-    pub shares: Vec<Share>,
+    pub shares: Vec<ReplicaIncrements>,
 }
 
 /// The increments of one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Share {
+pub struct ReplicaIncrements {
     /// The first increment.
     pub since: Stamp,
     /// The last increment.
@@ -35,7 +35,7 @@ pub struct Share {
     pub amount: Value,
 }
 
-impl Share {
+impl ReplicaIncrements {
     pub fn replica(&self) -> ReplicaId {
         self.since.timestamp.replica
     }
@@ -44,7 +44,7 @@ impl Share {
 impl Register {
     /// The value that clients see.
     pub fn visible(&self) -> Value {
-        let add = |sum: Value, share: &Share| sum.combined(share.combine, &share.amount);
+        let add = |sum: Value, share: &ReplicaIncrements| sum.combined(share.combine, &share.amount);
         self.shares.iter().fold(self.value.clone(), add)
     }
 
@@ -75,8 +75,8 @@ impl Register {
         self.shares.retain(|share| share.since > self.written);
     }
 
-    fn merge_share(&mut self, share: Share) {
-        match self.shares.binary_search_by_key(&share.replica(), Share::replica) {
+    fn merge_share(&mut self, share: ReplicaIncrements) {
+        match self.shares.binary_search_by_key(&share.replica(), ReplicaIncrements::replica) {
             Err(at) => self.shares.insert(at, share),
             Ok(at) => {
                 let known = &mut self.shares[at];

@@ -3,7 +3,7 @@
 use crate::delta::{Key, Kind, Part, RegisterId};
 use crate::state::Changed;
 use crate::value::Value;
-use quorate_redis_data::value::{self, Form};
+use quorate_redis_data::value::{self, StringEncoding};
 use quorate_redis_data::{Change, Effect, Expiry, Held};
 use quorate_types::Bytes;
 
@@ -14,9 +14,12 @@ pub fn effect(changed: &Changed) -> Effect {
     let change = match (&changed.id.part, changed.id.kind, &changed.after) {
         (Part::Expiry, _, Value::ExpiresAt(at_ms)) => Change::ExpireAt { key, at_ms: *at_ms },
         (Part::Expiry, ..) => Change::Persist { key },
-        (_, Kind::String, Value::Bytes(value)) => {
-            Change::PutString { key, value: bytes(value), form: Form::Whole, expiry: Expiry::Never }
-        }
+        (_, Kind::String, Value::Bytes(value)) => Change::PutString {
+            key,
+            value: bytes(value),
+            encoding: StringEncoding::Auto,
+            expiry: Expiry::Never,
+        },
         (_, Kind::String, _) => Change::Delete { key },
         (Part::Element(name), Kind::Hash, Value::Bytes(value)) => {
             Change::PutFields { key, pairs: vec![(bytes(name), bytes(value))] }

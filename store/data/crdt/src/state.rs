@@ -14,7 +14,7 @@
 //! visible under a key.
 
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, RegisterId};
-use crate::register::{Register, Share};
+use crate::register::{Register, ReplicaIncrements};
 use crate::stamp::Stamp;
 use crate::strings::Strings;
 use crate::value::Value;
@@ -103,20 +103,20 @@ impl MergedState {
         if !id.is_string() || !register.is_only_written() {
             return false;
         }
-        let place = self.strings.find(&id.key);
-        let before = match place {
-            Some(place) if register.written <= self.strings.written(place) => {
-                return self.strings.replaces_key(place) || !register.replaces_key;
+        let string_slot = self.strings.find(&id.key);
+        let before = match string_slot {
+            Some(string_slot) if register.written <= self.strings.written(string_slot) => {
+                return self.strings.replaces_key(string_slot) || !register.replaces_key;
             }
             Some(_) if !register.replaces_key => return false,
-            Some(place) => self.strings.value(place),
+            Some(string_slot) => self.strings.value(string_slot),
             None if register.written <= self.flushed_upto(&id.key) || !self.is_free(&id.key) => return false,
             None => Value::Absent,
         };
-        if !self.strings.put(&id.key, place, register) {
+        if !self.strings.put(&id.key, string_slot, register) {
             return false;
         }
-        self.note_changed(&DeltaId::Register(id.clone()), place.is_none());
+        self.note_changed(&DeltaId::Register(id.clone()), string_slot.is_none());
         if before != register.value {
             let after = register.value.clone();
             changed.push(Changed { id: id.clone(), before, after, is_combined: false });
@@ -394,7 +394,7 @@ impl MergedState {
     /// Everything that clients see.
     pub fn visible(&self) -> impl Iterator<Item = (RegisterId, Value)> + '_ {
         let registers = self.registers.iter().map(|(id, register)| (id.clone(), register.visible()));
-        let strings = self.strings.iter().map(|(id, place)| (id, self.strings.value(place)));
+        let strings = self.strings.iter().map(|(id, string_slot)| (id, self.strings.value(string_slot)));
         registers.filter(|(_, value)| *value != Value::Absent).chain(strings)
     }
 
@@ -415,12 +415,15 @@ impl MergedState {
             let mut stamps = register.shares.iter().map(|share| share.since).chain([register.written]);
             assert!(stamps.all(|stamp| stamp == Stamp::NEVER || stamp > deleted), "{id:?} is deleted");
             assert!(*register != Register::default(), "{id:?} contains nothing");
-            assert!(register.shares.is_sorted_by_key(Share::replica), "shares are ordered by replica");
+            assert!(
+                register.shares.is_sorted_by_key(ReplicaIncrements::replica),
+                "shares are ordered by replica"
+            );
         }
         self.strings.check_invariants();
-        for (id, place) in self.strings.iter() {
+        for (id, string_slot) in self.strings.iter() {
             assert!(self.is_free(&id.key), "{id:?} is alone");
-            assert!(self.strings.written(place) > self.flushed_upto(&id.key), "{id:?} is deleted");
+            assert!(self.strings.written(string_slot) > self.flushed_upto(&id.key), "{id:?} is deleted");
         }
     }
 
@@ -439,7 +442,7 @@ impl MergedState {
 mod tests {
     use super::MergedState;
     use crate::delta::{Delta, Key, Kind, RegisterId};
-    use crate::register::{Register, Share};
+    use crate::register::{Register, ReplicaIncrements};
     use crate::stamp::Stamp;
     use crate::value::{Combine, Value};
     use proptest::prelude::*;
@@ -464,7 +467,7 @@ mod tests {
             let mut last = since;
             last.timestamp.time += later;
             last.sequence += later;
-            Share { since, last, combine: Combine::Sum, amount: number(last) }
+            ReplicaIncrements { since, last, combine: Combine::Sum, amount: number(last) }
         });
         let written = proptest::option::of(stamp()).prop_map(Option::unwrap_or_default);
         (written, proptest::option::of(share)).prop_map(|(written, share)| {

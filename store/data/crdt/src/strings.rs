@@ -51,8 +51,8 @@ impl Strings {
         self.index.find(key.hash(), is_it).map(StringSlot)
     }
 
-    pub fn written(&self, place: StringSlot) -> Stamp {
-        let Item { writer, position, time, sequence, .. } = *self.item(place);
+    pub fn written(&self, string_slot: StringSlot) -> Stamp {
+        let Item { writer, position, time, sequence, .. } = *self.item(string_slot);
         Stamp {
             timestamp: Timestamp { time, replica: self.writers[usize::from(writer)] },
             sequence,
@@ -61,27 +61,29 @@ impl Strings {
     }
 
     /// Whether the string also deleted everything older under its key ([`Register::replaces_key`]).
-    pub fn replaces_key(&self, place: StringSlot) -> bool {
-        self.item(place).replaces_key
+    pub fn replaces_key(&self, string_slot: StringSlot) -> bool {
+        self.item(string_slot).replaces_key
     }
 
-    pub fn value(&self, place: StringSlot) -> Value {
-        Value::Bytes(self.item(place).value().into())
+    pub fn value(&self, string_slot: StringSlot) -> Value {
+        Value::Bytes(self.item(string_slot).value().into())
     }
 
-    pub fn register(&self, place: StringSlot) -> Register {
-        let (written, replaces_key) = (self.written(place), self.replaces_key(place));
-        Register { written, value: self.value(place), replaces_key, shares: Vec::new() }
+    pub fn register(&self, string_slot: StringSlot) -> Register {
+        let (written, replaces_key) = (self.written(string_slot), self.replaces_key(string_slot));
+        Register { written, value: self.value(string_slot), replaces_key, shares: Vec::new() }
     }
 
     /// All strings, in the order of their positions.
     pub fn iter(&self) -> impl Iterator<Item = (RegisterId, StringSlot)> + '_ {
-        (0..).zip(&self.items).map(|(place, item)| (RegisterId::string(item.key()), StringSlot(Slot(place))))
+        (0..)
+            .zip(&self.items)
+            .map(|(string_slot, item)| (RegisterId::string(item.key()), StringSlot(Slot(string_slot))))
     }
 
-    /// Sets the string of a key, which is at `place` or missing. Returns false and changes nothing if there are too
-    /// many writers.
-    pub fn put(&mut self, key: &Key, place: Option<StringSlot>, register: &Register) -> bool {
+    /// Sets the string of a key, which is at `string_slot` or missing. Returns false and changes nothing if there are
+    /// too many writers.
+    pub fn put(&mut self, key: &Key, string_slot: Option<StringSlot>, register: &Register) -> bool {
         let Value::Bytes(value) = &register.value else { unreachable!("a string has bytes") };
         let Stamp { timestamp: Timestamp { time, replica }, sequence, position } = register.written;
         let (Some(writer), Ok(name_len)) = (self.writer(replica), u32::try_from(key.name.len())) else {
@@ -90,7 +92,7 @@ impl Strings {
         let (database, replaces_key) = (key.database, register.replaces_key);
         let text = [&key.name[..], &value[..]].concat().into();
         let item = Item { text, name_len, database, replaces_key, writer, position, time, sequence };
-        if let Some(StringSlot(slot)) = place {
+        if let Some(StringSlot(slot)) = string_slot {
             self.items[slot.0 as usize] = item;
         } else {
             let slot = Slot(u32::try_from(self.items.len()).expect("memory ends before 2^32 strings"));
@@ -127,8 +129,8 @@ impl Strings {
 
     /// Removes the strings of a database that were written at `upto` or before. Returns their values.
     pub fn take_old(&mut self, database: u16, upto: Stamp) -> Vec<(RegisterId, Value)> {
-        let is_old = |(item, place): &(&Item, u32)| {
-            item.database == database && self.written(StringSlot(Slot(*place))) <= upto
+        let is_old = |(item, string_slot): &(&Item, u32)| {
+            item.database == database && self.written(StringSlot(Slot(*string_slot))) <= upto
         };
         let old: Vec<Key> = self.items.iter().zip(0..).filter(is_old).map(|(item, _)| item.key()).collect();
         let take = |key: Key| {

@@ -26,7 +26,7 @@ const LEADERBOARD: &str =
     "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
 
 #[derive(Clone, Copy, Debug)]
-enum Honored {
+enum Support {
     Yes,
     /// Yes, unless one of these options is among the arguments from position `from` on.
     Without {
@@ -37,13 +37,13 @@ enum Honored {
     No(&'static str),
 }
 
-use Honored::{No, Without, Yes};
+use Support::{No, Without, Yes};
 
-const EXPIRE: Honored = Without { from: 3, options: &["nx", "xx", "gt", "lt"], why: CHANGING };
+const EXPIRE: Support = Without { from: 3, options: &["nx", "xx", "gt", "lt"], why: CHANGING };
 
 /// All commands that can write, ordered by name.
 #[rustfmt::skip]
-const WRITES: &[(&str, Honored)] = &[
+const WRITES: &[(&str, Support)] = &[
     ("append", No(EDIT)),
     ("bitfield", No(EDIT_OR_READ)),
     ("bitop", No(CHANGING)),
@@ -192,7 +192,7 @@ fn options_of(command: &Command, from: usize) -> impl Iterator<Item = &Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Honored, WRITES, refusal};
+    use super::{Support, WRITES, refusal};
     use quorate_redis_data::{Command, commands};
     use quorate_types::Bytes;
     use std::collections::BTreeMap;
@@ -209,9 +209,9 @@ mod tests {
         let mut refused = BTreeMap::<&str, Vec<String>>::new();
         for (name, honored) in WRITES {
             let (command, why) = match honored {
-                Honored::Yes => continue,
-                Honored::No(why) => ((*name).to_owned(), why),
-                Honored::Without { options, why, .. } => (format!("{name} ({})", options.join(" ")), why),
+                Support::Yes => continue,
+                Support::No(why) => ((*name).to_owned(), why),
+                Support::Without { options, why, .. } => (format!("{name} ({})", options.join(" ")), why),
             };
             refused.entry(why).or_default().push(command);
         }

@@ -39,8 +39,8 @@ pub(crate) fn removal_by_name(
     };
     let found = match dataset.read(now, 0, &parse(range, bounds)?) {
         Reply::Array(found) => found,
-        Reply::Kept(kept) => {
-            if let Reply::Array(found) = kept.reply() {
+        Reply::Memoized(memoized) => {
+            if let Reply::Array(found) = memoized.reply() {
                 found.clone()
             } else {
                 return None;

@@ -5,7 +5,7 @@
 //! from the arguments, such as expiry times, come from the dataset and from the effects of the command.
 
 use crate::delta::{Deleted, Delta, Key, Kind, RegisterId};
-use crate::register::{Register, Share};
+use crate::register::{Register, ReplicaIncrements};
 use crate::stamp::Stamp;
 use crate::state::MergedState;
 use crate::value::{Combine, Value};
@@ -252,14 +252,14 @@ impl Writer<'_> {
                 let deleted: Option<&Deleted> = self.state.deleted(key);
                 self.deltas.extend(deleted.map(|upto| Delta::Deleted { key: key.clone(), upto: *upto }));
                 let amount = share.amount.combined(combine, &amount);
-                Share { since: share.since, last: self.stamp(), combine, amount }
+                ReplicaIncrements { since: share.since, last: self.stamp(), combine, amount }
             }
             // The replica already has a better score.
             Some(share) if share.amount.combined(combine, &amount) == share.amount => return,
             _ => {
                 self.begin(key, kind);
                 let stamp = self.stamp();
-                Share { since: stamp, last: stamp, combine, amount }
+                ReplicaIncrements { since: stamp, last: stamp, combine, amount }
             }
         };
         let register = Register { shares: vec![share], ..Register::default() };

@@ -1,6 +1,6 @@
 use crate::meter::Meter;
 use crate::request::{Compare, CompareResult, CompareTarget, KeyValue};
-use crate::state::{At, StoreState};
+use crate::state::{ReadRevision, StoreState};
 use quorate_table::TableError;
 use std::cmp::Ordering;
 
@@ -22,7 +22,7 @@ pub(crate) fn all_hold(
 /// Whether every key in the range satisfies the comparison. A range without keys counts as one missing key.
 fn holds(state: &StoreState<'_>, compare: &Compare) -> Result<bool, TableError> {
     let mut any = false;
-    for pair in state.pairs(&compare.range, At::Now)? {
+    for pair in state.pairs(&compare.range, ReadRevision::Now)? {
         if !satisfies(&pair?, compare) {
             return Ok(false);
         }

@@ -8,13 +8,14 @@
 //! │ 1: kind │ 8 B LE: time ns │ 1: parts │ 25 B: [trace] │ varint: origin, 8 B LE: number  │ [by] │ session │ command: `codec`   │
 //! └─────────┴─────────────────┴──────────┴───────────────┴─────────────────────────────────┴──────┴─────────┴────────────────────┘
 //!
-//! parts    1 trace   2 by a user   4 by a node   8 session   16 reserved: only these parts follow
+//! parts    1 trace   2 by a user   4 by a node   8 session   16 budget: only these parts follow
 //! by       name | revision of the access rules; nothing for a node
 //! session  session id | number | acknowledged
-//! reserved after the session: response bytes | written bytes | steps
+//! budget   after the session: response bytes | written bytes | steps
 //! ```
 //!
-//! Only the leader knows the cluster time. So a command is proposed with the time 0, and [`stamp`] sets the time at its
+//! The *log time* is a clock that the log carries, so that all replicas agree when a lease expires. Only the leader
+//! knows its value. So a command is proposed with the time 0, and [`stamp`] sets the time at its
 //! fixed position when the leader adds the command to its log.
 
 use crate::auth::By;
@@ -36,7 +37,7 @@ const HAS_TRACE: u8 = 1;
 const BY_USER: u8 = 2;
 const BY_NODE: u8 = 4;
 const IN_SESSION: u8 = 8;
-const HAS_RESERVED: u8 = 16;
+const HAS_BUDGET: u8 = 16;
 
 /// Space for everything except keys and values.
 const HEAD_LEN_BYTES: usize = 64;
@@ -48,15 +49,15 @@ pub struct Envelope {
     pub id: ProposalId,
     /// The trace of the request, if it is recorded. It does not affect the command.
     pub trace: Option<TraceContext>,
-    /// The cluster time: how long the group has had a leader, as measured by its leaders. The state machine never moves
+    /// The log time: how long the group has had a leader, as measured by its leaders. The state machine never moves
     /// it backward.
-    pub cluster_time_ns: u64,
+    pub log_time_ns: u64,
     /// The source of the command. While access control is enabled, a command without a source is rejected.
     pub by: Option<By>,
     /// Ensures that the write is executed only once, even if the client repeats it.
     pub session: Option<SessionWrite>,
     /// The budget that the proposing node has reserved for the command. A command that needs more is rejected.
-    pub reserved: Option<Cost>,
+    pub budget: Option<Cost>,
     pub command: Command,
 }
 
@@ -74,7 +75,7 @@ impl From<Command> for Envelope {
     /// A command without a source.
     fn from(command: Command) -> Self {
         let id = ProposalId::default();
-        Envelope { id, trace: None, cluster_time_ns: 0, by: None, session: None, reserved: None, command }
+        Envelope { id, trace: None, log_time_ns: 0, by: None, session: None, budget: None, command }
     }
 }
 
@@ -90,15 +91,15 @@ impl Envelope {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEAD_LEN_BYTES + payload_len_bytes(&self.command));
         out.put_u8(KIND);
-        out.extend_from_slice(&self.cluster_time_ns.to_le_bytes());
+        out.extend_from_slice(&self.log_time_ns.to_le_bytes());
         let by = match &self.by {
             Some(By::User { .. }) => BY_USER,
             Some(By::Node) => BY_NODE,
             None => 0,
         };
         let trace = if self.trace.is_some() { HAS_TRACE } else { 0 };
-        let reserved = if self.reserved.is_some() { HAS_RESERVED } else { 0 };
-        out.put_u8(by | trace | reserved | if self.session.is_some() { IN_SESSION } else { 0 });
+        let budget = if self.budget.is_some() { HAS_BUDGET } else { 0 };
+        out.put_u8(by | trace | budget | if self.session.is_some() { IN_SESSION } else { 0 });
         if let Some(trace) = self.trace {
             out.extend_from_slice(&trace.to_bytes());
         }
@@ -109,7 +110,7 @@ impl Envelope {
             out.put_varint(*auth_revision);
         }
         some::encode(&self.session, &mut out);
-        some::encode(&self.reserved, &mut out);
+        some::encode(&self.budget, &mut out);
         self.command.encode(&mut out);
         Bytes::from(out)
     }
@@ -123,9 +124,9 @@ impl Envelope {
         if reader.u8()? != KIND {
             return Err(DecodeError::Invalid { field: "entry kind" });
         }
-        let cluster_time_ns = u64::from_le_bytes(reader.array()?);
+        let log_time_ns = u64::from_le_bytes(reader.array()?);
         let parts = reader.u8()?;
-        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_RESERVED) {
+        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_BUDGET) {
             return Err(DecodeError::Invalid { field: "parts" });
         }
         let trace = if parts & HAS_TRACE != 0 {
@@ -143,10 +144,10 @@ impl Envelope {
             _ => return Err(DecodeError::Invalid { field: "parts" }),
         };
         let session = if parts & IN_SESSION != 0 { some::decode(&mut reader)? } else { None };
-        let reserved = if parts & HAS_RESERVED != 0 { some::decode(&mut reader)? } else { None };
+        let budget = if parts & HAS_BUDGET != 0 { some::decode(&mut reader)? } else { None };
         let command = reader.read()?;
         reader.finish()?;
-        Ok(Envelope { id, trace, cluster_time_ns, by, session, reserved, command })
+        Ok(Envelope { id, trace, log_time_ns, by, session, budget, command })
     }
 }
 
@@ -178,12 +179,12 @@ pub fn trace_context(envelope: &[u8]) -> Option<TraceContext> {
 /// Sets the time of an encoded envelope, in place if no other code shares the bytes. Bytes that are too short for an
 /// envelope stay unchanged, and cannot be decoded later.
 #[must_use]
-pub fn stamp(envelope: Bytes, cluster_time_ns: u64) -> Bytes {
+pub fn stamp(envelope: Bytes, log_time_ns: u64) -> Bytes {
     if envelope.len() < TIME.end {
         return envelope;
     }
     let mut envelope = Vec::from(envelope);
-    envelope[TIME].copy_from_slice(&cluster_time_ns.to_le_bytes());
+    envelope[TIME].copy_from_slice(&log_time_ns.to_le_bytes());
     Bytes::from(envelope)
 }
 
@@ -201,7 +202,7 @@ mod tests {
     #[test]
     fn the_layout_has_not_changed() {
         let id = ProposalId { origin: NodeId(300), sequence: 7 };
-        let plain = Envelope { id, cluster_time_ns: 5, ..Command::Tick.into() };
+        let plain = Envelope { id, log_time_ns: 5, ..Command::Tick.into() };
         let check = |envelope: &Envelope, parts: u8, middle: &[u8]| {
             let trace: Vec<u8> = envelope.trace.iter().flat_map(|trace| trace.to_bytes()).collect();
             let head = [&[1, 5, 0, 0, 0, 0, 0, 0, 0, parts], &trace[..]].concat();
@@ -234,7 +235,7 @@ mod tests {
     #[test]
     fn a_stamp_changes_only_the_time() {
         let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
-        let envelope = |cluster_time_ns| Envelope { cluster_time_ns, ..Command::Put(put.clone()).into() };
+        let envelope = |log_time_ns| Envelope { log_time_ns, ..Command::Put(put.clone()).into() };
         let unstamped = envelope(0).encode();
         let held = unstamped.clone();
         let stamped = stamp(unstamped, u64::MAX - 1);

@@ -15,9 +15,9 @@
 
 use crate::event::{Event, EventKind};
 use crate::request::{KeyRange, KeyValue};
+use crate::revision_times::REVISION_TIMES_KEY;
 use crate::row::{self, Position};
-use crate::state::{At, Pairs, ReadError};
-use crate::timeline::TIMELINE_KEY;
+use crate::state::{Pairs, ReadError, ReadRevision};
 use crate::view::View;
 use crate::{meta, old_revisions};
 use quorate_table::{Direction, TableError, TableId};
@@ -111,8 +111,8 @@ impl View {
             for item in self.rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
                 let (key, value) = item?;
                 // The rows of the machine also describe how many compacted rows this member has deleted. The
-                // timeline is not data.
-                if table != row::META || !(meta::is_machine_row(&key) || key == TIMELINE_KEY) {
+                // times of revisions are not data.
+                if table != row::META || !(meta::is_machine_row(&key) || key == REVISION_TIMES_KEY) {
                     checksum.bytes(&key);
                     checksum.bytes(&value);
                 }
@@ -129,7 +129,7 @@ impl View {
         }
         let (state, all) = (self.state(), KeyRange::prefix(b""));
         if compacted == self.revision() {
-            state.pairs(&all, At::Now)
+            state.pairs(&all, ReadRevision::Now)
         } else {
             old_revisions::scan(&state, &all, compacted)
         }

@@ -7,18 +7,18 @@
 use crate::alarm_rows::Alarms;
 use crate::auth::Auth;
 use crate::auth_apply::{AuthChange, authorize};
-use crate::bookmarks::Bookmarks;
+use crate::count_cache::CountCache;
 use crate::envelope::Envelope;
 use crate::event::Event;
 use crate::lease::LeaseIndex;
 use crate::meta::{self, FORMAT, MetaError};
 use crate::meter::{Cost, Meter};
 use crate::request::{Command, Outcome, Refusal};
+use crate::revision_times::{REVISION_TIMES_KEY, RevisionTimes};
 use crate::session::{self, Admission};
 use crate::session_rows::{SESSIONS_MAX, SessionIndex};
 use crate::state::ReadError;
 use crate::store::Store;
-use crate::timeline::{TIMELINE_KEY, Timeline};
 use crate::txn_apply::Execution;
 use crate::validate::validate;
 use crate::view::{Indexes, View};
@@ -114,8 +114,8 @@ impl Kv {
         let rows = store.rows.committed();
         let (leases, sessions) = (LeaseIndex::open(rows)?, SessionIndex::open(rows)?);
         let (alarms, members, auth) = (Alarms::open(rows)?, members::open(rows)?, Auth::open(rows)?);
-        let (timeline, bookmarks) = (Timeline::open(rows)?, Bookmarks::default());
-        let indexes = Indexes { leases, alarms, members, auth, timeline, bookmarks };
+        let (revision_times, count_cache) = (RevisionTimes::open(rows)?, CountCache::default());
+        let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
         Ok(Kv { store, options, indexes, sessions, configuration, view })
@@ -123,7 +123,7 @@ impl Kv {
 
     /// Applies the log entry at `index`. Later entries see its changes at once, readers after [`Kv::commit`]. Without
     /// an envelope (the first entry of a leader, or a configuration), only the applied index changes. A rejected
-    /// command changes only the applied index and the cluster time.
+    /// command changes only the applied index and the log time.
     ///
     /// # Errors
     /// [`TableError`]; the machine must be dropped.
@@ -162,10 +162,10 @@ impl Kv {
         let Some(envelope) = envelope else {
             return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
-        let before = (meta.cluster_time_ns, meta.revision);
-        meta.cluster_time_ns = meta.cluster_time_ns.max(envelope.cluster_time_ns);
-        if let Some(timeline) = self.indexes.timeline.advance(before, meta.cluster_time_ns) {
-            self.store.rows.put_unhashed(row::META, Bytes::from_static(TIMELINE_KEY), timeline);
+        let before = (meta.log_time_ns, meta.revision);
+        meta.log_time_ns = meta.log_time_ns.max(envelope.log_time_ns);
+        if let Some(revision_times) = self.indexes.revision_times.advance(before, meta.log_time_ns) {
+            self.store.rows.put_unhashed(row::META, Bytes::from_static(REVISION_TIMES_KEY), revision_times);
         }
         match self.apply_envelope(envelope, is_awaited) {
             Ok((outcome, revision)) => Ok(Applied { outcome: Ok(outcome), revision }),
@@ -183,7 +183,7 @@ impl Kv {
         is_awaited: bool,
     ) -> Result<(Outcome, Revision), ReadError> {
         let user = authorize(&self.indexes.auth, &self.store.rows, envelope)?;
-        let meter = Meter::of_entry(envelope.reserved.unwrap_or(Cost::ANY));
+        let meter = Meter::of_entry(envelope.budget.unwrap_or(Cost::ANY));
         let execution = &Execution { meter, is_awaited, is_in_session: envelope.session.is_some() };
         let Some(write) = envelope.session else {
             return Ok((self.apply_command(&envelope.command, user, execution)?, self.revision()));
@@ -279,10 +279,10 @@ impl Kv {
         self.store.rows.hash()
     }
 
-    /// The cluster time of the last applied entry, in nanoseconds.
+    /// The log time of the last applied entry, in nanoseconds.
     #[must_use]
-    pub fn cluster_time_ns(&self) -> u64 {
-        self.store.meta.cluster_time_ns
+    pub fn log_time_ns(&self) -> u64 {
+        self.store.meta.log_time_ns
     }
 
     #[must_use]

@@ -1,6 +1,6 @@
 //! Leases: keys that are deleted when their owner stops renewing the lease.
 //!
-//! A lease expires at a point of the cluster time. This clock runs only while the group has a leader, and the next
+//! A lease expires at a point of the log time. This clock runs only while the group has a leader, and the next
 //! leader continues it. So a change of the leader does not reduce the remaining time. A leader that finds an expired
 //! lease proposes to end it, with its own term and the renewal number of the lease. The entry has no effect if there is
 //! a newer term or if the lease was renewed in the meantime.
@@ -128,5 +128,5 @@ impl LeaseIndex {
 }
 
 fn expiry_after(store: &Store, ttl_s: i64) -> u64 {
-    store.meta.cluster_time_ns.saturating_add((ttl_s.max(0) as u64).saturating_mul(NS_PER_S))
+    store.meta.log_time_ns.saturating_add((ttl_s.max(0) as u64).saturating_mul(NS_PER_S))
 }

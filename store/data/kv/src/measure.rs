@@ -8,7 +8,7 @@ use crate::meter::{Meter, PAIR_LEN_BYTES, change_len_bytes, pair_len_bytes};
 use crate::range::{self, KEPT_FACTOR};
 use crate::request::{DeleteRequest, PutRequest, RangeRequest};
 use crate::row::{self, Stored};
-use crate::state::{At, StoreState};
+use crate::state::{ReadRevision, StoreState};
 use quorate_table::TableError;
 use quorate_types::LeaseId;
 
@@ -68,7 +68,7 @@ impl<'a> Measure<'a> {
     }
 
     /// `at` is the revision of the request, which was already checked.
-    pub(crate) fn range(&self, request: &RangeRequest, at: At) -> Result<(), TableError> {
+    pub(crate) fn range(&self, request: &RangeRequest, at: ReadRevision) -> Result<(), TableError> {
         range::begin(request, self.meter)?;
         // It passes over the earlier changes of its transaction.
         self.meter.step((self.deleted + self.puts.len() / 16) as u64)?;
@@ -76,7 +76,8 @@ impl<'a> Measure<'a> {
             return self.state.count(&request.range, at).map(drop);
         }
         // After a write of its transaction, a revision that is the newest one now is an old one.
-        let stays_newest = at == At::Now && (request.revision <= 0 || self.puts.len() + self.deleted == 0);
+        let stays_newest =
+            at == ReadRevision::Now && (request.revision <= 0 || self.puts.len() + self.deleted == 0);
         if request.stops_at_limit(stays_newest) {
             self.page(request, at)?;
         } else {
@@ -89,7 +90,7 @@ impl<'a> Measure<'a> {
         Ok(())
     }
 
-    fn page(&self, request: &RangeRequest, at: At) -> Result<(), TableError> {
+    fn page(&self, request: &RangeRequest, at: ReadRevision) -> Result<(), TableError> {
         let limit = request.pairs_max().saturating_add(self.deleted);
         let mut pairs = range::in_key_order(self.state, request, at)?;
         for pair in pairs.by_ref().take(limit) {
@@ -102,7 +103,7 @@ impl<'a> Measure<'a> {
     }
 
     /// Which pairs are kept is unknown, so each counts as the largest one.
-    fn whole(&self, request: &RangeRequest, at: At) -> Result<(), TableError> {
+    fn whole(&self, request: &RangeRequest, at: ReadRevision) -> Result<(), TableError> {
         let kept_max = request.pairs_max().saturating_mul(KEPT_FACTOR) as u64;
         let (mut all, mut largest, mut charged) = (0, 0, 0);
         for pair in self.state.pairs(&request.range, at)? {

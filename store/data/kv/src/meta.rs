@@ -1,7 +1,7 @@
 //! The numbers of the state machine, in one row that every batch rewrites.
 //!
 //! ```text
-//! format u8 = 2 | applied index | applied term | revision | compacted | purged | cluster ns | live bytes | hash u128 LE
+//! format u8 = 2 | applied index | applied term | revision | compacted | purged | log time ns | live bytes | hash u128 LE
 //! ```
 
 use crate::row;
@@ -23,7 +23,7 @@ pub(crate) struct Meta {
     pub(crate) compacted: Revision,
     /// All history rows with lower revisions are deleted. At most `compacted`.
     pub(crate) purged: Revision,
-    pub(crate) cluster_time_ns: u64,
+    pub(crate) log_time_ns: u64,
     /// The size of the keys and rows in `current`.
     pub(crate) live_len_bytes: u64,
 }
@@ -49,7 +49,7 @@ impl Meta {
             revision: Revision(1),
             compacted: Revision(0),
             purged: Revision(0),
-            cluster_time_ns: 0,
+            log_time_ns: 0,
             live_len_bytes: 0,
         }
     }
@@ -75,7 +75,7 @@ impl Meta {
         for revision in [self.revision, self.compacted, self.purged] {
             out.put_signed(revision.0);
         }
-        out.put_varint(self.cluster_time_ns);
+        out.put_varint(self.log_time_ns);
         out.put_varint(self.live_len_bytes);
         out.extend_from_slice(&hash.0.to_le_bytes());
         (Bytes::from_static(MACHINE_KEY), Bytes::from(out))
@@ -91,7 +91,7 @@ impl Meta {
             revision: Revision(reader.signed()?),
             compacted: Revision(reader.signed()?),
             purged: Revision(reader.signed()?),
-            cluster_time_ns: reader.varint()?,
+            log_time_ns: reader.varint()?,
             live_len_bytes: reader.varint()?,
         };
         reader.finish()?;

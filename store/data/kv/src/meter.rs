@@ -94,7 +94,7 @@ impl Repeated {
 /// Charges one request. A charge above the budget fails like a read of the tables, which ends every scan.
 /// [`Meter::read`] turns that into the refusal.
 pub(crate) struct Meter {
-    reserved: Cost,
+    budget: Cost,
     len_max_bytes: u64,
     used: Cell<Cost>,
     memory: Repeated,
@@ -104,14 +104,14 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// For a read that is not in the log.
-    pub(crate) fn new(reserved: Cost) -> Meter {
+    pub(crate) fn new(budget: Cost) -> Meter {
         let (used, memory, work, refusal) = Default::default();
-        Meter { reserved, len_max_bytes: u64::MAX, used, memory, work, refusal }
+        Meter { budget, len_max_bytes: u64::MAX, used, memory, work, refusal }
     }
 
     /// For a log entry.
-    pub(crate) fn of_entry(reserved: Cost) -> Meter {
-        Meter { len_max_bytes: ENTRY_LEN_MAX_BYTES, ..Meter::new(reserved) }
+    pub(crate) fn of_entry(budget: Cost) -> Meter {
+        Meter { len_max_bytes: ENTRY_LEN_MAX_BYTES, ..Meter::new(budget) }
     }
 
     pub(crate) fn used(&self) -> Cost {
@@ -157,11 +157,11 @@ impl Meter {
             || self.work.of(used.steps) > REPEATED_STEPS_MAX
         {
             Refusal::OverBudget
-        } else if used.response_len_bytes > self.reserved.response_len_bytes
-            || used.written_len_bytes > self.reserved.written_len_bytes
-            || used.steps > self.reserved.steps
+        } else if used.response_len_bytes > self.budget.response_len_bytes
+            || used.written_len_bytes > self.budget.written_len_bytes
+            || used.steps > self.budget.steps
         {
-            Refusal::NotReserved
+            Refusal::NeedsLargerBudget
         } else {
             return Ok(());
         };

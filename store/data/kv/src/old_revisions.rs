@@ -12,7 +12,7 @@
 use crate::key_range::{REVISION_MAX, borrowed};
 use crate::request::{KeyRange, KeyValue};
 use crate::row::{self, Change, Position};
-use crate::state::{At, Charge, Pairs, StoreState};
+use crate::state::{Charge, Pairs, ReadRevision, StoreState};
 use quorate_table::{Direction, Read, Rows, TableError};
 use quorate_types::{Bytes, Revision};
 use std::cmp::Ordering;
@@ -42,10 +42,10 @@ struct Changed {
 
 type Recent = BTreeMap<Bytes, Changed>;
 /// Sorted by key.
-type Changes<'a> = Box<dyn Iterator<Item = Result<(Bytes, Then), TableError>> + 'a>;
+type Changes<'a> = Box<dyn Iterator<Item = Result<(Bytes, OldState), TableError>> + 'a>;
 
 /// What is known about a key at the old revision.
-enum Then {
+enum OldState {
     /// The key has changed since. This was its pair.
     Was(Option<KeyValue>),
     /// Only that no earlier key has a further change. So a page need not search the whole range for the next change.
@@ -54,13 +54,18 @@ enum Then {
 
 impl<'a> StoreState<'a> {
     /// The pairs in `range`, sorted by key.
-    pub(crate) fn pairs(&self, range: &KeyRange, at: At) -> Result<Pairs<'a>, TableError> {
+    pub(crate) fn pairs(&self, range: &KeyRange, at: ReadRevision) -> Result<Pairs<'a>, TableError> {
         self.first_pairs(range, at, u64::MAX)
     }
 
     /// Like [`StoreState::pairs`], for a caller that reads only about `wanted` pairs.
-    pub(crate) fn first_pairs(&self, range: &KeyRange, at: At, wanted: u64) -> Result<Pairs<'a>, TableError> {
-        let At::Past(revision) = at else { return self.current_pairs(range) };
+    pub(crate) fn first_pairs(
+        &self,
+        range: &KeyRange,
+        at: ReadRevision,
+        wanted: u64,
+    ) -> Result<Pairs<'a>, TableError> {
+        let ReadRevision::Past(revision) = at else { return self.current_pairs(range) };
         if range.is_empty() {
             return Ok(Box::new(std::iter::empty()));
         }
@@ -71,24 +76,24 @@ impl<'a> StoreState<'a> {
         }
         let changes: Changes<'a> = match recent(self, range, revision, wanted)? {
             Some(recent) => {
-                Box::new(recent.into_iter().map(|(key, changed)| Ok((key, Then::Was(changed.then)))))
+                Box::new(recent.into_iter().map(|(key, changed)| Ok((key, OldState::Was(changed.then)))))
             }
             None => Box::new(Indexed::new(self.rows, range, revision)),
         };
         merge_changes(self, range, revision, changes)
     }
 
-    pub(crate) fn count(&self, range: &KeyRange, at: At) -> Result<u64, TableError> {
-        let At::Past(revision) = at else { return self.current_count(range) };
-        if let Some(bookmark) = self.bookmarks.and_then(|bookmarks| bookmarks.before(revision, range))
+    pub(crate) fn count(&self, range: &KeyRange, at: ReadRevision) -> Result<u64, TableError> {
+        let ReadRevision::Past(revision) = at else { return self.current_count(range) };
+        if let Some(cached) = self.count_cache.and_then(|count_cache| count_cache.before(revision, range))
             && !range.is_empty()
         {
-            if bookmark.rest.key == range.key {
-                return Ok(bookmark.keys);
+            if cached.rest.key == range.key {
+                return Ok(cached.keys);
             }
-            let skipped = KeyRange { key: bookmark.rest.key, end: range.key.clone() };
+            let skipped = KeyRange { key: cached.rest.key, end: range.key.clone() };
             if self.current_count(&skipped)? <= self.current_count(range)? {
-                return Ok(bookmark.keys - self.count_past(&skipped, revision)?);
+                return Ok(cached.keys - self.count_past(&skipped, revision)?);
             }
         }
         self.count_past(range, revision)
@@ -103,7 +108,8 @@ impl<'a> StoreState<'a> {
                 recent.values().filter(|changed| !changed.exists && changed.then.is_some()).count();
             return Ok(self.current_count(range)? + vanished as u64 - appeared as u64);
         }
-        self.first_pairs(range, At::Past(revision), 0)?.try_fold(0, |keys, pair| pair.map(|_| keys + 1))
+        self.first_pairs(range, ReadRevision::Past(revision), 0)?
+            .try_fold(0, |keys, pair| pair.map(|_| keys + 1))
     }
 }
 
@@ -211,7 +217,7 @@ struct Indexed<'a> {
     /// Whether the change of this key was already returned.
     given: bool,
     steps: u32,
-    /// The number of keys since the last [`Then::Reached`].
+    /// The number of keys since the last [`OldState::Reached`].
     keys: u32,
 }
 
@@ -223,7 +229,7 @@ impl<'a> Indexed<'a> {
     }
 
     /// Processes one row of the index.
-    fn step(&mut self, version_key: &[u8], version: &[u8]) -> Result<Option<(Bytes, Then)>, TableError> {
+    fn step(&mut self, version_key: &[u8], version: &[u8]) -> Result<Option<(Bytes, OldState)>, TableError> {
         let (escaped, position) = row::version(version_key, version)?;
         if *escaped != *self.key {
             self.key.clear();
@@ -234,7 +240,7 @@ impl<'a> Indexed<'a> {
         if !self.given && position.revision > self.revision {
             self.given = true;
             let change = change_at(self.rows, position)?;
-            return Ok(Some((change.key.clone(), Then::Was(replaced(change, self.revision)))));
+            return Ok(Some((change.key.clone(), OldState::Was(replaced(change, self.revision)))));
         }
         self.steps += 1;
         if self.steps == VERSION_STEPS_MAX {
@@ -252,12 +258,12 @@ impl<'a> Indexed<'a> {
         }
         self.keys = 0;
         let key = row::unescaped(escaped).ok_or_else(|| row::corrupt("versions row", version_key))?;
-        Ok(Some((Bytes::copy_from_slice(&key), Then::Reached)))
+        Ok(Some((Bytes::copy_from_slice(&key), OldState::Reached)))
     }
 }
 
 impl Iterator for Indexed<'_> {
-    type Item = Result<(Bytes, Then), TableError>;
+    type Item = Result<(Bytes, OldState), TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -299,7 +305,7 @@ impl Iterator for MergedPairs<'_> {
                 }
             }
             match self.changes.next()? {
-                Ok((key, Then::Was(then))) => {
+                Ok((key, OldState::Was(then))) => {
                     let len_bytes = key.len() + then.as_ref().map_or(0, |pair| pair.value.len());
                     if let Some(Err(refused)) = self.charge.map(|charge| charge(len_bytes)) {
                         return Some(Err(refused));
@@ -311,7 +317,7 @@ impl Iterator for MergedPairs<'_> {
                         return Some(Ok(then));
                     }
                 }
-                Ok((_, Then::Reached)) => {}
+                Ok((_, OldState::Reached)) => {}
                 Err(error) => return Some(Err(error)),
             }
         }

@@ -14,7 +14,7 @@
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::request::{Command, KeyRange, Operation, PutRequest, Refusal, TxnRequest};
-use crate::state::At;
+use crate::state::ReadRevision;
 use crate::view::View;
 use quorate_table::TableError;
 use quorate_types::NodeId;
@@ -64,7 +64,7 @@ pub fn deleted_len_bytes(
 ) -> Result<Option<u64>, TableError> {
     let (state, mut len_bytes) = (view.state(), 0);
     for range in deleted_ranges(view, command)? {
-        for pair in state.pairs(&range, At::Now)? {
+        for pair in state.pairs(&range, ReadRevision::Now)? {
             let pair = pair?;
             len_bytes += (pair.key.len() + pair.value.len()) as u64;
             if len_bytes > limit_len_bytes {

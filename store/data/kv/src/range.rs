@@ -5,7 +5,7 @@
 
 use crate::meter::{HISTORY_STEPS, Meter, pair_len_bytes};
 use crate::request::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::state::{At, Pairs, StoreState};
+use crate::state::{Pairs, ReadRevision, StoreState};
 use quorate_table::{Direction, TableError};
 use quorate_types::Bytes;
 
@@ -66,7 +66,7 @@ pub(crate) fn begin(request: &RangeRequest, meter: &Meter) -> Result<(), TableEr
 pub(crate) fn range(
     state: &StoreState<'_>,
     request: &RangeRequest,
-    at: At,
+    at: ReadRevision,
     meter: &Meter,
 ) -> Result<RangeResponse, TableError> {
     begin(request, meter)?;
@@ -74,21 +74,21 @@ pub(crate) fn range(
         let count = state.count(&request.range, at)? as i64;
         return Ok(RangeResponse { count, ..RangeResponse::default() });
     }
-    if !request.stops_at_limit(at == At::Now) {
+    if !request.stops_at_limit(at == ReadRevision::Now) {
         return whole(state, request, at, meter);
     }
     let page = page(state, request, at, meter)?;
     if request.sort_order != SortOrder::Descend {
-        add_bookmark(state, request, at, &page);
+        cache_count(state, request, at, &page);
     }
     Ok(page)
 }
 
 /// Remembers how many keys follow `page`.
-fn add_bookmark(state: &StoreState<'_>, request: &RangeRequest, at: At, page: &RangeResponse) {
-    if let Some((bookmarks, last)) = state.bookmarks.zip(page.kvs.last()).filter(|_| page.more) {
-        let revision = if let At::Past(revision) = at { revision } else { state.revision };
-        bookmarks.add(revision, &request.range, &last.key, page.count as u64 - page.kvs.len() as u64);
+fn cache_count(state: &StoreState<'_>, request: &RangeRequest, at: ReadRevision, page: &RangeResponse) {
+    if let Some((count_cache, last)) = state.count_cache.zip(page.kvs.last()).filter(|_| page.more) {
+        let revision = if let ReadRevision::Past(revision) = at { revision } else { state.revision };
+        count_cache.add(revision, &request.range, &last.key, page.count as u64 - page.kvs.len() as u64);
     }
 }
 
@@ -96,7 +96,7 @@ fn add_bookmark(state: &StoreState<'_>, request: &RangeRequest, at: At, page: &R
 pub(crate) fn in_key_order<'a>(
     state: &StoreState<'a>,
     request: &RangeRequest,
-    at: At,
+    at: ReadRevision,
 ) -> Result<Pairs<'a>, TableError> {
     if request.sort_order != SortOrder::Descend {
         return state.first_pairs(&request.range, at, request.pairs_max() as u64);
@@ -108,7 +108,7 @@ pub(crate) fn in_key_order<'a>(
 fn page(
     state: &StoreState<'_>,
     request: &RangeRequest,
-    at: At,
+    at: ReadRevision,
     meter: &Meter,
 ) -> Result<RangeResponse, TableError> {
     let mut pairs = in_key_order(state, request, at)?;
@@ -127,7 +127,7 @@ fn page(
 fn whole(
     state: &StoreState<'_>,
     request: &RangeRequest,
-    at: At,
+    at: ReadRevision,
     meter: &Meter,
 ) -> Result<RangeResponse, TableError> {
     let mut response = RangeResponse::default();

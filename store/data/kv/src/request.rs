@@ -193,7 +193,7 @@ pub enum Command {
         leases: Vec<(LeaseId, u64)>,
         term: u64,
     },
-    /// Only advances the cluster time (see [`Envelope`](crate::Envelope)).
+    /// Only advances the log time (see [`Envelope`](crate::Envelope)).
     Tick,
     /// Opens a session of a client. Its writes are numbered and executed only once.
     SessionOpen,
@@ -277,7 +277,7 @@ pub enum Refusal {
     /// The request needs more memory or work than any request may. See [`crate::Cost`].
     OverBudget,
     /// The request needs more than its caller has reserved. It can be repeated with more.
-    NotReserved,
+    NeedsLargerBudget,
     /// The session was never opened, was closed, or was replaced because it was idle for the longest time.
     SessionNotFound,
     /// The client has already acknowledged this number, or the number is too far ahead.

@@ -7,12 +7,12 @@
 //! table       key                                   value
 //! meta        "machine"                             see `meta`
 //!             "configuration"                       opaque
-//!             "timeline"                            see `timeline`
+//!             "times"                               see `revision_times`
 //!             "alarm/" …                            see `alarm_rows`
 //! current     user key                              pair
 //! history     revision u64 | sub u32                flags u8 | key length | key | [create | version | lease] | [pair]
 //! versions    escaped user key | revision u64       sub
-//! leases      id u64                                granted ttl, seconds | expiry, cluster ns | renewal
+//! leases      id u64                                granted ttl, seconds | expiry, log time ns | renewal
 //! lease_keys  id u64 | user key                     (nothing)
 //! counts      0x00 | first user key of the page     keys in the page
 //! sessions    id u64 | …                            see `session_rows`
@@ -36,7 +36,7 @@ use quorate_types::codec::Write;
 use quorate_types::{Bytes, LeaseId, Revision, RowHash};
 use std::borrow::Cow;
 
-/// Applied index, revisions, cluster time and state hash; alarms; members.
+/// Applied index, revisions, log time and state hash; alarms; members.
 pub(crate) const META: TableId = TableId(1);
 pub(crate) const CURRENT: TableId = TableId(2);
 /// The changes since the compacted revision, with the pairs that they replaced.
@@ -305,7 +305,7 @@ pub(crate) fn version<'a>(row_key: &'a [u8], row: &[u8]) -> Result<(&'a [u8], Po
 pub(crate) struct Lease {
     /// The granted time to live in seconds.
     pub(crate) ttl_s: i64,
-    /// The cluster time at which the lease expires.
+    /// The log time at which the lease expires.
     pub(crate) expiry_ns: u64,
     /// The number of renewals.
     pub(crate) renewal: u64,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key                        value
-//! id u64                     used, cluster ns | acknowledged | size of the stored responses | [owner]
+//! id u64                     used, log time ns | acknowledged | size of the stored responses | [owner]
 //! id u64 | number u64        revision | response, see `session`
 //! ```
 
@@ -66,7 +66,7 @@ impl SessionIndex {
 /// A session without its responses.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Session {
-    /// The approximate cluster time of the last use.
+    /// The approximate log time of the last use.
     pub(crate) used_ns: u64,
     /// The client has all responses up to this number.
     pub(crate) acknowledged: u64,

@@ -1,7 +1,7 @@
 //! A consistent state of the store for reads: a published view, or the state of a machine while it executes an entry.
 
-use crate::bookmarks::Bookmarks;
 use crate::count;
+use crate::count_cache::CountCache;
 use crate::count_tree::CountTree;
 use crate::coverage_points;
 use crate::request::{KeyRange, KeyValue, Refusal};
@@ -34,7 +34,7 @@ pub(crate) type Charge<'a> = &'a dyn Fn(usize) -> Result<(), TableError>;
 
 /// The revision that a read uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum At {
+pub(crate) enum ReadRevision {
     /// The newest state.
     Now,
     /// An older revision that is not compacted.
@@ -49,7 +49,7 @@ pub(crate) struct StoreState<'a> {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     /// Only for a committed state.
-    pub(crate) bookmarks: Option<&'a Bookmarks>,
+    pub(crate) count_cache: Option<&'a CountCache>,
     /// Is charged the steps for old pairs.
     pub(crate) charge: Option<Charge<'a>>,
 }
@@ -57,19 +57,19 @@ pub(crate) struct StoreState<'a> {
 impl<'a> StoreState<'a> {
     /// Checks the revision of a request. 0 or less means the current one, but a negative one in a transaction is
     /// compared as it is.
-    pub(crate) fn at(&self, revision: i64, in_txn: bool) -> Result<At, Refusal> {
+    pub(crate) fn at(&self, revision: i64, in_txn: bool) -> Result<ReadRevision, Refusal> {
         // Without a compaction, the store behaves as if it were compacted at -1 (etcd's initial value).
         let floor = if self.compacted.0 == 0 { -1 } else { self.compacted.0 };
         match revision {
             _ if revision > self.revision.0 => Err(Refusal::FutureRevision),
-            0 => Ok(At::Now),
-            _ if revision < 0 && !in_txn => Ok(At::Now),
+            0 => Ok(ReadRevision::Now),
+            _ if revision < 0 && !in_txn => Ok(ReadRevision::Now),
             _ if revision < floor => {
                 coverage_points::READ_COMPACTED.reach();
                 Err(Refusal::Compacted { at: self.compacted })
             }
-            _ if revision < 0 || revision == self.revision.0 => Ok(At::Now),
-            _ => Ok(At::Past(Revision(revision))),
+            _ if revision < 0 || revision == self.revision.0 => Ok(ReadRevision::Now),
+            _ => Ok(ReadRevision::Past(Revision(revision))),
         }
     }
 

@@ -73,7 +73,7 @@ impl Store {
             counts: self.counts(),
             revision,
             compacted,
-            bookmarks: None,
+            count_cache: None,
             charge: None,
         })
     }

@@ -137,13 +137,13 @@ fn validate_level(txn: &TxnRequest, allowed: usize, levels: usize) -> Result<(),
 
 /// The keys that some operations may write.
 #[derive(Default)]
-struct Footprint<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     /// The deleted ranges by first key. They neither overlap nor touch. `None` means that a range has no end.
     deletes: BTreeMap<&'a [u8], Option<Bytes>>,
 }
 
-impl<'a> Footprint<'a> {
+impl<'a> WriteSet<'a> {
     fn deletes_contain(&self, key: &[u8]) -> bool {
         let below = self.deletes.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
         below.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| *key < **end))
@@ -155,12 +155,12 @@ impl<'a> Footprint<'a> {
     }
 
     /// Whether both may write the same key, except if both delete it.
-    fn conflicts_with(&self, other: &Footprint<'_>) -> bool {
+    fn conflicts_with(&self, other: &WriteSet<'_>) -> bool {
         other.puts.iter().any(|key| self.puts.contains(key) || self.deletes_contain(key))
             || other.deletes.iter().any(|(from, end)| self.puts_lie_in(from, end.as_ref()))
     }
 
-    fn add(&mut self, other: Footprint<'a>) {
+    fn add(&mut self, other: WriteSet<'a>) {
         self.puts.extend(other.puts);
         for (from, end) in other.deletes {
             self.add_delete(from, end);
@@ -205,10 +205,10 @@ fn end_of(range: &KeyRange) -> Option<Bytes> {
 /// # Errors
 /// [`Refusal::DuplicateKey`] if two operations may write the same key and at least one of them is a put. The two
 /// branches of a nested transaction never conflict, because only one of them runs.
-fn footprint(operations: &[Operation]) -> Result<Footprint<'_>, Refusal> {
-    let mut all = Footprint::default();
+fn footprint(operations: &[Operation]) -> Result<WriteSet<'_>, Refusal> {
+    let mut all = WriteSet::default();
     for operation in operations {
-        let mut one = Footprint::default();
+        let mut one = WriteSet::default();
         match operation {
             Operation::Range(_) => {}
             Operation::Put(put) => {

@@ -3,7 +3,7 @@
 use crate::alarm::{Alarm, AlarmKind};
 use crate::alarm_rows::Alarms;
 use crate::auth::{Auth, By};
-use crate::bookmarks::Bookmarks;
+use crate::count_cache::CountCache;
 use crate::count_tree::CountTree;
 use crate::lease::{self, LeaseIndex};
 use crate::measure::Measure;
@@ -12,10 +12,10 @@ use crate::meter::{Cost, Meter, PAIR_LEN_BYTES};
 use crate::request::{
     Command, KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
+use crate::revision_times::RevisionTimes;
 use crate::rights::Need;
 use crate::state::{ReadError, StoreState};
 use crate::store::Store;
-use crate::timeline::Timeline;
 use crate::validate::{is_read_only, validate_range, validate_txn};
 use crate::{range, txn};
 use quorate_membership::Members;
@@ -42,9 +42,9 @@ pub(crate) struct Indexes {
     pub(crate) alarms: Alarms,
     pub(crate) members: Arc<Members>,
     pub(crate) auth: Auth,
-    pub(crate) timeline: Timeline,
+    pub(crate) revision_times: RevisionTimes,
     /// Not replicated, and not in rows.
-    pub(crate) bookmarks: Bookmarks,
+    pub(crate) count_cache: CountCache,
 }
 
 impl fmt::Debug for View {
@@ -76,7 +76,7 @@ impl View {
             counts: &self.counts,
             revision: self.meta.revision,
             compacted: self.meta.compacted,
-            bookmarks: Some(&self.indexes.bookmarks),
+            count_cache: Some(&self.indexes.count_cache),
             charge: None,
         }
     }
@@ -89,13 +89,13 @@ impl View {
         self.range_within(request, Cost::ANY)
     }
 
-    /// Like [`View::range`], but stops as soon as it needs more than `reserved`.
+    /// Like [`View::range`], but stops as soon as it needs more than `budget`.
     ///
     /// # Errors
-    /// Also [`crate::Refusal::NotReserved`].
-    pub fn range_within(&self, request: &RangeRequest, reserved: Cost) -> Result<RangeResponse, ReadError> {
+    /// Also [`crate::Refusal::NeedsLargerBudget`].
+    pub fn range_within(&self, request: &RangeRequest, budget: Cost) -> Result<RangeResponse, ReadError> {
         validate_range(request)?;
-        let meter = Meter::new(reserved);
+        let meter = Meter::new(budget);
         meter.read(&self.state(), |state| {
             Ok(range::range(state, request, state.at(request.revision, false)?, &meter)?)
         })
@@ -150,7 +150,7 @@ impl View {
         Ok(state.pairs(&all, at)?)
     }
 
-    /// Executes a read-only transaction, if it needs no more than `reserved`.
+    /// Executes a read-only transaction, if it needs no more than `budget`.
     ///
     /// # Errors
     /// [`ReadError`] if [`crate::validate_txn`] rejects it, if a revision is in the future or compacted, if it
@@ -158,10 +158,10 @@ impl View {
     ///
     /// # Panics
     /// If `request` is not [`is_read_only`].
-    pub fn read_txn(&self, request: &TxnRequest, reserved: Cost) -> Result<TxnResponse, ReadError> {
+    pub fn read_txn(&self, request: &TxnRequest, budget: Cost) -> Result<TxnResponse, ReadError> {
         assert!(is_read_only(request), "a transaction that writes goes through the log");
         validate_txn(request)?;
-        let meter = Meter::new(reserved);
+        let meter = Meter::new(budget);
         meter.read(&self.state(), |state| Ok(txn::read(state, &txn::plan(state, request, &meter)?, &meter)?))
     }
 
@@ -201,17 +201,17 @@ impl View {
         self.state_hash
     }
 
-    /// The cluster time of the last applied entry, in nanoseconds.
+    /// The log time of the last applied entry, in nanoseconds.
     #[must_use]
-    pub fn cluster_time_ns(&self) -> u64 {
-        self.meta.cluster_time_ns
+    pub fn log_time_ns(&self) -> u64 {
+        self.meta.log_time_ns
     }
 
-    /// A revision that the store had reached at this cluster time, if one is known. It can be older than the time by
+    /// A revision that the store had reached at this log time, if one is known. It can be older than the time by
     /// a second, or by a quarter of its age.
     #[must_use]
-    pub fn revision_at(&self, cluster_time_ns: u64) -> Option<Revision> {
-        self.indexes.timeline.revision_at(cluster_time_ns)
+    pub fn revision_at(&self, log_time_ns: u64) -> Option<Revision> {
+        self.indexes.revision_times.revision_at(log_time_ns)
     }
 
     /// The stored configuration of the group; empty if there is none.
@@ -263,7 +263,7 @@ impl View {
         self.indexes.auth.decide(by, needs, &|id, check| Ok(lease::all_keys(&*self.rows, id, check)?))
     }
 
-    /// The lease `id` at the cluster time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.
+    /// The lease `id` at the log time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.
     ///
     /// # Errors
     /// [`TableError`] if the tables failed.
@@ -283,7 +283,7 @@ impl View {
     /// The cost of the keys of the lease `id` in a response. Stops above `limit`.
     ///
     /// # Errors
-    /// [`crate::Refusal::NotReserved`], or if the tables failed.
+    /// [`crate::Refusal::NeedsLargerBudget`], or if the tables failed.
     pub fn lease_keys_cost(&self, id: LeaseId, limit: Cost) -> Result<Cost, ReadError> {
         let meter = Meter::new(limit);
         meter.read(&self.state(), |state| {
@@ -312,7 +312,7 @@ impl View {
         self.indexes.leases.iter().map(|(_, id, _)| id).collect()
     }
 
-    /// Up to `limit` leases that have expired at the cluster time `now_ns`, each with its renewal number. This is the
+    /// Up to `limit` leases that have expired at the log time `now_ns`, each with its renewal number. This is the
     /// content of [`crate::Command::LeaseExpire`].
     #[must_use]
     pub fn due_leases(&self, now_ns: u64, limit: usize) -> Vec<(LeaseId, u64)> {
@@ -320,7 +320,7 @@ impl View {
         due.take(limit).map(|(_, id, renewal)| (id, renewal)).collect()
     }
 
-    /// The cluster time at which the next lease expires; `None` if there are no leases.
+    /// The log time at which the next lease expires; `None` if there are no leases.
     #[must_use]
     pub fn next_lease_expiry(&self) -> Option<u64> {
         self.indexes.leases.iter().next().map(|(expiry_ns, ..)| expiry_ns)

@@ -20,8 +20,8 @@ fn decoded(command: &[u8]) -> Result<Envelope, DecodeError> {
 
 proptest! {
     #[test]
-    fn commands_round_trip(cluster_time_ns: u64, command in strategy::command()) {
-        let envelope = Envelope { cluster_time_ns, ..command.into() };
+    fn commands_round_trip(log_time_ns: u64, command in strategy::command()) {
+        let envelope = Envelope { log_time_ns, ..command.into() };
         prop_assert_eq!(Envelope::decode(envelope.encode()), Ok(envelope));
     }
 

@@ -13,7 +13,7 @@ use quorate_types::{LogIndex, Revision, Term};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A command, the seconds by which the cluster time advances before it, and whether it starts a new term.
+    /// A command, the seconds by which the log time advances before it, and whether it starts a new term.
     Apply(Command, u64, bool),
     /// An entry without a command.
     Empty,
@@ -68,7 +68,7 @@ impl Pair {
     fn apply(&mut self, command: &Command, seconds: u64, new_term: bool) {
         self.term += u64::from(new_term);
         self.time_ns += seconds * 1_000_000_000;
-        let envelope = Envelope { cluster_time_ns: self.time_ns, ..command.clone().into() };
+        let envelope = Envelope { log_time_ns: self.time_ns, ..command.clone().into() };
         let applied = self.kv.apply(self.kv.applied().0.next(), Term(self.term), Some(&envelope)).unwrap();
         let expect = self.model.apply(self.time_ns, self.term, command);
         assert_eq!(applied.outcome, expect, "{command:?}");
@@ -160,7 +160,7 @@ fn check_view(view: &View, model: &Model) {
     leases.sort_unstable();
     assert_eq!(view.leases(), leases.iter().map(|(_, id, _)| *id).collect::<Vec<_>>());
     assert_eq!(view.next_lease_expiry(), leases.first().map(|(expiry_ns, ..)| *expiry_ns));
-    let now_ns = model.cluster_time_ns;
+    let now_ns = model.log_time_ns;
     let due: Vec<_> =
         leases.iter().filter(|l| l.0 <= now_ns).map(|(_, id, renewal)| (*id, *renewal)).collect();
     assert_eq!(view.due_leases(now_ns, usize::MAX), due);

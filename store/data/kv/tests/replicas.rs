@@ -62,7 +62,7 @@ proptest! {
         let mut time_ns = 0;
         for (command, seconds, commit, restart) in commands {
             time_ns += seconds * 1_000_000_000;
-            let envelope = Envelope { cluster_time_ns: time_ns, ..command.into() };
+            let envelope = Envelope { log_time_ns: time_ns, ..command.into() };
             let index = left.applied().0.next();
             let on_left = left.apply(index, Term(1), Some(&envelope)).unwrap();
             let on_right = right.apply(index, Term(1), Some(&envelope)).unwrap();

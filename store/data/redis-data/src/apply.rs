@@ -39,35 +39,35 @@ pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut 
 fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog) -> Applied {
     match change {
         Change::Delete { key } => {
-            let place = database.find(key);
-            Applied::flag(place.map(|place| database.delete(place, undo_log)).is_some())
+            let position = database.find(key);
+            Applied::flag(position.map(|position| database.delete(position, undo_log)).is_some())
         }
         Change::Expire { key } => {
-            let place = database.find(key);
-            Applied::flag(place.map(|place| database.expire(place, undo_log)).is_some())
+            let position = database.find(key);
+            Applied::flag(position.map(|position| database.expire(position, undo_log)).is_some())
         }
         Change::ExpireAt { key, at_ms } => {
-            let place = database.find(key);
-            let set = |place| database.set_expiry(place, Some(*at_ms), undo_log);
-            Applied::flag(place.map(set).is_some())
+            let position = database.find(key);
+            let set = |position| database.set_expiry(position, Some(*at_ms), undo_log);
+            Applied::flag(position.map(set).is_some())
         }
         Change::Persist { key } => {
-            let expires = |place: &usize| database.expiry_ms(*place).is_some();
-            let place = database.find(key).filter(expires);
-            Applied::flag(place.map(|place| database.set_expiry(place, None, undo_log)).is_some())
+            let expires = |position: &usize| database.expiry_ms(*position).is_some();
+            let position = database.find(key).filter(expires);
+            Applied::flag(position.map(|position| database.set_expiry(position, None, undo_log)).is_some())
         }
         Change::Rename { key, to } => database.lift(key, undo_log).map_or(Applied::NOTHING, |entry| {
             put_whole(database, to, entry.value, entry.expires_at_ms, undo_log)
         }),
         Change::Flush => Applied::count(database.flush(undo_log)),
-        Change::PutString { key, value, form, expiry } => {
-            let place = database.put(key, Value::String(StringValue::new(value, *form)), undo_log);
+        Change::PutString { key, value, encoding, expiry } => {
+            let position = database.put(key, Value::String(StringValue::new(value, *encoding)), undo_log);
             let at_ms = match expiry {
                 Expiry::Kept => return Applied::CHANGED,
                 Expiry::Never => None,
                 Expiry::At(at_ms) => Some(*at_ms),
             };
-            set_expiry(database, place, at_ms, undo_log)
+            set_expiry(database, position, at_ms, undo_log)
         }
         Change::PutSet { key, members } => {
             let mut set = Set::new();
@@ -98,14 +98,19 @@ fn put_whole(
     expires_at_ms: Option<i64>,
     undo_log: &mut UndoLog,
 ) -> Applied {
-    let place = database.put(key, value, undo_log);
-    set_expiry(database, place, expires_at_ms, undo_log)
+    let position = database.put(key, value, undo_log);
+    set_expiry(database, position, expires_at_ms, undo_log)
 }
 
 /// Sets the expiry of a key that was just written.
-fn set_expiry(database: &mut Database, place: usize, at_ms: Option<i64>, undo_log: &mut UndoLog) -> Applied {
-    if database.expiry_ms(place) != at_ms {
-        database.set_expiry(place, at_ms, undo_log);
+fn set_expiry(
+    database: &mut Database,
+    position: usize,
+    at_ms: Option<i64>,
+    undo_log: &mut UndoLog,
+) -> Applied {
+    if database.expiry_ms(position) != at_ms {
+        database.set_expiry(position, at_ms, undo_log);
     }
     Applied::CHANGED
 }

@@ -31,14 +31,14 @@ pub(crate) fn at_least(text: &[u8], least: i64, failure: Failure) -> Result<usiz
 
 /// Converts an index, which counts from the end if negative, to a position among `len` elements. The result can be out
 /// of range.
-pub(crate) fn place(index: i64, len: usize) -> i64 {
+pub(crate) fn resolve_index(index: i64, len: usize) -> i64 {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     if index < 0 { index.saturating_add(len) } else { index }
 }
 
 /// Converts the range from `start` to `end` to its first position and length.
 pub(crate) fn range(start: i64, end: i64, len: usize) -> (usize, usize) {
-    let (start, end) = (place(start, len).max(0), place(end, len));
+    let (start, end) = (resolve_index(start, len).max(0), resolve_index(end, len));
     let last = i64::try_from(len).unwrap_or(i64::MAX) - 1;
     let end = end.min(last);
     if start > end { (0, 0) } else { (start as usize, (end - start + 1) as usize) }

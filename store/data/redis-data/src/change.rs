@@ -6,13 +6,13 @@ mod sorted_set;
 
 use crate::effect::{Applied, Change};
 use crate::undo_log::ValueUndoLog;
-use crate::value::{Before, End, Form, Hash, List, Set, SortedSet, Stream, StringValue, Value};
+use crate::value::{Before, End, Hash, List, Set, SortedSet, Stream, StringEncoding, StringValue, Value};
 use bytes::Bytes;
 
 /// The initial value if the key does not exist.
 pub(crate) fn fresh(change: &Change) -> Option<Value> {
     match change {
-        Change::Overwrite { .. } => Some(Value::String(StringValue::new(&Bytes::new(), Form::Edited))),
+        Change::Overwrite { .. } => Some(Value::String(StringValue::new(&Bytes::new(), StringEncoding::Raw))),
         Change::PutFields { .. } => Some(Value::Hash(Hash::new(true))),
         Change::AddMembers { .. } => Some(Value::Set(Set::new())),
         Change::Push { .. } => Some(Value::List(List::default())),

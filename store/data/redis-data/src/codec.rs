@@ -8,7 +8,7 @@
 
 use crate::VALUE_LEN_MAX_BYTES;
 use crate::effect::{Change, Effect, Expiry};
-use crate::value::{End, Form};
+use crate::value::{End, StringEncoding};
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged, Write, encode_list};
 use quorate_types::layout;
 
@@ -24,7 +24,7 @@ layout! {
         6 = Copy { key, to_database, to },
         7 = Move { key, to_database },
         8 = Flush,
-        10 = PutString { key, value, form, expiry },
+        10 = PutString { key, value, encoding, expiry },
         11 = Overwrite { key, offset, bytes },
         20 = PutFields { key, pairs },
         21 = RemoveFields { key, fields },
@@ -49,10 +49,10 @@ layout! {
         1 = Never,
         2 = At(at_ms),
     }
-    enum Form: "form" {
-        0 = Whole,
-        1 = Printed,
-        2 = Edited,
+    enum StringEncoding: "encoding" {
+        0 = Auto,
+        1 = Text,
+        2 = Raw,
     }
     enum End: "end" {
         0 = Left,

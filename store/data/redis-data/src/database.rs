@@ -45,7 +45,7 @@ impl Database {
 
     /// Whether the key exists, and its row must be written.
     pub(crate) fn is_unwritten(&self, key: &[u8]) -> bool {
-        self.find(key).is_some_and(|place| self.keys.all().is_changed(place))
+        self.find(key).is_some_and(|position| self.keys.all().is_changed(position))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
@@ -109,8 +109,8 @@ impl Database {
         work: impl FnOnce(&mut Value, &mut ValueUndoLog<'_>) -> Applied,
     ) -> Applied {
         let version = undo_log.version();
-        let place = match self.keys.all().find(key) {
-            Ok(place) => place,
+        let position = match self.keys.all().find(key) {
+            Ok(position) => position,
             Err(absent) => {
                 let Some(mut value) = fresh() else { return Applied::NOTHING };
                 let applied = undo_log.silently(|undo_log| work(&mut value, undo_log));
@@ -120,8 +120,9 @@ impl Database {
                 return applied;
             }
         };
-        let (applied, is_empty) = self.keys.change(place, |entry| {
-            let mut parts = ValueUndoLog { undo_log, database: self.number, place, version: entry.version };
+        let (applied, is_empty) = self.keys.change(position, |entry| {
+            let mut parts =
+                ValueUndoLog { undo_log, database: self.number, position, version: entry.version };
             let applied = work(&mut entry.value, &mut parts);
             if applied.changed {
                 entry.version = version;
@@ -130,7 +131,7 @@ impl Database {
             (applied, entry.value.is_empty())
         });
         if is_empty {
-            self.delete(place, undo_log);
+            self.delete(position, undo_log);
         }
         applied
     }
@@ -139,58 +140,59 @@ impl Database {
         let usage = Usage::default();
         undo_log.uses.note(&usage);
         let entry = Entry { value, expires_at_ms: None, version: undo_log.version(), usage };
-        let place = self.keys.push(absent, key, entry);
-        undo_log.step(self.number, place, 0, || Before::Absent);
-        place
+        let position = self.keys.push(absent, key, entry);
+        undo_log.step(self.number, position, 0, || Before::Absent);
+        position
     }
 
     /// Sets the value of `key` and keeps its expiry. Returns its position.
     pub(crate) fn put(&mut self, key: &Bytes, value: Value, undo_log: &mut UndoLog) -> usize {
-        let place = match self.keys.all().find(key) {
-            Ok(place) => place,
+        let position = match self.keys.all().find(key) {
+            Ok(position) => position,
             Err(absent) => return self.add(absent, key, value, undo_log),
         };
-        let (version, old) = self.keys.change(place, |entry| {
+        let (version, old) = self.keys.change(position, |entry| {
             undo_log.uses.note(&entry.usage);
             (replace(&mut entry.version, undo_log.version()), replace(&mut entry.value, value))
         });
-        undo_log.step(self.number, place, version, || Before::Value(old));
-        place
+        undo_log.step(self.number, position, version, || Before::Value(old));
+        position
     }
 
-    /// The expiry of the key at `place`.
-    pub(crate) fn expiry_ms(&self, place: usize) -> Option<i64> {
-        self.at(place).and_then(|(_, entry)| entry.expires_at_ms)
+    /// The expiry of the key at `position`.
+    pub(crate) fn expiry_ms(&self, position: usize) -> Option<i64> {
+        self.at(position).and_then(|(_, entry)| entry.expires_at_ms)
     }
 
-    /// Sets or removes the expiry of the key at `place`.
-    pub(crate) fn set_expiry(&mut self, place: usize, at_ms: Option<i64>, undo_log: &mut UndoLog) {
-        let old_ms = self.keys.set_expiry(place, at_ms);
-        let version = self.keys.set_version(place, undo_log.version());
-        undo_log.step(self.number, place, version, || Before::Expiry(old_ms));
+    /// Sets or removes the expiry of the key at `position`.
+    pub(crate) fn set_expiry(&mut self, position: usize, at_ms: Option<i64>, undo_log: &mut UndoLog) {
+        let old_ms = self.keys.set_expiry(position, at_ms);
+        let version = self.keys.set_version(position, undo_log.version());
+        undo_log.step(self.number, position, version, || Before::Expiry(old_ms));
     }
 
-    /// Deletes the key at `place`.
-    pub(crate) fn delete(&mut self, place: usize, undo_log: &mut UndoLog) {
-        let (name, entry) = self.keys.take(place);
+    /// Deletes the key at `position`.
+    pub(crate) fn delete(&mut self, position: usize, undo_log: &mut UndoLog) {
+        let (name, entry) = self.keys.take(position);
         let version = self.count_absent(&name, undo_log.version());
-        undo_log.step(self.number, place, version, || Before::Present(Box::new((name, entry))));
+        undo_log.step(self.number, position, version, || Before::Present(Box::new((name, entry))));
     }
 
-    /// Deletes the expired key at `place`. Watchers that saw it as expired see no change.
-    pub(crate) fn expire(&mut self, place: usize, undo_log: &mut UndoLog) {
-        let (name, entry) = self.keys.take(place);
+    /// Deletes the expired key at `position`. Watchers that saw it as expired see no change.
+    pub(crate) fn expire(&mut self, position: usize, undo_log: &mut UndoLog) {
+        let (name, entry) = self.keys.take(position);
         let version = self.count_absent(&name, entry.version);
-        undo_log.step(self.number, place, version, || Before::Present(Box::new((name, entry))));
+        undo_log.step(self.number, position, version, || Before::Present(Box::new((name, entry))));
     }
 
     /// Removes a key, to use its value elsewhere.
     pub(crate) fn lift(&mut self, key: &[u8], undo_log: &mut UndoLog) -> Option<Entry> {
-        let place = self.find(key)?;
-        let (name, entry) = self.keys.take(place);
+        let position = self.find(key)?;
+        let (name, entry) = self.keys.take(position);
         let version = self.count_absent(&name, undo_log.version());
-        undo_log
-            .step(self.number, place, version, || Before::Lifted(name, entry.expires_at_ms, entry.version));
+        undo_log.step(self.number, position, version, || {
+            Before::Lifted(name, entry.expires_at_ms, entry.version)
+        });
         Some(entry)
     }
 
@@ -217,27 +219,27 @@ impl Database {
     /// Undoes the last step. Returns the value that this step had added. If it came from another key, the next call
     /// restores it there.
     pub(crate) fn restore(&mut self, step: Step, lifted: Option<Value>) -> Option<Value> {
-        let Step { place, version, before, .. } = step;
+        let Step { position, version, before, .. } = step;
         match &before {
             Before::Value(_) | Before::Part(_) | Before::Expiry(_) => {
-                self.keys.set_version(place, version);
+                self.keys.set_version(position, version);
             }
             Before::Present(removed) => self.absent[counter(&removed.0)] = version,
             Before::Lifted(name, ..) => self.absent[counter(name)] = version,
             Before::Absent | Before::Keys(_) => {}
         }
         match before {
-            Before::Absent => return Some(self.keys.take(place).1.value),
+            Before::Absent => return Some(self.keys.take(position).1.value),
             Before::Value(value) => {
-                return Some(self.keys.change(place, |entry| replace(&mut entry.value, value)));
+                return Some(self.keys.change(position, |entry| replace(&mut entry.value, value)));
             }
-            Before::Part(before) => self.keys.change(place, |entry| entry.value.restore(before)),
-            Before::Expiry(at_ms) => drop(self.keys.set_expiry(place, at_ms)),
-            Before::Present(present) => self.keys.put_back(place, present.0, present.1),
+            Before::Part(before) => self.keys.change(position, |entry| entry.value.restore(before)),
+            Before::Expiry(at_ms) => drop(self.keys.set_expiry(position, at_ms)),
+            Before::Present(present) => self.keys.put_back(position, present.0, present.1),
             Before::Lifted(name, expires_at_ms, version) => {
                 let value = lifted.expect("a value that was lifted was put somewhere at once");
                 self.keys.put_back(
-                    place,
+                    position,
                     name,
                     Entry { value, expires_at_ms, version, usage: Usage::default() },
                 );

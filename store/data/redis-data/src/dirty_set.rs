@@ -40,22 +40,22 @@ impl DirtySet {
         self.left
     }
 
-    fn get(&self, place: usize) -> u64 {
-        self.words[place / PLACES] >> (place % PLACES * 2) & 3
+    fn get(&self, position: usize) -> u64 {
+        self.words[position / PLACES] >> (position % PLACES * 2) & 3
     }
 
-    /// Whether the item at `place` differs from its row, or may differ.
-    pub(crate) fn is_changed(&self, place: usize) -> bool {
-        self.get(place) & 1 != 0
+    /// Whether the item at `position` differs from its row, or may differ.
+    pub(crate) fn is_changed(&self, position: usize) -> bool {
+        self.get(position) & 1 != 0
     }
 
-    /// Whether the item at `place` has its row in the generation before the newest.
-    pub(crate) fn has_left(&self, place: usize) -> bool {
-        self.is_left(self.get(place))
+    /// Whether the item at `position` has its row in the generation before the newest.
+    pub(crate) fn has_left(&self, position: usize) -> bool {
+        self.is_left(self.get(position))
     }
 
-    fn set(&mut self, place: usize, bits: u64) {
-        let (word, shift) = (&mut self.words[place / PLACES], place % PLACES * 2);
+    fn set(&mut self, position: usize, bits: u64) {
+        let (word, shift) = (&mut self.words[position / PLACES], position % PLACES * 2);
         *word = *word & !(3 << shift) | bits << shift;
     }
 
@@ -63,45 +63,45 @@ impl DirtySet {
         bits & 1 == 0 && bits != kept(self.generation)
     }
 
-    /// An item was added at `place`, at the end.
-    pub(crate) fn push(&mut self, place: usize) {
-        if place / PLACES == self.words.len() {
+    /// An item was added at `position`, at the end.
+    pub(crate) fn push(&mut self, position: usize) {
+        if position / PLACES == self.words.len() {
             self.words.push(0);
         }
-        self.set(place, NEW);
+        self.set(position, NEW);
     }
 
-    /// The item at `place` has changed, or must be written again.
-    pub(crate) fn touch(&mut self, place: usize) {
-        let bits = self.get(place);
+    /// The item at `position` has changed, or must be written again.
+    pub(crate) fn touch(&mut self, position: usize) {
+        let bits = self.get(position);
         if bits & 1 == 0 {
             self.left -= usize::from(self.is_left(bits));
-            self.set(place, OTHER);
+            self.set(position, OTHER);
         }
     }
 
-    /// The item at `place` is removed, and the last one takes its position.
-    pub(crate) fn take(&mut self, place: usize, last: usize, name: &Bytes) {
-        let bits = self.get(place);
+    /// The item at `position` is removed, and the last one takes its position.
+    pub(crate) fn take(&mut self, position: usize, last: usize, name: &Bytes) {
+        let bits = self.get(position);
         self.left -= usize::from(self.is_left(bits));
         if bits != NEW {
             self.gone.push(name.clone());
         }
-        if place != last {
+        if position != last {
             if self.is_left(self.get(last)) {
                 // Its old position is no longer checked.
                 self.touch(last);
             }
-            self.set(place, self.get(last));
+            self.set(position, self.get(last));
         }
         self.set(last, 0);
     }
 
-    /// The item that was removed from `place` is restored, and the item there returns to `last`.
-    pub(crate) fn put_back(&mut self, place: usize, last: usize) {
+    /// The item that was removed from `position` is restored, and the item there returns to `last`.
+    pub(crate) fn put_back(&mut self, position: usize, last: usize) {
         self.push(last);
-        self.set(last, self.get(place));
-        self.set(place, OTHER);
+        self.set(last, self.get(position));
+        self.set(position, OTHER);
     }
 
     /// All `len` items must be written, because there are no rows yet.
@@ -163,12 +163,12 @@ impl DirtySet {
             let mut changed = *word & CHANGED;
             while changed != 0 {
                 let bit = changed.trailing_zeros();
-                let place = at * PLACES + bit as usize / 2;
-                let is_whole = each(place);
+                let position = at * PLACES + bit as usize / 2;
+                let is_whole = each(position);
                 *word = *word & !(3 << bit) | if is_whole { kept } else { old } << bit;
                 if !is_whole {
                     self.left += 1;
-                    self.next = self.next.min(place);
+                    self.next = self.next.min(position);
                 }
                 changed &= changed - 1;
             }
@@ -177,7 +177,7 @@ impl DirtySet {
 
     /// Panics if an invariant is violated.
     pub(crate) fn check_invariants(&self, len: usize) {
-        let left: Vec<usize> = (0..len).filter(|place| self.is_left(self.get(*place))).collect();
+        let left: Vec<usize> = (0..len).filter(|position| self.is_left(self.get(*position))).collect();
         assert_eq!(left.len(), self.left, "what is left is counted");
         assert!(left.first().is_none_or(|first| *first >= self.next), "and will be found");
     }

@@ -5,7 +5,7 @@
 //! way. Where possible, an effect sets its target to a given content, so that applying it twice has no further effect.
 //! The exceptions shift a list: `Push`, `Pop`, `Insert`, `RemoveAt` and `Keep`.
 
-use crate::value::{End, Form, GroupChange, StreamChange};
+use crate::value::{End, GroupChange, StreamChange, StringEncoding};
 use bytes::Bytes;
 use quorate_ranking::Score;
 
@@ -60,7 +60,7 @@ pub enum Change {
         key: Bytes,
         value: Bytes,
         /// How the string was created.
-        form: Form,
+        encoding: StringEncoding,
         expiry: Expiry,
     },
     /// Writes these bytes at `offset`. Zeros fill a gap.

@@ -15,7 +15,7 @@ use crate::notify::notify;
 use crate::prefetch::{self, TOGETHER};
 use crate::requeue::requeue;
 use crate::script;
-use crate::spec::{CommandResult, Group, Run, Script, Spec, Tried};
+use crate::spec::{BlockingResult, CommandResult, Group, Run, Script, Spec};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::Rng;
@@ -81,8 +81,8 @@ impl Dataset {
         let tried = self.run(now, seed, command, &mut effects);
         self.end_request();
         let outcome = match tried {
-            Tried::Done(reply) => Outcome::Reply(reply),
-            Tried::Empty { timeout_ms, .. } => Outcome::WouldBlock { timeout_ms },
+            BlockingResult::Done(reply) => Outcome::Reply(reply),
+            BlockingResult::Empty { timeout_ms, .. } => Outcome::WouldBlock { timeout_ms },
         };
         Evaluated { outcome, effects }
     }
@@ -151,7 +151,7 @@ impl Dataset {
         let (mut replies, mut effects) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
             let start = self.budget().begin_command();
-            let (Tried::Done(reply) | Tried::Empty { otherwise: reply, .. }) =
+            let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
                 self.run(now, seeds.next_u64(), command, &mut effects);
             self.budget().check()?;
             self.budget().end_command(start, reply.memory_bytes());
@@ -239,9 +239,9 @@ impl Dataset {
         seed: u64,
         command: &Command,
         effects: &mut Vec<Effect>,
-    ) -> Tried {
+    ) -> BlockingResult {
         if let Err(failure) = self.charge_arguments(command) {
-            return Tried::Done(failure.into());
+            return BlockingResult::Done(failure.into());
         }
         let (database, arguments) = (command.database, &command.arguments[..]);
         let first = effects.len();
@@ -256,7 +256,7 @@ impl Dataset {
         let tried = edit.check_arguments(command.spec).and_then(|()| match command.spec.run {
             Run::Read(read) => {
                 let view = View { counts: true, ..edit.view() };
-                respond(&view, command.spec, read).map(Tried::Done)
+                respond(&view, command.spec, read).map(BlockingResult::Done)
             }
             Run::Write(write) => {
                 let response = write(&mut edit);
@@ -266,13 +266,15 @@ impl Dataset {
                 } else {
                     response
                 };
-                response.map(Tried::Done)
+                response.map(BlockingResult::Done)
             }
             Run::Script(Script::Function { only_reads }) => {
-                functions::call(&mut edit, only_reads, resource_limit).map(Tried::Done)
+                functions::call(&mut edit, only_reads, resource_limit).map(BlockingResult::Done)
             }
-            Run::Script(Script::Libraries) => functions::manage(&mut edit, resource_limit).map(Tried::Done),
-            Run::Script(kind) => script::evaluate(&mut edit, kind, resource_limit).map(Tried::Done),
+            Run::Script(Script::Libraries) => {
+                functions::manage(&mut edit, resource_limit).map(BlockingResult::Done)
+            }
+            Run::Script(kind) => script::evaluate(&mut edit, kind, resource_limit).map(BlockingResult::Done),
             Run::Wait(attempt) => {
                 edit.dataset.remember_expiries(database, command.keys());
                 attempt(&mut edit)
@@ -282,7 +284,7 @@ impl Dataset {
         if !matches!(command.spec.run, Run::Script(_)) && effects.len() > first {
             self.notify(Some(command), &effects[first..]);
         }
-        tried.unwrap_or_else(|failure| Tried::Done(failure.into()))
+        tried.unwrap_or_else(|failure| BlockingResult::Done(failure.into()))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
 use crate::script::{self, Rules};
 use crate::spec::CommandResult;
 use crate::stored_scripts::COMPILE_STEPS;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use crate::write_limits::ENTRY_LEN_MAX_BYTES;
 use bytes::Bytes;
 use quorate_resp::{Reply, glob_matches};
@@ -144,7 +144,7 @@ fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
 
 fn put(edit: &mut Edit<'_>, name: &str, code: &Bytes) {
     let (key, value) = (Bytes::copy_from_slice(name.as_bytes()), Bytes::copy_from_slice(code));
-    let change = Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never };
+    let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
     edit.make_in(edit.dataset.library_database(), change);
 }
 

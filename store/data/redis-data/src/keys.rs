@@ -46,7 +46,9 @@ fn row((name, entry): (u64, &Entry)) -> [u8; 32] {
     let at_ms = entry.expires_at_ms.unwrap_or(0) as u64;
     let args = [name, entry.value.digest(), u64::from(entry.value.shape()) << 1 | expires, at_ms];
     let mut row = [0; 32];
-    row.chunks_exact_mut(8).zip(args).for_each(|(place, arg)| place.copy_from_slice(&arg.to_le_bytes()));
+    row.chunks_exact_mut(8)
+        .zip(args)
+        .for_each(|(position, arg)| position.copy_from_slice(&arg.to_le_bytes()));
     row
 }
 
@@ -85,61 +87,61 @@ impl Keys {
         self.unwritten_len_bytes
     }
 
-    /// Changes the entry at `place` with `work`, which must not change its expiry.
-    pub(crate) fn change<T>(&mut self, place: usize, work: impl FnOnce(&mut Entry) -> T) -> T {
-        self.hash.remove_item(&row(self.all.hashed(place)));
-        let was_changed = self.all.is_changed(place);
-        let entry = self.all.at_mut(place);
+    /// Changes the entry at `position` with `work`, which must not change its expiry.
+    pub(crate) fn change<T>(&mut self, position: usize, work: impl FnOnce(&mut Entry) -> T) -> T {
+        self.hash.remove_item(&row(self.all.hashed(position)));
+        let was_changed = self.all.is_changed(position);
+        let entry = self.all.at_mut(position);
         let before_bytes = entry.value.memory_bytes();
         let counted_len_bytes = if was_changed { text_len_bytes(entry) } else { 0 };
         let done = work(entry);
         self.unwritten_len_bytes += text_len_bytes(entry).saturating_sub(counted_len_bytes);
         self.memory_bytes = self.memory_bytes + entry.value.memory_bytes() - before_bytes;
-        self.hash.add_item(&row(self.all.hashed(place)));
+        self.hash.add_item(&row(self.all.hashed(position)));
         done
     }
 
-    /// Sets the number of the last change of the key at `place`.
-    pub(crate) fn set_version(&mut self, place: usize, version: u64) -> u64 {
-        std::mem::replace(&mut self.all.at_mut(place).version, version)
+    /// Sets the number of the last change of the key at `position`.
+    pub(crate) fn set_version(&mut self, position: usize, version: u64) -> u64 {
+        std::mem::replace(&mut self.all.at_mut(position).version, version)
     }
 
     /// Adds a key at the end. Returns its position.
     pub(crate) fn push(&mut self, absent: Absent, key: &Bytes, entry: Entry) -> usize {
-        let place = self.all.push(absent, Bytes::copy_from_slice(key), entry);
-        self.begin(place);
-        place
+        let position = self.all.push(absent, Bytes::copy_from_slice(key), entry);
+        self.begin(position);
+        position
     }
 
     /// As [`NameTable::put_back`].
-    pub(crate) fn put_back(&mut self, place: usize, name: Bytes, entry: Entry) {
-        self.all.put_back(place, name, entry);
-        self.begin(place);
+    pub(crate) fn put_back(&mut self, position: usize, name: Bytes, entry: Entry) {
+        self.all.put_back(position, name, entry);
+        self.begin(position);
     }
 
-    /// A key was added at `place`.
-    fn begin(&mut self, place: usize) {
-        self.hash.add_item(&row(self.all.hashed(place)));
-        let (name, entry) = self.all.at(place).expect("there is a key at this place");
+    /// A key was added at `position`.
+    fn begin(&mut self, position: usize) {
+        self.hash.add_item(&row(self.all.hashed(position)));
+        let (name, entry) = self.all.at(position).expect("there is a key at this place");
         self.memory_bytes += memory_bytes(name, entry);
         self.unwritten_len_bytes += text_len_bytes(entry);
         entry.expires_at_ms.map(|at_ms| self.deadlines.insert((at_ms, name.clone())));
     }
 
     /// As [`NameTable::take`].
-    pub(crate) fn take(&mut self, place: usize) -> (Bytes, Entry) {
-        self.hash.remove_item(&row(self.all.hashed(place)));
-        let (name, entry) = self.all.take(place);
+    pub(crate) fn take(&mut self, position: usize) -> (Bytes, Entry) {
+        self.hash.remove_item(&row(self.all.hashed(position)));
+        let (name, entry) = self.all.take(position);
         self.memory_bytes -= memory_bytes(&name, &entry);
         entry.expires_at_ms.map(|at_ms| self.deadlines.remove(&(at_ms, name.clone())));
         (name, entry)
     }
 
-    /// Sets or removes the expiry of the key at `place`. Returns the old one.
-    pub(crate) fn set_expiry(&mut self, place: usize, at_ms: Option<i64>) -> Option<i64> {
-        let old_ms = self.change(place, |entry| std::mem::replace(&mut entry.expires_at_ms, at_ms));
+    /// Sets or removes the expiry of the key at `position`. Returns the old one.
+    pub(crate) fn set_expiry(&mut self, position: usize, at_ms: Option<i64>) -> Option<i64> {
+        let old_ms = self.change(position, |entry| std::mem::replace(&mut entry.expires_at_ms, at_ms));
         if old_ms != at_ms {
-            let name = self.all.at(place).expect("there is a key at this place").0;
+            let name = self.all.at(position).expect("there is a key at this place").0;
             old_ms.map(|at_ms| self.deadlines.remove(&(at_ms, name.clone())));
             at_ms.map(|at_ms| self.deadlines.insert((at_ms, name.clone())));
         }
@@ -154,20 +156,20 @@ impl Keys {
         });
     }
 
-    /// Includes the key at `place` in the next [`Keys::save`], if its row is in the previous generation.
-    pub(crate) fn carry_key(&mut self, place: usize) {
-        if self.all.is_left(place) {
-            self.all.at_mut(place);
+    /// Includes the key at `position` in the next [`Keys::save`], if its row is in the previous generation.
+    pub(crate) fn carry_key(&mut self, position: usize) {
+        if self.all.is_left(position) {
+            self.all.at_mut(position);
         }
     }
 
-    /// Includes parts of the value at `place` in the next [`Keys::save`], as long as `capacity` lasts. Returns how many
-    /// are left in the previous generation.
-    pub(crate) fn carry_parts(&mut self, place: usize, generation: u64, capacity: &mut usize) -> usize {
-        if !self.all.is_left(place) && !self.all.is_changed(place) {
+    /// Includes parts of the value at `position` in the next [`Keys::save`], as long as `capacity` lasts. Returns how
+    /// many are left in the previous generation.
+    pub(crate) fn carry_parts(&mut self, position: usize, generation: u64, capacity: &mut usize) -> usize {
+        if !self.all.is_left(position) && !self.all.is_changed(position) {
             return 0;
         }
-        self.all.at_mut(place).value.parts_mut().map_or(0, |parts| {
+        self.all.at_mut(position).value.parts_mut().map_or(0, |parts| {
             parts.carry(generation, capacity);
             parts.left()
         })
@@ -217,7 +219,7 @@ impl Keys {
         let expiring = self.all.iter().filter_map(|(key, entry)| Some((entry.expires_at_ms?, key.clone())));
         assert_eq!(expiring.collect::<BTreeSet<_>>(), self.deadlines, "deadlines are those of the keys");
         let mut hash = StateHash::default();
-        (0..self.all.len()).for_each(|place| hash.add_item(&row(self.all.hashed(place))));
+        (0..self.all.len()).for_each(|position| hash.add_item(&row(self.all.hashed(position))));
         assert_eq!(hash, self.hash, "the hash is that of the keys");
         let memory: usize = self.all.iter().map(|(name, entry)| memory_bytes(name, entry)).sum();
         assert_eq!(memory, self.memory_bytes, "the size is that of the keys");

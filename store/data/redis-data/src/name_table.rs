@@ -48,43 +48,43 @@ impl<V> NameTable<V> {
     pub(crate) fn find(&self, name: &[u8]) -> Result<usize, Absent> {
         let hash = xxh3_64(name);
         let is_it = |slot: Slot| {
-            let item = &self.items[place(slot)];
+            let item = &self.items[position_of(slot)];
             item.hash == hash && item.name == name
         };
-        self.index.find(hash, is_it).map(place).ok_or(Absent(hash))
+        self.index.find(hash, is_it).map(position_of).ok_or(Absent(hash))
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
         note_read();
-        self.find(name).ok().map(|place| &self.items[place].value)
+        self.find(name).ok().map(|position| &self.items[position].value)
     }
 
-    /// The item at `place`.
-    pub(crate) fn at(&self, place: usize) -> Option<(&Bytes, &V)> {
+    /// The item at `position`.
+    pub(crate) fn at(&self, position: usize) -> Option<(&Bytes, &V)> {
         note_read();
-        self.items.get(place).map(|item| (&item.name, &item.value))
+        self.items.get(position).map(|item| (&item.name, &item.value))
     }
 
-    /// The hash of the name and the value at `place`, which must exist.
-    pub(crate) fn hashed(&self, place: usize) -> (u64, &V) {
-        let item = &self.items[place];
+    /// The hash of the name and the value at `position`, which must exist.
+    pub(crate) fn hashed(&self, position: usize) -> (u64, &V) {
+        let item = &self.items[position];
         (item.hash, &item.value)
     }
 
     /// As [`DirtySet::is_changed`].
-    pub(crate) fn is_changed(&self, place: usize) -> bool {
-        self.dirty_set.is_changed(place)
+    pub(crate) fn is_changed(&self, position: usize) -> bool {
+        self.dirty_set.is_changed(position)
     }
 
     /// As [`DirtySet::has_left`].
-    pub(crate) fn is_left(&self, place: usize) -> bool {
-        self.dirty_set.has_left(place)
+    pub(crate) fn is_left(&self, position: usize) -> bool {
+        self.dirty_set.has_left(position)
     }
 
-    /// The value at `place`, which must exist.
-    pub(crate) fn at_mut(&mut self, place: usize) -> &mut V {
-        self.dirty_set.touch(place);
-        &mut self.items[place].value
+    /// The value at `position`, which must exist.
+    pub(crate) fn at_mut(&mut self, position: usize) -> &mut V {
+        self.dirty_set.touch(position);
+        &mut self.items[position].value
     }
 
     /// All items, in the order of their places.
@@ -104,14 +104,14 @@ impl<V> NameTable<V> {
         let last = self.items.len();
         self.items.push(Item { hash, name, value });
         self.dirty_set.push(last);
-        self.index.insert(hash, slot(last), |slot| self.items[place(slot)].hash);
+        self.index.insert(hash, slot(last), |slot| self.items[position_of(slot)].hash);
         last
     }
 
     /// Removes the item at a place. The last item moves there.
     pub(crate) fn take(&mut self, at: usize) -> (Bytes, V) {
         let last = self.items.len() - 1;
-        self.index.remove(self.items[at].hash, slot(at), |slot| self.items[place(slot)].hash);
+        self.index.remove(self.items[at].hash, slot(at), |slot| self.items[position_of(slot)].hash);
         if at != last {
             self.index.replace(self.items[last].hash, slot(last), slot(at));
         }
@@ -129,7 +129,7 @@ impl<V> NameTable<V> {
             self.items.swap(at, last);
             self.index.replace(self.items[last].hash, slot(at), slot(last));
         }
-        self.index.insert(hash, slot(at), |slot| self.items[place(slot)].hash);
+        self.index.insert(hash, slot(at), |slot| self.items[position_of(slot)].hash);
     }
 
     /// The same as [`Index::scan`], for names with their values.
@@ -139,7 +139,7 @@ impl<V> NameTable<V> {
         count: usize,
         mut each: impl FnMut(&'a Bytes, &'a V),
     ) -> u64 {
-        let item = |slot| &self.items[place(slot)];
+        let item = |slot| &self.items[position_of(slot)];
         let name_of = |slot| (item(slot).hash, &item(slot).name[..]);
         self.index.scan(cursor, count, name_of, |slot| each(&item(slot).name, &item(slot).value))
     }
@@ -169,11 +169,11 @@ impl<V> NameTable<V> {
     ) {
         self.dirty_set.turn(self.items.len(), generation);
         while *capacity > 0
-            && let Some(place) = self.dirty_set.first_left()
+            && let Some(position) = self.dirty_set.first_left()
         {
             *capacity -= 1;
-            each(&mut self.items[place].value, capacity);
-            self.dirty_set.touch(place);
+            each(&mut self.items[position].value, capacity);
+            self.dirty_set.touch(position);
         }
     }
 
@@ -186,8 +186,8 @@ impl<V> NameTable<V> {
         for name in dirty_set.take_gone() {
             let _ = each(&name, None);
         }
-        dirty_set.save(|place| {
-            let item = &mut items[place];
+        dirty_set.save(|position| {
+            let item = &mut items[position];
             each(&item.name, Some(&mut item.value))
         });
     }
@@ -196,19 +196,19 @@ impl<V> NameTable<V> {
     pub(crate) fn check_invariants(&self) {
         assert_eq!(self.index.len(), self.len(), "every item is indexed");
         self.dirty_set.check_invariants(self.len());
-        self.index.check_invariants(|slot| self.items[place(slot)].hash);
+        self.index.check_invariants(|slot| self.items[position_of(slot)].hash);
         for (at, item) in self.items.iter().enumerate() {
             assert_eq!(self.find(&item.name).ok(), Some(at), "an item is found where it stands");
         }
     }
 }
 
-fn place(slot: Slot) -> usize {
+fn position_of(slot: Slot) -> usize {
     slot.0 as usize
 }
 
-fn slot(place: usize) -> Slot {
-    Slot(u32::try_from(place).expect("a table has at most 2^32 names"))
+fn slot(position: usize) -> Slot {
+    Slot(u32::try_from(position).expect("a table has at most 2^32 names"))
 }
 
 #[cfg(test)]
@@ -228,19 +228,19 @@ mod tests {
             let (mut named, mut model) = (NameTable::default(), Vec::new());
             let mut taken = Vec::new();
             for (number, adds) in steps {
-                let place = model.iter().position(|other| *other == number);
+                let position = model.iter().position(|other| *other == number);
                 let found = named.find(&name(number));
-                prop_assert_eq!(found.ok(), place);
+                prop_assert_eq!(found.ok(), position);
                 match (found, adds) {
                     (Err(absent), true) => {
                         prop_assert_eq!(named.push(absent, name(number), number), model.len());
                         model.push(number);
                         taken.push(None);
                     }
-                    (Ok(place), false) => {
-                        prop_assert_eq!(named.take(place), (name(number), number));
-                        model.swap_remove(place);
-                        taken.push(Some((place, number)));
+                    (Ok(position), false) => {
+                        prop_assert_eq!(named.take(position), (name(number), number));
+                        model.swap_remove(position);
+                        taken.push(Some((position, number)));
                     }
                     _ => {}
                 }
@@ -250,9 +250,9 @@ mod tests {
             for step in taken.into_iter().rev() {
                 match step {
                     None => drop(named.take(named.len() - 1)),
-                    Some((place, number)) => {
-                        named.put_back(place, name(number), number);
-                        prop_assert_eq!(named.at(place), Some((&name(number), &number)));
+                    Some((position, number)) => {
+                        named.put_back(position, name(number), number);
+                        prop_assert_eq!(named.at(position), Some((&name(number), &number)));
                     }
                 }
             }

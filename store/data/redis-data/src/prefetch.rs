@@ -43,15 +43,15 @@ impl Next<'_> {
 
 /// A member of a sorted set that will be needed.
 #[derive(Clone, Copy)]
-struct Needed<'a> {
+struct PrefetchedMember<'a> {
     database: u16,
     key: &'a Bytes,
     member: &'a [u8],
     next: Next<'a>,
 }
 
-impl<'a> Needed<'a> {
-    fn by_command(command: &'a Command) -> Option<Needed<'a>> {
+impl<'a> PrefetchedMember<'a> {
+    fn by_command(command: &'a Command) -> Option<PrefetchedMember<'a>> {
         if command.spec.group != Group::SortedSet {
             return None;
         }
@@ -61,30 +61,32 @@ impl<'a> Needed<'a> {
             ("zscore" | "zrank" | "zrevrank" | "zrem", [_, key, member]) => (key, member, Next::Same),
             _ => return None,
         };
-        Some(Needed { database: command.database, key, member, next })
+        Some(PrefetchedMember { database: command.database, key, member, next })
     }
 
-    fn by_effect(effect: &'a Effect) -> Option<Needed<'a>> {
+    fn by_effect(effect: &'a Effect) -> Option<PrefetchedMember<'a>> {
         let (key, member, next) = match &effect.change {
             Change::PutScore { key, member, score } => (key, member, Next::To(*score)),
             Change::RemoveScores { key, members } if members.len() == 1 => (key, &members[0], Next::Same),
             _ => return None,
         };
-        Some(Needed { database: effect.database, key, member, next })
+        Some(PrefetchedMember { database: effect.database, key, member, next })
     }
 }
 
 pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command>) {
-    touch(databases, commands.filter_map(Needed::by_command));
+    touch(databases, commands.filter_map(PrefetchedMember::by_command));
 }
 
 pub(crate) fn for_effects(databases: &[Database], effects: &[Effect]) {
-    touch(databases, effects.iter().filter_map(Needed::by_effect));
+    touch(databases, effects.iter().filter_map(PrefetchedMember::by_effect));
 }
 
-fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = Needed<'a>>) {
+fn touch<'a>(databases: &[Database], needed: impl Iterator<Item = PrefetchedMember<'a>>) {
     let needed: Vec<_> = needed.collect();
-    let is_alike = |one: &Needed<'_>, next: &Needed<'_>| (one.database, one.key) == (next.database, next.key);
+    let is_alike = |one: &PrefetchedMember<'_>, next: &PrefetchedMember<'_>| {
+        (one.database, one.key) == (next.database, next.key)
+    };
     for alike in needed.chunk_by(is_alike).filter(|alike| alike.len() > 1) {
         let entry = databases[usize::from(alike[0].database)].get(alike[0].key);
         let Some(Value::SortedSet(set)) = entry.map(|entry| &entry.value) else { continue };

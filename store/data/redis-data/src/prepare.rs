@@ -10,7 +10,7 @@ use crate::locks::{DECISION, PREPARED, TransactionId, VALID, locked_keys};
 use crate::pubsub::{Kind, Message};
 use crate::reserve::ENTRY_FULL;
 use crate::spec::Run;
-use crate::value::{Form, Value};
+use crate::value::{StringEncoding, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::bug;
@@ -190,7 +190,12 @@ impl Dataset {
     }
 
     fn put_record(&mut self, key: Bytes, value: Vec<u8>) -> Effect {
-        let change = Change::PutString { key, value: value.into(), form: Form::Whole, expiry: Expiry::Never };
+        let change = Change::PutString {
+            key,
+            value: value.into(),
+            encoding: StringEncoding::Auto,
+            expiry: Expiry::Never,
+        };
         let effect = Effect { database: self.library_database(), change };
         self.apply(&effect);
         self.note_logged(&effect);

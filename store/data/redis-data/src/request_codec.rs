@@ -154,7 +154,7 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         out.put_bytes(bytes);
     };
     match reply {
-        Reply::Kept(kept) => put_reply(kept.reply(), out),
+        Reply::Memoized(memoized) => put_reply(memoized.reply(), out),
         Reply::Status(bytes) => text(1, bytes),
         Reply::Error(bytes) => text(2, bytes),
         Reply::Bulk(bytes) => text(3, bytes),

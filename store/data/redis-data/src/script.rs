@@ -17,7 +17,7 @@ use crate::lua::{Host, Ran, Script, ScriptArguments, digest_of};
 use crate::missing_keys::{MissingKeys, all_shards};
 use crate::pubsub::{Kind as Channel, Message};
 use crate::spec::flag::NOSCRIPT;
-use crate::spec::{CommandResult, Group, Script as Kind, Tried};
+use crate::spec::{BlockingResult, CommandResult, Group, Script as Kind};
 use crate::stored_scripts::{Source, TEXTS_LEN_MAX_BYTES, compile, store};
 use crate::table;
 use bytes::Bytes;
@@ -305,7 +305,7 @@ impl Commands {
         }
         self.show(&command.arguments);
         let seed = self.seeds.next_u64();
-        let (Tried::Done(reply) | Tried::Empty { otherwise: reply, .. }) =
+        let (BlockingResult::Done(reply) | BlockingResult::Empty { otherwise: reply, .. }) =
             self.dataset.run(self.now, seed, &command, &mut self.effects);
         reply
     }

@@ -77,7 +77,7 @@ pub(crate) type CommandResult = Result<Reply, Failure>;
 
 /// The result of a command that may block.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Tried {
+pub(crate) enum BlockingResult {
     /// It is done.
     Done(Reply),
     /// None of its keys has elements.
@@ -97,7 +97,7 @@ pub(crate) enum Run {
     /// May change something.
     Write(fn(&mut Edit<'_>) -> CommandResult),
     /// May write, or block until it can.
-    Wait(fn(&mut Edit<'_>) -> Result<Tried, Failure>),
+    Wait(fn(&mut Edit<'_>) -> Result<BlockingResult, Failure>),
     /// Concerns scripts, which execute commands themselves.
     Script(Script),
 }

@@ -199,7 +199,7 @@ mod tests {
     use super::{Effect, ReplicatedState, Stored};
     use crate::effect::{Change, Expiry};
     use crate::locks::{PREPARED, TransactionId};
-    use crate::value::Form;
+    use crate::value::StringEncoding;
     use bytes::Bytes;
     use quorate_types::Term;
 
@@ -211,7 +211,7 @@ mod tests {
         let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PREPARED);
         // A prepared transaction that writes the key `a`.
         let value = Bytes::from_static(&[1, 1, b'a', 1]);
-        let change = Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never };
+        let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
         state.apply(&Effect { database: 1, change });
         assert!(state.prepared_transactions().lock(&"a".into()).is_some());
         state.retract(before);

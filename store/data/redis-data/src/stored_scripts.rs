@@ -21,7 +21,7 @@ use crate::entry::{Entry, UnixMs};
 use crate::lua::{Digest, Script as Compiled, digest_of, parse_digest};
 use crate::request_budget::LOOKUP_STEPS;
 use crate::spec::{Run, Script};
-use crate::value::{Form, Value};
+use crate::value::{StringEncoding, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -168,6 +168,9 @@ pub(crate) fn store(
         edit.make_in(database, Change::Delete { key });
     }
     let (key, value) = (Bytes::copy_from_slice(digest), [&[source as u8], &text[..]].concat().into());
-    edit.make_in(database, Change::PutString { key, value, form: Form::Whole, expiry: Expiry::Never });
+    edit.make_in(
+        database,
+        Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never },
+    );
     true
 }

@@ -3,7 +3,8 @@
 //! A change moves the old data into the undo log, so that recording a large hash costs no more than a string. Steps are
 //! undone in reverse order. Each one then finds the state that it created, so it can refer to keys by their positions.
 //!
-//! **Invariant:** undoing all steps since a point restores the state at that point, with orders, forms and versions.
+//! **Invariant:** undoing all steps since a point restores the state at that point, with orders, encodings and
+//! versions.
 
 use crate::entry::Entry;
 use crate::incarnation::{Incarnation, Incarnations};
@@ -17,7 +18,7 @@ use std::collections::VecDeque;
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) database: u16,
-    pub(crate) place: usize,
+    pub(crate) position: usize,
     /// The version that watchers saw before: that of the key, or that of missing keys if it was deleted.
     pub(crate) version: u64,
     pub(crate) before: Before,
@@ -111,7 +112,7 @@ impl UndoLog {
     pub(crate) fn step(
         &mut self,
         database: u16,
-        place: usize,
+        position: usize,
         version: u64,
         before: impl FnOnce() -> Before,
     ) {
@@ -120,14 +121,14 @@ impl UndoLog {
             if before.is_large() {
                 self.upto_large = self.forgotten + steps.len() as u64 + 1;
             }
-            steps.push_back(Step { database, place, version, before });
+            steps.push_back(Step { database, position, version, before });
         }
     }
 
     /// Runs `work` on a new value without recording, because the value is recorded as a whole when it is added.
     pub(crate) fn silently<T>(&mut self, work: impl FnOnce(&mut ValueUndoLog<'_>) -> T) -> T {
         let steps = self.steps.take();
-        let done = work(&mut ValueUndoLog { undo_log: self, database: 0, place: 0, version: 0 });
+        let done = work(&mut ValueUndoLog { undo_log: self, database: 0, position: 0, version: 0 });
         self.steps = steps;
         done
     }
@@ -155,7 +156,7 @@ impl UndoLog {
 pub(crate) struct ValueUndoLog<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     pub(crate) database: u16,
-    pub(crate) place: usize,
+    pub(crate) position: usize,
     /// The version of the key before this change.
     pub(crate) version: u64,
 }
@@ -171,6 +172,6 @@ impl ValueUndoLog<'_> {
     }
 
     pub(crate) fn step(&mut self, before: impl FnOnce() -> value::Before) {
-        self.undo_log.step(self.database, self.place, self.version, || Before::Part(before()));
+        self.undo_log.step(self.database, self.position, self.version, || Before::Part(before()));
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_ranking::Score;
 use quorate_redis_data::value::{
-    End, Form, GroupChange, GroupPosition, StreamChange, StreamCounters, StreamId,
+    End, GroupChange, GroupPosition, StreamChange, StreamCounters, StreamId, StringEncoding,
 };
 use quorate_redis_data::{Change, Effect, Expiry, decode_effects, encode_effects};
 use quorate_types::codec::{DecodeError, Reader};
@@ -49,9 +49,19 @@ fn every_kind() -> Vec<Change> {
         Change::Copy { key: key(), to_database: 3, to: b("l") },
         Change::Move { key: key(), to_database: 15 },
         Change::Flush,
-        Change::PutString { key: key(), value: b("v"), form: Form::Whole, expiry: Expiry::Kept },
-        Change::PutString { key: key(), value: b("1.5"), form: Form::Printed, expiry: Expiry::Never },
-        Change::PutString { key: key(), value: b("v"), form: Form::Edited, expiry: Expiry::At(-5) },
+        Change::PutString { key: key(), value: b("v"), encoding: StringEncoding::Auto, expiry: Expiry::Kept },
+        Change::PutString {
+            key: key(),
+            value: b("1.5"),
+            encoding: StringEncoding::Text,
+            expiry: Expiry::Never,
+        },
+        Change::PutString {
+            key: key(),
+            value: b("v"),
+            encoding: StringEncoding::Raw,
+            expiry: Expiry::At(-5),
+        },
         Change::Overwrite { key: key(), offset: 300, bytes: b("v") },
         Change::PutFields { key: key(), pairs: vec![(b("f"), b("v")), (b("g"), b(""))] },
         Change::RemoveFields { key: key(), fields: all() },
@@ -127,7 +137,7 @@ fn invalid_data_is_refused() {
     check(&[1, 1, 0, 0, 0], "effect");
     check(&[1, 1, 9, 0, 0], "effect");
     check(&[1, 1, 1, 0xff, 0xff, 4], "number");
-    check(&[1, 1, 10, 0, 1, b'k', 0, 3, 0], "form");
+    check(&[1, 1, 10, 0, 1, b'k', 0, 3, 0], "encoding");
     check(&[1, 1, 10, 0, 1, b'k', 0, 0, 3], "expiry");
     check(&[1, 1, 11, 0, 1, b'k', 0x80, 0x80, 0x80, 0x80, 2, 1, 0], "offset");
     check(&[1, 1, 32, 0, 1, b'k', 0], "members");
@@ -162,10 +172,12 @@ fn change() -> impl Strategy<Value = Change> {
         Change::Copy { to_database, .. } => Change::Copy { key, to_database, to: other },
         Change::Move { to_database, .. } => Change::Move { key, to_database },
         Change::Flush => Change::Flush,
-        Change::PutString { form, expiry: Expiry::At(_), .. } => {
-            Change::PutString { key, value: other, form, expiry: Expiry::At(number) }
+        Change::PutString { encoding, expiry: Expiry::At(_), .. } => {
+            Change::PutString { key, value: other, encoding, expiry: Expiry::At(number) }
         }
-        Change::PutString { form, expiry, .. } => Change::PutString { key, value: other, form, expiry },
+        Change::PutString { encoding, expiry, .. } => {
+            Change::PutString { key, value: other, encoding, expiry }
+        }
         Change::Overwrite { .. } => Change::Overwrite { key, offset: size, bytes: other },
         Change::PutFields { .. } => {
             Change::PutFields { key, pairs: all.into_iter().map(|field| (field, other.clone())).collect() }

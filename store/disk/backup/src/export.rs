@@ -140,14 +140,14 @@ impl Export<'_> {
         for pair in pairs {
             let pair = pair?;
             if pair.mod_revision < compacted {
-                let mut place = (pair.mod_revision.0 as u64).to_be_bytes().to_vec();
-                place.extend_from_slice(&pair.key);
-                sorter.push(place, layout::encode(&Record::Put(pair), 0).1)?;
+                let mut position = (pair.mod_revision.0 as u64).to_be_bytes().to_vec();
+                position.extend_from_slice(&pair.key);
+                sorter.push(position, layout::encode(&Record::Put(pair), 0).1)?;
             }
         }
         for pair in sorter.finish()? {
-            let (place, value) = pair?;
-            let main = u64::from_be_bytes(*place.first_chunk().expect("it begins with a revision"));
+            let (position, value) = pair?;
+            let main = u64::from_be_bytes(*position.first_chunk().expect("it begins with a revision"));
             let revision = Revision(main as i64);
             let sub = self.next_sub(revision)?;
             self.writer.put(&layout::revision_key(revision, sub), &value)?;

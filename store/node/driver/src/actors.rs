@@ -31,7 +31,7 @@ const PAUSE_FACTOR: u32 = 16;
 
 /// Which actors a thread may run inline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Help {
+pub enum InlinePolicy {
     /// Only actors that never block, and take no longer than a heartbeat can wait.
     Short,
     /// Also state machines, as long as they are [quick](InlineRuns). They do not wait for the log.
@@ -40,7 +40,7 @@ pub enum Help {
     All,
 }
 
-/// Whether other threads can run an actor with more than [`Help::Short`].
+/// Whether other threads can run an actor with more than [`InlinePolicy::Short`].
 #[derive(Default)]
 pub struct InlineRuns {
     not_before: Time,
@@ -66,7 +66,7 @@ impl InlineRuns {
 pub trait Actor: Send + Sync {
     /// Does the waiting work, if this thread may, and no other thread is running this actor. Returns false if the actor
     /// needs its own thread.
-    fn try_run(&self, help: Help) -> bool;
+    fn try_run(&self, help: InlinePolicy) -> bool;
 
     /// Wakes the actor's own thread.
     fn wake(&self);
@@ -108,18 +108,18 @@ pub fn notify(actor: &Arc<dyn Actor>, requests: usize) {
 pub fn help_before_sleep() {
     let counts = |notified: &Notified| (notified.requests, notified.actors.len());
     run_notified(match NOTIFIED.with_borrow(|notified| notified.as_ref().map_or((0, 0), counts)) {
-        (0 | 1, _) => Help::All,
-        (_, 1) => Help::Data,
+        (0 | 1, _) => InlinePolicy::All,
+        (_, 1) => InlinePolicy::Data,
         // One of them could be slow, and delay the others.
-        _ => Help::Short,
+        _ => InlinePolicy::Short,
     });
 }
 
 /// Runs the actors that this thread has given work to. After the first call, the thread must call this or
 /// [`wake_notified`] whenever it is about to sleep.
-pub fn run_notified(help: Help) {
+pub fn run_notified(help: InlinePolicy) {
     while let Some(actor) = next() {
-        if help == Help::All {
+        if help == InlinePolicy::All {
             // This actor may wait for the disk. The others must not.
             wake_notified();
         }
@@ -134,7 +134,7 @@ pub fn run_notified(help: Help) {
 pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duration>) {
     while let Some(idle_time) = run() {
         if jobs.len() == 0 {
-            run_notified(Help::Short);
+            run_notified(InlinePolicy::Short);
         } else {
             wake_notified();
         }
@@ -172,7 +172,7 @@ fn next() -> Option<Arc<dyn Actor>> {
 #[cfg(test)]
 mod tests {
     use super::{
-        Actor, Help, InlineRuns, REQUESTS_MAX, help_before_sleep, notify, run_notified, wake_notified,
+        Actor, InlinePolicy, InlineRuns, REQUESTS_MAX, help_before_sleep, notify, run_notified, wake_notified,
     };
     use quorate_types::Time;
     use std::sync::{Arc, Mutex};
@@ -187,11 +187,11 @@ mod tests {
     }
 
     impl Actor for RecordingActor {
-        fn try_run(&self, help: Help) -> bool {
+        fn try_run(&self, help: InlinePolicy) -> bool {
             self.events.lock().unwrap().push(match help {
-                Help::Short => "runs shortly",
-                Help::Data => "runs without the log",
-                Help::All => "runs",
+                InlinePolicy::Short => "runs shortly",
+                InlinePolicy::Data => "runs without the log",
+                InlinePolicy::All => "runs",
             });
             self.next.iter().for_each(|next| notify(next, 1));
             !self.is_busy
@@ -234,9 +234,9 @@ mod tests {
     #[test]
     fn an_actor_that_needs_its_own_thread_wakes_it() {
         let busy = Arc::new(RecordingActor { is_busy: true, ..RecordingActor::default() });
-        run_notified(Help::Short);
+        run_notified(InlinePolicy::Short);
         notify(&(busy.clone() as Arc<dyn Actor>), 1);
-        run_notified(Help::Short);
+        run_notified(InlinePolicy::Short);
         assert_noted(&busy, &["runs shortly", "is woken"]);
     }
 

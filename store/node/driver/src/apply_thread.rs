@@ -1,6 +1,6 @@
 //! An apply thread runs the state machine of one group. So a command that takes long delays no other keyspace.
 
-use crate::actors::{self, Actor, Help, InlineRuns};
+use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -112,8 +112,8 @@ impl SharedMachine {
 
     fn set(&self, applier: Option<Applier>) {
         // After a panic, the node has failed, and nothing here can be trusted.
-        if let Ok(mut place) = self.applier.lock() {
-            *place = applier;
+        if let Ok(mut locked) = self.applier.lock() {
+            *locked = applier;
         }
     }
 
@@ -138,11 +138,11 @@ impl SharedMachine {
 }
 
 impl Actor for SharedMachine {
-    fn try_run(&self, help: Help) -> bool {
+    fn try_run(&self, help: InlinePolicy) -> bool {
         let Ok(mut applier) = self.applier.try_lock() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
         let begun_at = applier.clock.now();
-        if help != Help::Short && !applier.inline_runs.may_run(begun_at) {
+        if help != InlinePolicy::Short && !applier.inline_runs.may_run(begun_at) {
             return false;
         }
         // A thread that adds more jobs meanwhile wakes the machine's own thread.
@@ -160,7 +160,7 @@ impl Actor for SharedMachine {
                 }
             }
         }
-        if help != Help::Short && count > 0 {
+        if help != InlinePolicy::Short && count > 0 {
             applier.inline_runs.note(begun_at, applier.clock.now());
         }
         is_done && applier.next_deadline().is_none_or(|deadline| deadline >= applier.wakes_at)
@@ -208,13 +208,13 @@ fn replaces_tables(input: &MachineInput) -> bool {
 
 impl Applier {
     /// Whether a thread with other work can process this input inline.
-    fn can_run_inline(&self, now: Time, input: &MachineInput, help: Help) -> bool {
+    fn can_run_inline(&self, now: Time, input: &MachineInput, help: InlinePolicy) -> bool {
         let Some(Hosted { machine, .. }) = &self.hosted else { return false };
         let is_short = match (help, input) {
-            (Help::Short, MachineInput::Apply { .. }) => machine.only_commits(),
-            (Help::Short, _) => false,
+            (InlinePolicy::Short, MachineInput::Apply { .. }) => machine.only_commits(),
+            (InlinePolicy::Short, _) => false,
             _ if replaces_tables(input) => false,
-            (Help::Data | Help::All, _) => !machine.has_long_script(),
+            (InlinePolicy::Data | InlinePolicy::All, _) => !machine.has_long_script(),
         };
         is_short && machine.next_deadline().is_none_or(|deadline| deadline > now)
     }

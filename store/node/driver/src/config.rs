@@ -83,15 +83,15 @@ pub struct StorageOptions {
     /// Writes that add data are rejected if the disk has less free space than this. `None`: 256 MiB, or less on a
     /// smaller disk.
     pub reserve_bytes: Option<u64>,
-    /// The size of a write buffer, of a log segment, and of the log in memory. A table file has half this size. Not 0.
-    pub unit_bytes: u64,
+    /// The size of a log segment, of a write buffer, and of the log in memory. A table file has half this size. Not 0.
+    pub segment_bytes: u64,
     /// How large the log may become while it keeps entries for a member that catches up.
     pub log_retention_bytes: u64,
 }
 
 impl Default for StorageOptions {
     fn default() -> Self {
-        StorageOptions { reserve_bytes: None, unit_bytes: 16 << 20, log_retention_bytes: 4 << 30 }
+        StorageOptions { reserve_bytes: None, segment_bytes: 16 << 20, log_retention_bytes: 4 << 30 }
     }
 }
 

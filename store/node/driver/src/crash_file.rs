@@ -43,7 +43,7 @@ pub struct CrashFile {
 struct ShardLine {
     number: usize,
     /// The keyspace and the shard, for messages.
-    place: String,
+    label: String,
     /// The entry at which the node has died, until it is past it.
     suspect: Mutex<Option<Suspect>>,
 }
@@ -80,8 +80,8 @@ impl CrashFile {
         let mut suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
         let is_recent = started_s.is_some_and(|started_s| started_s.abs_diff(now_s) < LOOP_TIME_S);
         let keeps_crashing = is_recent || !suspects.is_empty();
-        let shards = config.declarations.iter().flat_map(places).zip(1..).map(|((group, place), number)| {
-            (group, ShardLine { number, place, suspect: Mutex::new(suspects.remove(&group)) })
+        let shards = config.declarations.iter().flat_map(labels).zip(1..).map(|((group, label), number)| {
+            (group, ShardLine { number, label, suspect: Mutex::new(suspects.remove(&group)) })
         });
         CrashFile {
             path,
@@ -106,7 +106,7 @@ impl CrashFile {
 
     /// A report for the operator about each entry at which the node has died.
     pub fn reports(&self) -> Vec<String> {
-        let report = |shard: &ShardLine| Some(report(shard.suspect.hold().as_ref()?, &shard.place));
+        let report = |shard: &ShardLine| Some(report(shard.suspect.hold().as_ref()?, &shard.label));
         self.shards.values().filter_map(report).collect()
     }
 
@@ -181,14 +181,14 @@ impl EntryRecorder for CrashFile {
 }
 
 /// The shards of a keyspace, with their names for operators.
-fn places(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
+fn labels(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
     keyspace.shards().into_iter().enumerate().map(|(shard, group)| match keyspace.is_sharded() {
         true => (group, format!("shard {shard} of keyspace {}", keyspace.name)),
         false => (group, format!("keyspace {}", keyspace.name)),
     })
 }
 
-fn report(Suspect { crashes, id, description }: &Suspect, place: &str) -> String {
+fn report(Suspect { crashes, id, description }: &Suspect, label: &str) -> String {
     // The first crash was not recorded.
     let event = if *crashes == 1 { "has died twice in a row, the last time at" } else { "has died again at" };
     let copy = match id {
@@ -196,7 +196,7 @@ fn report(Suspect { crashes, id, description }: &Suspect, place: &str) -> String
         EntryId::Update { .. } => "replace this member".to_owned(),
     };
     format!(
-        "this node {event} log entry {id} of {place} ({description}). It tries the entry again. If it dies again for \
+        "this node {event} log entry {id} of {label} ({description}). It tries the entry again. If it dies again for \
          lack of memory, give it more. Otherwise, if another node still serves the keyspace, {copy}. As a last resort, \
          stop all nodes and start all with --skip-entry {id}, which discards the entry's writes. See docs/crash-loops.md"
     )

@@ -32,10 +32,10 @@ const LOW_DELETE_SHARE: u64 = 8;
 /// Deletes that are not in the files of the tables yet may together be this many times as large as one.
 const UNFLUSHED_DELETES: u64 = 2;
 const BALLAST_FILE: &str = "ballast";
-/// The size of the ballast, in [units](StorageOptions::unit_bytes).
-const BALLAST_UNITS: u64 = 3;
-/// The log may have this many units for a stalled member, even if a snapshot would be smaller.
-const STALLED_UNITS: u64 = 6;
+/// The size of the ballast, in [log segments](StorageOptions::segment_bytes).
+const BALLAST_SEGMENTS: u64 = 3;
+/// The log may have this many segments for a stalled member, even if a snapshot would be smaller.
+const STALLED_SEGMENTS: u64 = 6;
 
 pub struct DiskSpace {
     /// `None` for a node in memory.
@@ -99,7 +99,8 @@ impl DiskSpace {
 
     /// Whether the tables must be flushed soon, so that the free space reflects recent deletes.
     pub fn awaits_flush(&self) -> bool {
-        self.is_low() || self.unflushed_deletes_len_bytes.load(Ordering::Relaxed) >= self.options.unit_bytes
+        self.is_low()
+            || self.unflushed_deletes_len_bytes.load(Ordering::Relaxed) >= self.options.segment_bytes
     }
 
     /// Counts a delete of values of this size. Returns false if it must wait, because the free space does not show
@@ -167,7 +168,7 @@ impl DiskSpace {
     pub fn adjust_ballast(&self) {
         let Some(data_dir) = &self.data_dir else { return };
         let Some(free) = release_ballast(data_dir, &self.options) else { return };
-        let len_bytes = BALLAST_UNITS * self.options.unit_bytes;
+        let len_bytes = BALLAST_SEGMENTS * self.options.segment_bytes;
         if free.len_bytes >= free.reserve_len_bytes.max(len_bytes).saturating_add(2 * len_bytes)
             && let Ok(file) = File::create_new(data_dir.join(BALLAST_FILE))
         {
@@ -180,7 +181,7 @@ impl DiskSpace {
 /// Removes the ballast if less than its size is free. Returns the free space before that.
 pub fn release_ballast(data_dir: &Path, options: &StorageOptions) -> Option<FreeSpace> {
     let (free, path) = (FreeSpace::of(data_dir, options.reserve_bytes)?, data_dir.join(BALLAST_FILE));
-    if free.len_bytes < BALLAST_UNITS * options.unit_bytes && fs::remove_file(&path).is_ok() {
+    if free.len_bytes < BALLAST_SEGMENTS * options.segment_bytes && fs::remove_file(&path).is_ok() {
         tracing::warn!(path = %path.display(), "the disk is full: removed the ballast, to free space for deletes");
     }
     Some(free)
@@ -199,10 +200,10 @@ fn retention_limits(
     };
     let progressing_bytes = free.map_or(u64::MAX, capacity).min(options.log_retention_bytes);
     // With more than the size of the tables, a snapshot is cheaper.
-    let stalled_bytes = tables_len_bytes.max(STALLED_UNITS * options.unit_bytes).min(progressing_bytes);
+    let stalled_bytes = tables_len_bytes.max(STALLED_SEGMENTS * options.segment_bytes).min(progressing_bytes);
     // The log shrinks by whole segments, so finer changes would only wake its thread.
     let [progressing_bytes, stalled_bytes] =
-        [progressing_bytes, stalled_bytes].map(|bytes| bytes - bytes % options.unit_bytes);
+        [progressing_bytes, stalled_bytes].map(|bytes| bytes - bytes % options.segment_bytes);
     RetentionLimits { progressing_bytes, stalled_bytes }
 }
 
@@ -241,9 +242,9 @@ mod tests {
     fn a_disk_is_low_below_its_reserve_and_then_gets_no_ballast() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::create_dir(dir.path().join("log")).expect("the directory is empty");
-        let options = |reserve, unit_bytes| StorageOptions {
+        let options = |reserve, segment_bytes| StorageOptions {
             reserve_bytes: Some(reserve),
-            unit_bytes,
+            segment_bytes,
             ..Default::default()
         };
         let check = |options, is_low, has_ballast| {

@@ -226,7 +226,7 @@ impl Quorate {
     /// [`Error`].
     pub async fn lease(&self, id: LeaseId) -> Result<Option<LeaseStatus>, Error> {
         let view = self.keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?;
-        view.lease(id, true, self.keyspace.cluster_time_ns()).map_err(Error::Tables)
+        view.lease(id, true, self.keyspace.log_time_ns()).map_err(Error::Tables)
     }
 
     /// Renews a lease while [`LeaseKeeper::run`] is running.

@@ -153,7 +153,7 @@ impl Executor {
         self.publish_statuses(now);
         let mut effects = std::mem::take(&mut self.round.effects);
         self.update_suspected(now, &mut effects);
-        for id in self.node.roster.known(|known| known.needed_removed()) {
+        for id in self.node.peer_directory.known(|known| known.needed_removed()) {
             self.core.step(now, Input::InformRemoved { group: DEFAULT_GROUP, id }, &mut effects);
         }
         self.round.effects = effects;
@@ -231,12 +231,12 @@ impl Executor {
     /// Connects this node with all members and with removed nodes that are still needed. Closes other connections.
     fn link_members(&mut self) {
         let needs = self.core.needs();
-        self.peers.keep_to(&self.node.roster.addresses(), needs.members.as_ref());
-        self.node.roster.set_needs(self.position, needs);
+        self.peers.keep_to(&self.node.peer_directory.addresses(), needs.members.as_ref());
+        self.node.peer_directory.set_needs(self.position, needs);
         if self.position == 0 {
             let connected = self.peers.connected();
             self.node.shared.pubsub.tick(&connected);
-            self.node.roster.set_connected(connected);
+            self.node.peer_directory.set_connected(connected);
         }
     }
 
@@ -359,7 +359,7 @@ impl Executor {
 
     /// Notifies the shards of the members that the failure detector suspects.
     fn update_suspected(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let suspected = self.node.roster.suspected();
+        let suspected = self.node.peer_directory.suspected();
         if suspected != *self.suspected {
             self.suspected = Arc::new(suspected);
             self.core.step(now, Input::Suspected { members: self.suspected.clone() }, effects);
@@ -373,7 +373,7 @@ impl Executor {
             return;
         };
         let message = PeerMessage::LowDisk { max_delete_len_bytes };
-        for member in self.node.roster.members() {
+        for member in self.node.peer_directory.members() {
             self.peers.send(member.id, DEFAULT_GROUP, &message);
         }
     }
@@ -406,7 +406,7 @@ impl Executor {
         receivers.into_iter().for_each(|(to, wants_reply)| self.send_time(to, wants_reply));
         let changed = self.node.shared.wall_clocks().changed();
         for (id, ahead_ms) in changed {
-            let members = self.node.roster.members();
+            let members = self.node.peer_directory.members();
             let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
             if ahead_ms == 0 {
                 tracing::info!(member, "the wall clock of a member is right again");
@@ -457,23 +457,24 @@ impl Executor {
     fn publish_statuses(&mut self, now: Time) {
         self.link_members();
         if let Some(health) = &mut self.health {
-            health.set_members(now, self.node.roster.members().iter().map(|member| member.id));
-            self.node.roster.set_health(health.health(now));
+            health.set_members(now, self.node.peer_directory.members().iter().map(|member| member.id));
+            self.node.peer_directory.set_health(health.health(now));
             self.share_disk_space(now);
             self.compare_clocks(now);
             self.record_history(now);
         }
-        if self.node.roster.known(|known| known.must_stop(now, self.node.config.timing.election_max)) {
+        if self.node.peer_directory.known(|known| known.must_stop(now, self.node.config.timing.election_max))
+        {
             if self.node.shared.failure.borrow().is_none() {
                 self.report_uncopied();
             }
             self.node.shared.fail(NodeFailure::Removed);
         }
-        self.node.shared.set_leaving(self.node.roster.known(|known| known.is_leaving()));
+        self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.node.group(shard.id()) {
                 shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
-                publish_status(shared, shard.status(), &self.node.roster);
+                publish_status(shared, shard.status(), &self.node.peer_directory);
             }
         }
     }

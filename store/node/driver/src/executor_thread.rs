@@ -1,6 +1,6 @@
 //! An executor before it starts. It gets the shards that it will run, and then its thread.
 
-use crate::actors::{self, Help, InlineRuns};
+use crate::actors::{self, InlinePolicy, InlineRuns};
 use crate::apply_thread::{Applier, ApplySender, Hosted, SharedMachine};
 use crate::executor::{DiskThreads, Executor};
 use crate::handle::HandleInner;
@@ -143,7 +143,7 @@ impl ExecutorThread {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
-            .on_thread_park(|| actors::run_notified(Help::Short))
+            .on_thread_park(|| actors::run_notified(InlinePolicy::Short))
             .build()
             .map_err(StartError::System)?;
         threads.spawn("executor", move || {

@@ -4,8 +4,8 @@ use crate::clock::Clock;
 use crate::config::{NodeConfig, Timing};
 use crate::member_health::MemberHealth;
 use crate::meters::Meters;
+use crate::peer_directory::PeerDirectory;
 use crate::pubsub::PubSub;
-use crate::roster::Roster;
 use crate::shard_handle::ShardHandle;
 use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::tracer::Tracer;
@@ -29,7 +29,7 @@ pub(crate) struct HandleInner {
     pub config: NodeConfig,
     pub cluster: ClusterId,
     pub me: NodeId,
-    pub roster: Arc<Roster>,
+    pub peer_directory: Arc<PeerDirectory>,
     pub clock: Clock,
     pub shared: Arc<NodeShared>,
     pub shards: BTreeMap<GroupId, Arc<ShardHandle>>,
@@ -42,7 +42,7 @@ impl HandleInner {
         config: NodeConfig,
         cluster: ClusterId,
         me: NodeId,
-        roster: Arc<Roster>,
+        peer_directory: Arc<PeerDirectory>,
         clock: Clock,
         shared: Arc<NodeShared>,
         shards: Vec<ShardHandle>,
@@ -54,7 +54,7 @@ impl HandleInner {
         }
         let keyspaces = keyspaces.into_iter().map(|(name, shards)| (name, shards.into())).collect();
         let shards = shards.into_iter().map(|shard| (shard.group.id, shard)).collect();
-        HandleInner { config, cluster, me, roster, clock, shared, shards, keyspaces }
+        HandleInner { config, cluster, me, peer_directory, clock, shared, shards, keyspaces }
     }
 
     /// The part of a group that all threads see.
@@ -92,25 +92,25 @@ impl Handle {
     /// All members that this node knows, including itself.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        self.inner.roster.members()
+        self.inner.peer_directory.members()
     }
 
     /// The `host:port` on which a member serves Redis clients, if it has announced one.
     #[must_use]
     pub fn redis_address(&self, id: NodeId) -> Option<String> {
-        self.inner.roster.redis_address(id)
+        self.inner.peer_directory.redis_address(id)
     }
 
     /// This node, and the members that it is connected with.
     #[must_use]
     pub fn connected_members(&self) -> BTreeSet<NodeId> {
-        self.inner.roster.connected()
+        self.inner.peer_directory.connected()
     }
 
     /// The state of the other members from the view of this node, for operators. Two nodes can disagree at any time.
     #[must_use]
     pub fn member_health(&self) -> BTreeMap<NodeId, MemberHealth> {
-        self.inner.roster.health()
+        self.inner.peer_directory.health()
     }
 
     /// How far the wall clock of each member is ahead of the time on which most of them agree, in milliseconds. Empty

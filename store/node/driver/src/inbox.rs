@@ -123,13 +123,13 @@ pub fn inbox(executor: Arc<dyn Actor>) -> (Inbox, InboxReceiver) {
 #[cfg(test)]
 mod tests {
     use super::{Event, inbox};
-    use crate::actors::{Actor, Help};
+    use crate::actors::{Actor, InlinePolicy};
     use std::sync::Arc;
 
     struct Idle;
 
     impl Actor for Idle {
-        fn try_run(&self, _: Help) -> bool {
+        fn try_run(&self, _: InlinePolicy) -> bool {
             true
         }
 

@@ -136,9 +136,9 @@ impl Keyspace {
         self.shard().group.view()
     }
 
-    /// The cluster time as estimated by this node, in nanoseconds. Lease expiries use it.
+    /// The log time as estimated by this node, in nanoseconds. Lease expiries use it.
     #[must_use]
-    pub fn cluster_time_ns(&self) -> u64 {
+    pub fn log_time_ns(&self) -> u64 {
         self.node.clock.now().0.saturating_add_signed(self.shard().group.clock_offset_ns())
     }
 

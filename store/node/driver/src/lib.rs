@@ -57,10 +57,10 @@ mod node_identity;
 mod open;
 mod peer_auth;
 mod peer_clock;
+mod peer_directory;
 mod peers;
 mod pubsub;
 mod redis;
-mod roster;
 mod round_trips;
 mod runner;
 mod sampling;
@@ -107,5 +107,5 @@ pub use tracer::{DroppedSpans, Span, SpanSender, SpanValue, Spans, Tracer};
 #[doc(hidden)]
 pub use transport::fuzzing;
 pub use transport::{DIALER_LEN_BYTES, dialer};
-pub use wait_times::{Cause, Evidence, Longest, Pressure};
+pub use wait_times::{Cause, Evidence, LongestWait, Pressure};
 pub use watch_stream::{WatchSender, WatchStream};

@@ -3,7 +3,7 @@
 //! During a sync, new appends of all groups wait in the channel. The next sync covers all of them. So the slower the
 //! disk is, the larger are the batches.
 
-use crate::actors::{self, Actor, Help, InlineRuns};
+use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
 use crate::job_queue::JobQueue;
@@ -106,8 +106,8 @@ impl SharedLog {
     /// Runs on the log thread until [`LogJob::Stop`] or an error.
     pub fn run(&self, writer: LogWriter) {
         self.jobs.open();
-        if let Ok(mut place) = self.writer.lock() {
-            *place = Some(writer);
+        if let Ok(mut locked) = self.writer.lock() {
+            *locked = Some(writer);
         }
         actors::run_on_own_thread(&self.jobs, || self.run_on_own_thread());
         actors::wake_notified();
@@ -120,15 +120,15 @@ impl SharedLog {
             // Other threads that wait for this processor run first, so that this sync also covers their appends.
             thread::yield_now();
         }
-        let mut place = self.writer.lock().expect("if another thread panics here, so does this one");
-        let writer = place.as_mut()?;
+        let mut locked = self.writer.lock().expect("if another thread panics here, so does this one");
+        let writer = locked.as_mut()?;
         let done = writer.write(&self.jobs).and_then(|()| writer.maintain());
         let must_stop = writer.must_stop;
-        let idle_time = checked(&mut place, done)?;
+        let idle_time = checked(&mut locked, done)?;
         if !must_stop {
             return Some(idle_time);
         }
-        let LogWriter { log, exits, shared, .. } = place.take()?;
+        let LogWriter { log, exits, shared, .. } = locked.take()?;
         log.close().inspect_err(|error| fail(error, &exits, &shared)).ok();
         None
     }
@@ -145,9 +145,9 @@ fn checked<T>(writer: &mut Option<LogWriter>, done: Result<T, WalError>) -> Opti
 }
 
 impl Actor for SharedLog {
-    fn try_run(&self, help: Help) -> bool {
-        let Ok(mut place) = self.writer.try_lock() else { return false };
-        let Some(writer) = place.as_mut().filter(|_| help == Help::All) else { return false };
+    fn try_run(&self, help: InlinePolicy) -> bool {
+        let Ok(mut locked) = self.writer.try_lock() else { return false };
+        let Some(writer) = locked.as_mut().filter(|_| help == InlinePolicy::All) else { return false };
         let begun_at = writer.clock.now();
         if !writer.inline_runs.may_run(begun_at) {
             return false;
@@ -156,7 +156,7 @@ impl Actor for SharedLog {
         let done = writer.write(&self.jobs);
         writer.inline_runs.note(begun_at, writer.clock.now());
         let must_stop = writer.must_stop;
-        checked(&mut place, done).is_some() && is_maintained && !must_stop
+        checked(&mut locked, done).is_some() && is_maintained && !must_stop
     }
 
     fn wake(&self) {
@@ -243,7 +243,7 @@ fn write_batch(
     shared: &NodeShared,
 ) -> Result<bool, WalError> {
     let mut go_on = true;
-    let mut done: BTreeMap<GroupId, Done> = BTreeMap::new();
+    let mut done: BTreeMap<GroupId, Completed> = BTreeMap::new();
     let (mut compactions, mut reads) = (Vec::new(), Vec::new());
     let mut all_traced = Vec::new();
     let appends = batch.len();
@@ -277,7 +277,7 @@ fn write_batch(
         shared.log_len_bytes.store(appended_len_bytes, Ordering::Relaxed);
     }
     let is_one_group = done.len() == 1;
-    for (group, Done { write, mut then }) in done {
+    for (group, Completed { write, mut then }) in done {
         if let Some((inbox, peers)) = exits.get(&group) {
             // The executor must know of a durable write before peers do, because their next messages may refer to it.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
@@ -318,7 +318,7 @@ fn record_spans(shared: &NodeShared, all: &[TracedAppend], started: Instant, end
 }
 
 #[derive(Default)]
-struct Done {
+struct Completed {
     write: WriteId,
     then: Vec<(NodeId, GroupId, PeerMessage)>,
 }

@@ -131,7 +131,7 @@ impl Maintenance {
         let shared = &self.node.shared;
         let (elapsed, written_bytes) =
             (self.persisted.0.elapsed(), shared.log_written_bytes.load(Ordering::Relaxed));
-        let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.unit_bytes;
+        let has_grown = written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
         let is_awaited = shared.disk_space.awaits_flush() && elapsed >= CHECK_INTERVAL;
         if !(has_grown || is_awaited || elapsed >= PERSIST_INTERVAL) {
             return Ok(());

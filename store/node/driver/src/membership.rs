@@ -1,7 +1,7 @@
 //! Handles changes of the member list in the log.
 
 use crate::inbox::{Event, Inbox};
-use crate::roster::Roster;
+use crate::peer_directory::PeerDirectory;
 use crate::shared::{NodeFailure, NodeShared};
 use quorate_membership::Members;
 use quorate_node::Input;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct MembersChanged {
     /// Shared by all threads.
-    pub roster: Arc<Roster>,
+    pub peer_directory: Arc<PeerDirectory>,
     pub executors: Vec<Inbox>,
     pub shared: Arc<NodeShared>,
 }
@@ -26,7 +26,7 @@ impl MembersChanged {
         let members = list.present.values().map(|member| format!("{}={}", member.id, member.name)).collect();
         tracing::info!(members = names(members), version = %list.version, "the cluster's list of members");
         self.shared.wall_clocks().set_members(list);
-        self.roster.set_list(list.clone());
+        self.peer_directory.set_list(list.clone());
         for inbox in &self.executors {
             inbox.complete(Event::MembersChanged);
             inbox.complete(Event::Input(Input::Members { list: list.clone() }));

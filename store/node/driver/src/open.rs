@@ -29,9 +29,13 @@ pub fn open(
 ) -> Result<Opened, OpenError> {
     let others = own.initial_voters.iter().copied().filter(|voter| *voter != own.me);
     let bootstrap = quorate_storage::BootstrapRecord::new(own.directory, others);
-    let start = u32::try_from(clock.unix().0 / 1000).unwrap_or_default();
-    let plan =
-        Plan { bootstrap, start, crash_recovery, ..plan(config, own.cluster, own.me, &own.initial_voters) };
+    let min_incarnation = u32::try_from(clock.unix().0 / 1000).unwrap_or_default();
+    let plan = Plan {
+        bootstrap,
+        min_incarnation,
+        crash_recovery,
+        ..plan(config, own.cluster, own.me, &own.initial_voters)
+    };
     let now = || clock.now();
     match &config.data_dir {
         Some(path) => quorate_recovery::open(&plan, disk, path, |dir| open_engine(config, dir), now, seed),
@@ -79,12 +83,12 @@ fn plan<'a>(config: &'a NodeConfig, cluster: ClusterId, me: NodeId, members: &'a
         members,
         bootstrap: quorate_storage::BootstrapRecord::default(),
         declarations: &config.declarations,
-        start: 0,
+        min_incarnation: 0,
         raft: raft_config(config, me),
         leaderless: quorate_leaderless::Config::new(me),
         hub: hub_options(config),
         machine: KvOptions::default(),
-        segment_bytes: config.storage.unit_bytes,
+        segment_bytes: config.storage.segment_bytes,
         allows_data_loss: config.allows_data_loss,
         crash_recovery: CrashRecovery::default(),
     }
@@ -97,7 +101,7 @@ fn hub_options(config: &NodeConfig) -> HubOptions {
 }
 
 fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<dyn Engine>, TableError> {
-    let StorageOptions { unit_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
+    let StorageOptions { segment_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
     let max_open_files = config.table_files_max(TableOptions::default().max_open_files);
     let options = TableOptions { memtable_bytes, reserve_bytes, max_open_files, ..TableOptions::default() };
     Ok(Arc::new(DiskEngine::new(dir, options)?))
@@ -110,7 +114,7 @@ fn raft_config(config: &NodeConfig, me: NodeId) -> Config {
         election_timeout_min: timing.election_min,
         election_timeout_max: timing.election_max,
         lease_reads: timing.lease_read_drift_ppm,
-        max_log_tail_bytes: usize::try_from(config.storage.unit_bytes).unwrap_or(usize::MAX),
+        max_log_tail_bytes: usize::try_from(config.storage.segment_bytes).unwrap_or(usize::MAX),
         reads_log_from_disk: config.data_dir.is_some(),
         ..Config::new(me)
     }

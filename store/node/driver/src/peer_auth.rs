@@ -49,7 +49,7 @@ impl PeerSecret {
     ///
     /// # Errors
     /// The operating system provided no random numbers.
-    pub fn draw() -> io::Result<Self> {
+    pub fn generate() -> io::Result<Self> {
         Ok(PeerSecret(Arc::new([key(&random()?)])))
     }
 
@@ -57,7 +57,7 @@ impl PeerSecret {
     ///
     /// # Errors
     /// The file could not be written.
-    pub fn make(path: &Path) -> io::Result<()> {
+    pub fn create_file(path: &Path) -> io::Result<()> {
         use std::io::Write;
         let mut options = std::fs::OpenOptions::new();
         options.write(true).create_new(true);
@@ -109,15 +109,15 @@ pub fn random() -> io::Result<[u8; PROOF_LEN_BYTES]> {
 /// The side that proves its identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    Dialler,
-    Accepter,
+    Dialer,
+    Acceptor,
 }
 
 impl Side {
     fn label(self) -> &'static [u8] {
         match self {
-            Side::Dialler => b"quorate peer dialler",
-            Side::Accepter => b"quorate peer accepter",
+            Side::Dialer => b"quorate peer dialler",
+            Side::Acceptor => b"quorate peer accepter",
         }
     }
 }
@@ -160,21 +160,21 @@ mod tests {
 
     #[test]
     fn a_proof_is_valid_for_one_exchange_and_one_side() {
-        let secret = PeerSecret::draw().expect("random");
+        let secret = PeerSecret::generate().expect("random");
         let conversation = |secret: &PeerSecret, channel: &[u8], transcript: &[u8]| {
             let mut proof = secret.begin(channel);
             proof.add(transcript);
             proof
         };
-        let proof = conversation(&secret, b"", b"hello").of(Side::Dialler);
+        let proof = conversation(&secret, b"", b"hello").of(Side::Dialer);
         let check = |secret: &PeerSecret, channel: &[u8], transcript: &[u8], side, expect: bool| {
             assert_eq!(conversation(secret, channel, transcript).accepts(side, &proof), expect);
         };
-        check(&secret, b"", b"hello", Side::Dialler, true);
-        check(&secret, b"", b"hello", Side::Accepter, false);
-        check(&secret, b"", b"other", Side::Dialler, false);
-        check(&secret, b"h", b"ello", Side::Dialler, false);
-        check(&PeerSecret::draw().expect("random"), b"", b"hello", Side::Dialler, false);
+        check(&secret, b"", b"hello", Side::Dialer, true);
+        check(&secret, b"", b"hello", Side::Acceptor, false);
+        check(&secret, b"", b"other", Side::Dialer, false);
+        check(&secret, b"h", b"ello", Side::Dialer, false);
+        check(&PeerSecret::generate().expect("random"), b"", b"hello", Side::Dialer, false);
     }
 
     #[test]
@@ -189,21 +189,21 @@ mod tests {
         let before = read(&format!("{old}\n")).expect("one secret");
         let between = read(&format!("{old}\n\n {new} \r\n")).expect("two secrets");
         let after = read(&new).expect("one secret");
-        let check = |dialler: &PeerSecret, accepter: &PeerSecret, expect: bool| {
-            let mut accepter = accepter.begin(b"");
-            let is_accepted = accepter.accepts(Side::Dialler, &dialler.begin(b"").of(Side::Dialler));
+        let check = |dialer: &PeerSecret, acceptor: &PeerSecret, expect: bool| {
+            let mut acceptor = acceptor.begin(b"");
+            let is_accepted = acceptor.accepts(Side::Dialer, &dialer.begin(b"").of(Side::Dialer));
             assert_eq!(is_accepted, expect);
-            let response = accepter.of(Side::Accepter);
-            assert_eq!(dialler.begin(b"").accepts(Side::Accepter, &response), expect);
+            let response = acceptor.of(Side::Acceptor);
+            assert_eq!(dialer.begin(b"").accepts(Side::Acceptor, &response), expect);
         };
         check(&before, &between, true);
         check(&after, &between, true);
         check(&between, &before, true);
         check(&before, &after, false);
         let made = dir.path().join("made");
-        PeerSecret::make(&made).expect("written");
+        PeerSecret::create_file(&made).expect("written");
         let text = std::fs::read(&made).expect("there");
-        PeerSecret::make(&made).expect("kept");
+        PeerSecret::create_file(&made).expect("kept");
         assert!(PeerSecret::read(&made).is_ok() && std::fs::read(&made).expect("there") == text);
         for short in ["", "\n", "short", &format!("{old}\nshort")] {
             assert!(matches!(read(short), Err(SecretError::TooShort { .. })), "{short:?}");

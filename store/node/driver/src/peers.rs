@@ -8,7 +8,7 @@ use crate::membership::MembersChanged;
 use crate::shared::NodeFailure;
 use crate::start_error::StartError;
 use crate::transport::{
-    Accepted, Hello, Introduced, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, REDIS_SCHEME,
+    Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, PlainConnection, REDIS_SCHEME,
     REPLICAS_LANE, accept_peers, read_connections, register_with_all,
 };
 use quorate_membership::ClusterVersion;
@@ -51,7 +51,7 @@ pub fn is_exposed(addresses: &str) -> bool {
 /// The introduction of this node for its peers. Each connection fills in the remaining fields.
 pub fn introduction(node: &HandleInner) -> Hello {
     let me = node.config.me().cloned().unwrap_or_default();
-    let members = node.roster.members();
+    let members = node.peer_directory.members();
     let listed = members.into_iter().find(|member| member.id == node.me).unwrap_or_default();
     let own = if me.peer_urls.is_empty() { &listed } else { &me };
     let redis = &node.config.redis_address;
@@ -93,7 +93,7 @@ pub struct Peers {
     node: Arc<HandleInner>,
     links: BTreeMap<NodeId, [Outgoing; 2]>,
     senders: PeerSenders,
-    /// The last value of [`Roster::bootstrap_id`] that was sent to all peers.
+    /// The last value of [`PeerDirectory::bootstrap_id`] that was sent to all peers.
     bootstrap_id: u64,
     /// Responses to requests that could not be sent. They look as if they came from the receivers.
     unsent: Vec<Input>,
@@ -118,7 +118,7 @@ impl Peers {
             }
         }
         self.senders.set(self.links.iter().map(|(to, [urgent, _])| (*to, urgent.sender().clone())).collect());
-        let bootstrap_id = self.node.roster.bootstrap_id();
+        let bootstrap_id = self.node.peer_directory.bootstrap_id();
         if self.bootstrap_id != bootstrap_id {
             self.bootstrap_id = bootstrap_id;
             self.links.values().flatten().for_each(|link| link.send_bootstrap_id(bootstrap_id));
@@ -127,8 +127,16 @@ impl Peers {
 
     fn dial(&self, to: NodeId, addresses: &[String], lane: u8) -> Outgoing {
         let hello = Hello { to, lane: self.hello.lane + lane, ..self.hello.clone() };
-        let (roster, traffic) = (self.node.roster.clone(), self.node.shared.meters.traffic.with(to));
-        Outgoing::start(addresses.to_vec(), hello, self.security.clone(), roster, traffic, self.node.clock)
+        let (peer_directory, traffic) =
+            (self.node.peer_directory.clone(), self.node.shared.meters.traffic.with(to));
+        Outgoing::start(
+            addresses.to_vec(),
+            hello,
+            self.security.clone(),
+            peer_directory,
+            traffic,
+            self.node.clock,
+        )
     }
 
     /// Queues a message. If there is no connection, it is dropped, as the network could have dropped it. A client
@@ -166,9 +174,9 @@ impl Peers {
 pub enum Source {
     /// The ports for peers. Connections of replicas without a leader move to the thread of such replicas, if there is
     /// one.
-    Ports(Vec<TcpListener>, Option<mpsc::Sender<Introduced>>),
+    Ports(Vec<TcpListener>, Option<mpsc::Sender<PlainConnection>>),
     /// Connections that have moved.
-    Connections(mpsc::Receiver<Introduced>),
+    Connections(mpsc::Receiver<PlainConnection>),
 }
 
 impl Source {
@@ -190,12 +198,12 @@ pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security:
                 shard.inbox.message(message).await;
             }
         };
-        let HandleInner { cluster, me, roster, shared, .. } = &*default_keyspace.node;
+        let HandleInner { cluster, me, peer_directory, shared, .. } = &*default_keyspace.node;
         Accepted {
             cluster: *cluster,
             me: *me,
             security: security.clone(),
-            roster: roster.clone(),
+            peer_directory: peer_directory.clone(),
             default_keyspace: default_keyspace.clone(),
             traffic: shared.meters.traffic.clone(),
             to_replicas,
@@ -226,7 +234,7 @@ pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security:
 
 /// Completes the bootstrap. After that, the executors connect with the peers. The node fails if it was started before.
 pub async fn bootstrap(hello: Hello, security: PeerSecurity, node: MembersChanged) {
-    if let Err(by) = register_with_all(&hello, &security, &node.roster).await {
+    if let Err(by) = register_with_all(&hello, &security, &node.peer_directory).await {
         return node.shared.fail(NodeFailure::StartedBefore { by: by.into() });
     }
     tracing::info!("all initial members have started");
@@ -256,7 +264,7 @@ mod tests {
             assert!(is_allowed || matches!(protected, Err(StartError::Exposed { .. })), "{address}");
             let trusting = NodeConfig { trusts_peer_network: true, ..config.clone() };
             assert!(protect(&trusting).is_ok());
-            let secret = Some(PeerSecret::draw().expect("random"));
+            let secret = Some(PeerSecret::generate().expect("random"));
             assert!(protect(&NodeConfig { peer_secret: secret, ..config }).is_ok());
         };
         for loopback in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "localhost:1"] {

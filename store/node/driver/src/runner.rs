@@ -7,7 +7,7 @@
 //! requests share a wake-up. A machine that was slow is left to its own thread for a while, and so are long scripts and
 //! snapshots.
 
-use crate::actors::{self, Actor, Help};
+use crate::actors::{self, Actor, InlinePolicy};
 use crate::job_queue::JobQueue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ struct RunnerActor {
 }
 
 impl Actor for RunnerActor {
-    fn try_run(&self, help: Help) -> bool {
+    fn try_run(&self, help: InlinePolicy) -> bool {
         self.actor.try_run(help)
     }
 
@@ -52,7 +52,7 @@ impl Runner {
             let begun_at = Instant::now();
             for _ in (0..self.woken.len()).take_while(|_| begun_at.elapsed() < ROUND_MAX) {
                 let actor = self.woken.pop()??;
-                if !actor.try_run(Help::All) {
+                if !actor.try_run(InlinePolicy::All) {
                     actor.wake();
                 }
             }
@@ -68,7 +68,7 @@ impl Runner {
 
 #[cfg(test)]
 mod tests {
-    use super::{Actor, Arc, Help, Runner};
+    use super::{Actor, Arc, InlinePolicy, Runner};
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     #[derive(Default)]
@@ -79,7 +79,7 @@ mod tests {
     }
 
     impl Actor for Noted {
-        fn try_run(&self, _: Help) -> bool {
+        fn try_run(&self, _: InlinePolicy) -> bool {
             self.has_run.store(!self.needs_long, Relaxed);
             !self.needs_long
         }

@@ -30,7 +30,7 @@ impl Handle {
             unix_s,
             log_sync: shared.meters.pressure.log_sync.get(),
             free_disk_len_bytes: shared.disk_space.free_len_bytes(),
-            silent: self.inner.roster.suspected().into_iter().collect(),
+            silent: self.inner.peer_directory.suspected().into_iter().collect(),
             round_trips: shared.meters.traffic.by_peer().iter().filter_map(round_trip).collect(),
             keyspaces: self.keyspaces().map(|keyspace| keyspace.sample()).collect(),
         }
@@ -45,7 +45,7 @@ impl Keyspace {
     /// Counts requests that have ended now.
     pub(crate) fn count(&self, begun_at: Time, requests: usize, has_response: bool) {
         match has_response {
-            true => self.outcomes().answered(self.node.clock.now().since(begun_at), requests),
+            true => self.outcomes().succeeded(self.node.clock.now().since(begun_at), requests),
             false => self.outcomes().refused(requests),
         }
     }
@@ -66,7 +66,7 @@ impl Keyspace {
             availability: self.availability(staleness),
             leads: self.shards.iter().filter(|shard| shard.group.status.borrow().is_leader()).count() as u64,
             staleness,
-            answered: taken.answered,
+            succeeded: taken.succeeded,
             refused: taken.refused,
             median: Duration::from_micros(taken.median_us),
             p99: Duration::from_micros(taken.p99_us),

@@ -1,12 +1,12 @@
 //! Publishes the status of a shard, and logs changes of its members for operators.
 
-use crate::roster::Roster;
+use crate::peer_directory::PeerDirectory;
 use crate::shared::GroupShared;
 use quorate_consensus::raft::CatchUp;
 use quorate_node::ShardStatus;
 use quorate_storage::REPLACE_MEMBER;
 
-pub fn publish_status(shared: &GroupShared, status: ShardStatus, roster: &Roster) {
+pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory: &PeerDirectory) {
     shared.status.send_if_modified(|old| {
         for member in status.lost_logs.iter().filter(|member| !old.lost_logs.contains(member)) {
             tracing::error!(
@@ -17,7 +17,7 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, roster: &Roster
             );
         }
         log_catching_up(&shared.name, &old.catching_up, &status.catching_up, |one| {
-            let member = roster
+            let member = peer_directory
                 .members()
                 .into_iter()
                 .find(|member| member.id == one.member && !member.name.is_empty());

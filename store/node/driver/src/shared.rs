@@ -181,7 +181,7 @@ impl GroupShared {
         self.complete_until_ns.store(until_ns, Ordering::Release);
     }
 
-    /// The difference between the cluster time and the clock of this node, in nanoseconds.
+    /// The difference between the log time and the clock of this node, in nanoseconds.
     pub fn clock_offset_ns(&self) -> i64 {
         self.clock_offset_ns.load(Ordering::Relaxed)
     }

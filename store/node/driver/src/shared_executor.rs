@@ -1,6 +1,6 @@
 //! An executor that other threads can run, too.
 
-use crate::actors::{self, Actor, Help, InlineRuns};
+use crate::actors::{self, Actor, InlinePolicy, InlineRuns};
 use crate::clock::Clock;
 use crate::executor::Executor;
 use quorate_types::Time;
@@ -50,8 +50,8 @@ impl SharedExecutor {
 
     fn set(&self, running: Option<Running>) {
         // After a panic, the node has failed, and nothing here can be trusted.
-        if let Ok(mut place) = self.running.lock() {
-            *place = running;
+        if let Ok(mut locked) = self.running.lock() {
+            *locked = running;
         }
     }
 
@@ -69,14 +69,16 @@ impl SharedExecutor {
 }
 
 impl Actor for SharedExecutor {
-    fn try_run(&self, help: Help) -> bool {
+    fn try_run(&self, help: InlinePolicy) -> bool {
         let mut running = match self.running.try_lock() {
             Ok(running) => running,
             Err(TryLockError::WouldBlock | TryLockError::Poisoned(_)) => return false,
         };
         let Some(Running { executor, wakes_at, clock, inline_runs }) = running.as_mut() else { return false };
         let begun_at = clock.now();
-        if inline_runs.as_ref().is_some_and(|inline_runs| help != Help::All || !inline_runs.may_run(begun_at))
+        if inline_runs
+            .as_ref()
+            .is_some_and(|inline_runs| help != InlinePolicy::All || !inline_runs.may_run(begun_at))
         {
             return false;
         }

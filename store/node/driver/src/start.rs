@@ -17,8 +17,8 @@ use crate::member_announcement::publish;
 use crate::membership::MembersChanged;
 use crate::node_identity::NodeIdentity;
 use crate::open::open;
+use crate::peer_directory::PeerDirectory;
 use crate::peers::{Source, bootstrap, introduction, protect};
-use crate::roster::Roster;
 use crate::runner::Runner;
 use crate::shard_handle::ShardHandle;
 use crate::shared::NodeShared;
@@ -94,9 +94,9 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
 
     let setup = MachineSetup { config: &config, clock, shared: shared.clone(), bootstrapper, crash_recovery };
     let (executors, shards) = place(opened.groups, opened.replicas, listeners, &setup);
-    let roster = Arc::new(Roster::new(own.me, &own.members, own.is_new).with_options(&config));
-    roster.bootstrapping.begin(opened.bootstrap);
-    let node = HandleInner::new(config, own.cluster, own.me, roster, clock, shared, shards);
+    let peer_directory = Arc::new(PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config));
+    peer_directory.bootstrapping.begin(opened.bootstrap);
+    let node = HandleInner::new(config, own.cluster, own.me, peer_directory, clock, shared, shards);
     let handle = Handle { inner: Arc::new(node) };
     Running::start(handle, peer_address, executors, opened.log, &security, crash_file)
 }
@@ -196,14 +196,17 @@ impl Running {
             })?;
         }
 
-        let members_changed =
-            MembersChanged { roster: node.roster.clone(), executors: running.inboxes.clone(), shared };
+        let members_changed = MembersChanged {
+            peer_directory: node.peer_directory.clone(),
+            executors: running.inboxes.clone(),
+            shared,
+        };
         let default = running.handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
         let list = default.local_view().members().clone();
         if !list.present.is_empty() {
             members_changed.notify(&list);
         }
-        if node.roster.bootstrapping.is_pending() {
+        if node.peer_directory.bootstrapping.is_pending() {
             let bootstrap = bootstrap(introduction(&node), security.clone(), members_changed.clone());
             executors[0].tasks.push(Box::pin(bootstrap));
         }
@@ -277,6 +280,6 @@ impl Drop for Running {
         self.handle.inner.shared.waiters.close();
         let has_failed = self.handle.inner.shared.failure.borrow().is_some();
         self.crash_file.iter().filter(|_| !has_failed).for_each(|file| file.end());
-        self.handle.inner.roster.bootstrapping.end(!has_failed);
+        self.handle.inner.peer_directory.bootstrapping.end(!has_failed);
     }
 }

@@ -22,15 +22,15 @@ const LARGE_LEN_BYTES: usize = 1 << 20;
 const IDLE: u64 = u64::MAX;
 
 /// The longest recent wait.
-pub struct Longest {
+pub struct LongestWait {
     start: Instant,
     /// `window | µs`, for even and odd windows. The value of a newer window is always larger than that of an older one.
     slots: [AtomicU64; 2],
 }
 
-impl Longest {
+impl LongestWait {
     fn new(start: Instant) -> Self {
-        Longest { start, slots: std::array::from_fn(|_| AtomicU64::new(0)) }
+        LongestWait { start, slots: std::array::from_fn(|_| AtomicU64::new(0)) }
     }
 
     /// Records a wait that has just ended.
@@ -62,17 +62,17 @@ fn window(elapsed: Duration) -> u64 {
 pub struct Pressure {
     start: Instant,
     /// Writing a batch to the log and syncing it.
-    pub log_sync: Longest,
+    pub log_sync: LongestWait,
     /// From a client's write until the executor processes it.
-    pub executor_queue: Longest,
+    pub executor_queue: LongestWait,
     /// From the commit of entries until the apply thread processes them.
-    pub apply_queue: Longest,
+    pub apply_queue: LongestWait,
     /// Applying a batch of entries.
-    pub apply: Longest,
+    pub apply: LongestWait,
     /// The time in a tenth of a second in which the executor was ready to run but did not run.
-    pub run_queue: Longest,
+    pub run_queue: LongestWait,
     /// From a heartbeat that confirms reads to its response.
-    pub round_trip: Longest,
+    pub round_trip: LongestWait,
     /// The start of the current sync, in µs since the start of the node.
     syncing_since_us: AtomicU64,
 }
@@ -128,7 +128,7 @@ impl Evidence {
 impl Pressure {
     pub(crate) fn new() -> Self {
         let start = Instant::now();
-        let longest = || Longest::new(start);
+        let longest = || LongestWait::new(start);
         Pressure {
             start,
             log_sync: longest(),
@@ -174,14 +174,14 @@ impl Pressure {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cause, Evidence, Longest, Pressure, window};
+    use super::{Cause, Evidence, LongestWait, Pressure, window};
     use std::time::{Duration, Instant};
 
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
     fn the_longest_recent_wait_is_kept() {
-        let longest = Longest::new(Instant::now());
+        let longest = LongestWait::new(Instant::now());
         assert_eq!(longest.get_at(window(Duration::ZERO)), Duration::ZERO);
         for (at, took) in [(2, 9), (2, 5), (3, 4)] {
             longest.note_at(at, took * MS);

@@ -8,7 +8,7 @@
 //! all of them.
 
 use quorate_node::{RedisResponse, WriteResult};
-use quorate_types::{Lock, RequestFailure, UNANSWERED};
+use quorate_types::{Lock, NO_WAITER, RequestFailure};
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -76,7 +76,7 @@ impl Waiters {
     /// request.
     pub fn register(&self) -> (Waiting<'_>, oneshot::Receiver<Completion>) {
         let mut sequence = self.next.fetch_add(1, Ordering::Relaxed);
-        if sequence == UNANSWERED {
+        if sequence == NO_WAITER {
             sequence = self.next.fetch_add(1, Ordering::Relaxed);
         }
         let (sender, receiver) = oneshot::channel();

@@ -93,8 +93,8 @@ pub enum Input {
         /// The term of the entry at `index`.
         term: Term,
         /// The requests of this node in the applied entries.
-        answered: Vec<u64>,
-        /// Cluster time minus this node's time, in ns.
+        responded: Vec<u64>,
+        /// Log time minus this node's time, in ns.
         clock_offset_ns: i64,
     },
     /// The machine has calculated its state hash.
@@ -254,7 +254,7 @@ pub enum Effect {
         leader: Option<NodeId>,
     },
     /// A message was ignored because no correct member sends it.
-    Ignored { group: GroupId, from: NodeId, what: Impossible },
+    Ignored { group: GroupId, from: NodeId, what: InvalidMessage },
     /// The state of this replica differs from the leader's. It must not serve any more requests.
     Diverged {
         group: GroupId,
@@ -265,7 +265,7 @@ pub enum Effect {
 
 /// The reason why a message was ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Impossible {
+pub enum InvalidMessage {
     /// The term is too high.
     #[error("the term {0} is impossibly high")]
     Term(Term),

@@ -40,7 +40,7 @@ pub use fan_out::{FanOut, ShardMap};
 pub use group::Group;
 pub use group::restore::{RecoveredLog, TablesBehindLog, restore};
 pub use input::{
-    ChunkRequest, Effect, Impossible, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
+    ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
 };
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;

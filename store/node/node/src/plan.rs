@@ -10,7 +10,7 @@
 //! The PACELC class (Abadi 2012) has two parts. In a *p*artition, an operation preserves *a*vailability or
 //! *c*onsistency. *E*lse, it preserves *l*atency or *c*onsistency.
 
-use crate::declaration::{Data, Declarations, Durability, Keyspace, Level, WRITE_COPIES};
+use crate::declaration::{DEFAULT_WRITE_QUORUM, Data, Declarations, Durability, Keyspace, Level};
 use quorate_redis_data::EvictionPolicy;
 use serde::Serialize;
 use std::fmt::Write;
@@ -403,7 +403,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
 
 /// Where acknowledged writes are stored.
 fn copies(keyspace: &Keyspace) -> String {
-    let nodes = match keyspace.writes.unwrap_or(WRITE_COPIES) {
+    let nodes = match keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM) {
         _ if keyspace.level.has_leader() => "a majority of nodes".to_owned(),
         1 => "one node".to_owned(),
         copies if keyspace.level == Level::Eventual => format!("{copies} nodes"),

@@ -44,10 +44,10 @@ impl Rig {
         assert_eq!(self.step(now, MachineInput::Apply { entries: vec![entry] }), None);
     }
 
-    fn grant(&mut self, now: Time, term: u64, cluster_time_ns: u64) {
+    fn grant(&mut self, now: Time, term: u64, log_time_ns: u64) {
         let id = ProposalId { origin: NodeId(2), sequence: 1 };
         let command = Command::LeaseGrant { id: LEASE, ttl_s: TTL_S };
-        let bytes = Envelope { id, cluster_time_ns, ..command.into() }.encode();
+        let bytes = Envelope { id, log_time_ns, ..command.into() }.encode();
         self.apply(now, term, Payload::Command(bytes));
     }
 

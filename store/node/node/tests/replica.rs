@@ -56,7 +56,7 @@ fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time,
             tables,
             entries,
             may_lack_entries: !is_clean,
-            start: 0,
+            min_incarnation: 0,
             guard: EntryGuard::default(),
         },
         now,
@@ -75,7 +75,7 @@ fn a_replica_without_the_merged_rows_in_its_log_is_rejected() {
         tables,
         entries: vec![named],
         may_lack_entries: false,
-        start: 0,
+        min_incarnation: 0,
         guard: EntryGuard::default(),
     };
     let protocol = Config::new(NodeId(1));
@@ -109,7 +109,7 @@ impl Cluster {
         let start = MemberCommand::StartReplicas {
             groups: vec![GROUP],
             nodes: NODES.map(NodeId).to_vec(),
-            copies: None,
+            replication_factor: None,
         };
         let list = Members::of(NODES.map(self::member), 1).apply(&start).expect("there are members");
         Cluster {
@@ -434,7 +434,7 @@ fn unsupported_commands_are_refused_with_a_reason() {
 #[test]
 fn reads_and_writes_need_as_many_nodes_as_declared() {
     let mut cluster = Cluster::with(|protocol| {
-        (protocol.write_copies, protocol.read_copies, protocol.is_strict) = (2, 2, true);
+        (protocol.write_quorum, protocol.read_quorum, protocol.is_strict) = (2, 2, true);
     });
     cluster.run(100);
     assert_eq!(cluster.get(1, "SET key 1"), Reply::OK);

@@ -6,7 +6,7 @@
 //! **Idea:** a node refuses to start with such a declaration, and does not record it.
 
 use crate::OpenError;
-use crate::undeclared::Known;
+use crate::undeclared::KnownKeyspace;
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::RedisEntry;
 use quorate_node::declaration::{Data, Declarations, Keyspace};
@@ -18,7 +18,7 @@ use quorate_redis_data::{Change, DatabaseSize, Effect};
 /// # Errors
 /// [`OpenError::HidesDatabase`] if a database with keys belongs to another keyspace `now`, but did not `before`.
 pub(crate) fn check(
-    before: &[Known],
+    before: &[KnownKeyspace],
     now: &Declarations,
     keyspace: &Keyspace,
     sizes: impl Iterator<Item = DatabaseSize>,

@@ -2,7 +2,7 @@
 
 use crate::opened::{Opened, OpenedGroup, OpenedReplica};
 use crate::shard_tables::{self, Shard};
-use crate::undeclared::{self, Known};
+use crate::undeclared::{self, KnownKeyspace};
 use crate::{Bootstrap, Log, OpenError, databases, skipped};
 use quorate_consensus::raft::{
     CompactedTerms, Config, Configuration, Entry, HardState, LogWrite, Raft, Restored, SnapshotMeta,
@@ -11,7 +11,7 @@ use quorate_kv::watch::{HubOptions, WatchHub};
 use quorate_kv::{Kv, KvOptions};
 use quorate_leaderless as leaderless;
 use quorate_node::declaration::{
-    DATABASES_MAX, DEFAULT_GROUP, Data, Declarations, Durability, Keyspace, Level, WRITE_COPIES,
+    DATABASES_MAX, DEFAULT_GROUP, DEFAULT_WRITE_QUORUM, Data, Declarations, Durability, Keyspace, Level,
 };
 use quorate_node::{
     CrashRecovery, EntryId, Group, KeysMachine, LocalReads, Machine, RecoveredLog, RecoveredReplica,
@@ -28,19 +28,20 @@ use std::sync::Arc;
 /// The settings that are needed to open a node.
 #[derive(Clone, Debug)]
 pub struct Plan<'a> {
-    /// The cluster. A directory of another one is rejected.
+    /// A data directory of another cluster is rejected.
     pub cluster: ClusterId,
-    /// The node. A directory of another one is rejected.
+    /// A data directory of another node is rejected.
     pub me: NodeId,
-    /// The name of the node. It is part of the directory's identity.
+    /// The name of the node. It is part of the data directory's identity.
     pub name: &'a str,
     /// The initial voters of the default keyspace. Its log contains those of the other keyspaces.
     pub members: &'a [NodeId],
-    /// The initial record of a new directory.
+    /// The initial record of a new data directory.
     pub bootstrap: BootstrapRecord,
     pub declarations: &'a Declarations,
-    /// The time in seconds, for [`RecoveredReplica::start`].
-    pub start: u32,
+    /// The lowest incarnation number for a replica without a leader. It must grow with each start, like the Unix time
+    /// in seconds.
+    pub min_incarnation: u32,
     /// The settings of the Raft cores.
     pub raft: Config,
     /// The settings of replicas without a leader, except for what their keyspaces declare.
@@ -63,8 +64,8 @@ pub struct Plan<'a> {
 /// shards of a keyspace are ready, so that the time for opening does not count towards election timeouts.
 ///
 /// # Errors
-/// [`OpenError`]. A new directory may already have its identity and empty logs. In an existing one, nothing was lost or
-/// replaced.
+/// [`OpenError`]. A new data directory may already have its identity and empty logs. In an existing one, nothing was
+/// lost or replaced.
 pub fn open(
     plan: &Plan<'_>,
     disk: &Arc<dyn Disk>,
@@ -98,7 +99,7 @@ pub fn open(
     log.sync()?;
     data_dir.begin(disk.as_ref(), opener.complete_since)?;
     // From here on, each declared keyspace has a log. If one is missing later, it was lost.
-    for Known { keyspace: was, was_declared } in &opener.known {
+    for KnownKeyspace { keyspace: was, was_declared } in &opener.known {
         let now = plan.declarations.get(&was.name);
         if now != Some(was) && (now.is_some() || *was_declared) {
             tracing::info!(was = was.canonical_line(), "the declaration of a keyspace has changed");
@@ -144,7 +145,7 @@ fn claim(plan: &Plan<'_>, disk: &dyn Disk, path: &Path) -> Result<DataDir, OpenE
     if let Some(identity) = data_dir.identity() {
         let is_served = |was: &&str| {
             let now = |was: &Keyspace| plan.declarations.get(&was.name);
-            Known::of_line(was).is_some_and(|Known { keyspace, .. }| {
+            KnownKeyspace::of_line(was).is_some_and(|KnownKeyspace { keyspace, .. }| {
                 now(&keyspace).is_none_or(|now| now.can_follow(&keyspace))
             })
         };
@@ -170,7 +171,7 @@ struct Opener<'a> {
     recovered: BTreeMap<GroupId, RecoveredGroup>,
     compacted_terms: BTreeMap<GroupId, CompactedTerms>,
     /// The keyspaces that have had a log here.
-    known: Vec<Known>,
+    known: Vec<KnownKeyspace>,
     /// The gaps that the last run left in logs that are acknowledged before they are synced.
     gaps: Gaps,
     complete_since: BTreeMap<GroupId, Term>,
@@ -253,18 +254,18 @@ impl Opener<'_> {
                 Durability::Disk => leaderless::Durability::Disk,
                 Durability::Memory => leaderless::Durability::Memory,
             },
-            write_copies: keyspace.writes.unwrap_or(WRITE_COPIES).into(),
-            read_copies: keyspace.reads.unwrap_or(1).into(),
+            write_quorum: keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into(),
+            read_quorum: keyspace.reads.unwrap_or(1).into(),
             is_strict: keyspace.level == Level::Eventual,
             max_recent_bytes: self.plan.leaderless.max_recent_bytes / keyspace.shards().len(), // for all shards
             ..self.plan.leaderless.clone()
         };
         let level = keyspace.level.name();
         let options = ReplicaOptions { id, level, databases: DATABASES_MAX, protocol };
-        let (may_lack_entries, start) = (!self.gaps.ended(), self.plan.start);
+        let (may_lack_entries, min_incarnation) = (!self.gaps.ended(), self.plan.min_incarnation);
         let replayed = entries.iter().filter(|entry| entry.index > stored).count();
         let guard = self.plan.crash_recovery.guard(id, replayed as u64);
-        let recovered = RecoveredReplica { tables, entries, may_lack_entries, start, guard };
+        let recovered = RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, guard };
         let replica = Replica::open(options, recovered, now(), seed).map_err(failed)?;
         if !self.is_declared(keyspace) && replica.database_sizes().any(|size| size.keys > 0) {
             return Err(undeclared::refuse(keyspace));
@@ -434,7 +435,7 @@ impl Opener<'_> {
         had_log: bool,
     ) -> Result<(), OpenError> {
         let term = restored.hard_state.term;
-        let in_memory = |known: &Known| {
+        let in_memory = |known: &KnownKeyspace| {
             known.keyspace.name == keyspace.name && known.keyspace.durability == Durability::Memory
         };
         let was_in_memory = self.known.iter().any(in_memory);

@@ -20,28 +20,28 @@ use quorate_storage::Identity;
 const UNDECLARED: char = '-';
 
 /// A keyspace that has had a log in this directory.
-pub(crate) struct Known {
+pub(crate) struct KnownKeyspace {
     pub(crate) keyspace: Keyspace,
     /// Whether the last run served it.
     pub(crate) was_declared: bool,
 }
 
-impl Known {
+impl KnownKeyspace {
     /// Parses a line; `None` if this version does not know this kind of keyspace.
-    pub(crate) fn of_line(line: &str) -> Option<Known> {
+    pub(crate) fn of_line(line: &str) -> Option<KnownKeyspace> {
         let undeclared = line.strip_prefix(UNDECLARED);
         let keyspace = Keyspace::of_canonical_line(undeclared.unwrap_or(line))?;
-        Some(Known { keyspace, was_declared: undeclared.is_none() })
+        Some(KnownKeyspace { keyspace, was_declared: undeclared.is_none() })
     }
 }
 
 /// The keyspaces that have had a log in the directory.
-pub(crate) fn known(identity: &Identity) -> Vec<Known> {
-    identity.declarations.lines().filter_map(Known::of_line).collect()
+pub(crate) fn known(identity: &Identity) -> Vec<KnownKeyspace> {
+    identity.declarations.lines().filter_map(KnownKeyspace::of_line).collect()
 }
 
 /// The lines that the directory records when a node runs with these declarations.
-pub(crate) fn lines(declarations: &Declarations, known: &[Known]) -> String {
+pub(crate) fn lines(declarations: &Declarations, known: &[KnownKeyspace]) -> String {
     let undeclared = known.iter().filter(|known| declarations.get(&known.keyspace.name).is_none());
     let undeclared = undeclared.map(|known| format!("{UNDECLARED}{}\n", known.keyspace.canonical_line()));
     declarations.canonical_text() + &undeclared.collect::<String>()

@@ -46,7 +46,7 @@ fn dissertation_9_6_a_returning_member_does_not_disturb_the_leader() {
     }
     cluster.tick(id(3));
     cluster.deliver();
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.tick(id(1));
     cluster.deliver();
     assert_eq!(cluster.leader(), Some(id(1)));
@@ -134,7 +134,7 @@ fn dissertation_4_3_a_joint_configuration_needs_both_majorities() {
     cluster.tick(id(1));
     cluster.deliver();
     assert_eq!(cluster.leader(), None, "three of five voters, but only one of the three old ones");
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.elect(id(1));
 }
 

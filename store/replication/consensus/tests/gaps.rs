@@ -23,7 +23,7 @@ fn a_vote_with_a_gap_does_not_elect_a_member_without_the_entry() {
     let (mut cluster, last) = cluster_with_a_write_on_two();
     cluster.crash_and_lose(id(2), last);
     assert!(cluster.raft(id(2)).has_gap());
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.isolate(id(1));
     cluster.network.clear();
     for _ in 0..3 {
@@ -38,7 +38,7 @@ fn a_vote_with_a_gap_does_not_elect_a_member_without_the_entry() {
             );
         }
     }
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.crash(id(1));
     cluster.restart(id(1));
     // After the first attempt, it knows the term of the others.
@@ -56,7 +56,7 @@ fn a_vote_with_a_gap_does_not_elect_a_member_without_the_entry() {
 #[test]
 fn a_gap_ends_with_the_first_entry_of_a_leader_elected_after_the_crash() {
     let (mut cluster, last) = cluster_with_a_write_on_two();
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.crash_and_lose(id(2), last);
     let complete_since = cluster.raft(id(2)).term();
     cluster.tick(id(1));
@@ -90,7 +90,7 @@ fn the_former_leader_can_be_elected_by_a_member_that_lost_its_entries() {
 #[test]
 fn members_that_all_have_gaps_elect_the_one_with_the_longest_log() {
     let (mut cluster, last) = cluster_with_a_write_on_two();
-    cluster.cut.clear();
+    cluster.blocked.clear();
     cluster.crash_and_lose(id(1), last.next());
     cluster.crash_and_lose(id(2), last);
     cluster.crash_and_lose(id(3), last.next());

@@ -77,9 +77,9 @@ impl Scenario {
             ["deliver"] => cluster.deliver(),
             ["deliver", on] => cluster.deliver_where(|from, to| (from, to) == link(on)),
             ["drop", on] => cluster.drop_where(|from, to| (from, to) == link(on)),
-            ["cut", on] => drop(cluster.cut.insert(link(on))),
+            ["cut", on] => drop(cluster.blocked.insert(link(on))),
             ["isolate", id] => cluster.isolate(node(id)),
-            ["heal"] => cluster.cut.clear(),
+            ["heal"] => cluster.blocked.clear(),
             ["hold", id] => cluster.member(node(id)).disk.is_held = true,
             ["persist", id] => {
                 cluster.member(node(id)).disk.is_held = false;

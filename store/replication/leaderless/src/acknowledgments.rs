@@ -26,7 +26,7 @@ pub(crate) const MAX_LAG_TIMEOUTS: u32 = 3;
 
 /// What is known of another replica.
 pub(crate) struct Peer {
-    pub(crate) heard_at: Time,
+    pub(crate) last_contact: Time,
     /// The newest epoch in which it announced its version.
     epoch: Option<Epoch>,
     /// This field and the next two are from the peer's [`Acknowledgment`]s.
@@ -39,7 +39,7 @@ impl Peer {
     /// Nothing is known yet. The peer counts as reachable until it has been silent for too long.
     pub(crate) fn new(now: Time) -> Self {
         let (version, durable) = (VersionVector::new(), VersionVector::new());
-        Peer { heard_at: now, epoch: None, version, durable, unix_ms: i64::MIN }
+        Peer { last_contact: now, epoch: None, version, durable, unix_ms: i64::MIN }
     }
 
     /// Whether it has announced its version in this epoch.
@@ -49,7 +49,7 @@ impl Peer {
 }
 
 /// What the disks of all replicas had at one moment.
-struct Common {
+struct DurableVersions {
     /// On every disk.
     version: VersionVector,
     /// On any disk.
@@ -61,16 +61,16 @@ struct Common {
 /// Which updates are stable.
 ///
 /// **Invariant:** `version` never shrinks.
-pub(crate) struct Stability {
+pub(crate) struct StableUpdates {
     /// The updates that were reported as stable, including before a restart.
     version: VersionVector,
     /// The updates that become stable once this replica has everything that the others had.
-    next: Option<Common>,
+    next: Option<DurableVersions>,
 }
 
-impl Stability {
+impl StableUpdates {
     pub(crate) fn new(version: VersionVector) -> Self {
-        Stability { version, next: None }
+        StableUpdates { version, next: None }
     }
 
     pub(crate) fn version(&self) -> &VersionVector {
@@ -197,26 +197,26 @@ impl Leaderless {
         }
     }
 
-    /// Whether writes wait for a copy on `node`. They do not wait for one that is heard but lacks an update for too
+    /// Whether writes wait for a copy on `node`. They do not wait for one that is active but lacks an update for too
     /// long: it may not hear this replica, its disk may be slow, or it may be catching up. So no write waits longer
     /// than `response_timeout`.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        self.takes_copies(node, self.config.response_timeout)
+        self.is_keeping_up(node, self.config.response_timeout)
     }
 
-    /// Whether `node` is heard, and has every update that this replica made `max_lag` ago. A new replica takes no
+    /// Whether `node` is active, and has every update that this replica made `max_lag` ago. A new replica takes no
     /// copies until it has data; then it announces its version.
-    fn takes_copies(&self, node: NodeId, max_lag: Duration) -> bool {
+    fn is_keeping_up(&self, node: NodeId, max_lag: Duration) -> bool {
         let Some(peer) = self.peers.get(&node) else { return true };
         let has_data = peer.epoch.is_some() || self.replicas.current.contains_key(&node);
         let copied = peer.version.get(self.replica).unwrap_or(0);
-        bug!(LaggingReplicaAwaited, return has_data && self.is_heard(node));
-        has_data && self.is_heard(node) && copied >= self.recent_writes.upto(self.now, max_lag)
+        bug!(LaggingReplicaAwaited, return has_data && self.is_active(node));
+        has_data && self.is_active(node) && copied >= self.recent_writes.upto(self.now, max_lag)
     }
 
     /// Whether a message of `node` has arrived lately.
-    pub(crate) fn is_heard(&self, node: NodeId) -> bool {
-        let is_recent = |peer: &Peer| self.now.since(peer.heard_at) < self.config.response_timeout;
+    pub(crate) fn is_active(&self, node: NodeId) -> bool {
+        let is_recent = |peer: &Peer| self.now.since(peer.last_contact) < self.config.response_timeout;
         self.peers.get(&node).is_none_or(is_recent)
     }
 
@@ -243,14 +243,14 @@ impl Leaderless {
     }
 
     /// Whether a write can be accepted and replicated now. If not, the caller rejects it before it evaluates it.
-    /// `copies` is the number that the client demands, if it does. Then fewer are not enough, even if the keyspace is
+    /// `quorum` is the number that the client demands, if it does. Then fewer are not enough, even if the keyspace is
     /// not strict.
     #[must_use]
-    pub fn accepts_writes(&self, copies: Option<usize>) -> bool {
-        let (is_strict, copies) =
-            (self.config.is_strict || copies.is_some(), copies.unwrap_or(self.config.write_copies));
+    pub fn accepts_writes(&self, quorum: Option<usize>) -> bool {
+        let (is_strict, quorum) =
+            (self.config.is_strict || quorum.is_some(), quorum.unwrap_or(self.config.write_quorum));
         let max_lag = MAX_LAG_TIMEOUTS * self.config.response_timeout;
-        let is_replicable = || self.replicas.has_quorum(|_| copies, |node| self.takes_copies(node, max_lag));
+        let is_replicable = || self.replicas.has_quorum(|_| quorum, |node| self.is_keeping_up(node, max_lag));
         // No other replica would receive a write from a node that has left the cluster.
         let is_member = !self.replicas.removed.contains(&self.replica.node);
         let can_write =
@@ -269,11 +269,11 @@ impl Leaderless {
         if self.replicated == self.own_sequence() {
             return;
         }
-        let mut write_copies = self.config.write_copies;
-        bug!(OwnCopyCountedTwice, write_copies -= 1);
+        let mut write_quorum = self.config.write_quorum;
+        bug!(OwnCopyCountedTwice, write_quorum -= 1);
         let needed = |set: &Members| {
             let reachable = set.keys().filter(|node| self.is_reachable(**node)).count();
-            write_copies.min(if self.config.is_strict { usize::MAX } else { reachable })
+            write_quorum.min(if self.config.is_strict { usize::MAX } else { reachable })
         };
         let here = self.copied_by(self.replica.node);
         let candidates = self.copied().filter(|sequence| *sequence <= here);
@@ -298,29 +298,29 @@ impl Leaderless {
     /// on any disk at that moment. Later updates do not matter. Otherwise, nothing would ever be stable while others
     /// write and one link is slow.
     fn report_stable(&mut self, out: &mut Vec<Effect>) {
-        if self.stability.next.is_none() {
-            self.stability.next = self.common_now();
+        if self.stable_updates.next.is_none() {
+            self.stable_updates.next = self.common_now();
         }
-        let is_here = |common: &mut Common| {
+        let is_here = |common: &mut DurableVersions| {
             bug!(StableBeforeDelivered, return true);
             self.log.version().includes(&common.all)
         };
         if self.fetcher.has_rows() {
-            return coverage_points::STABILITY_WAITED.reach();
+            return coverage_points::STABLE_UPDATES_WAITED.reach();
         }
-        match self.stability.next.take_if(is_here) {
-            Some(Common { version, unix_ms, .. }) => {
-                self.stability.raise(&version);
+        match self.stable_updates.next.take_if(is_here) {
+            Some(DurableVersions { version, unix_ms, .. }) => {
+                self.stable_updates.raise(&version);
                 self.log.on_stable(&version);
                 out.push(Effect::Stable { version, unix_ms });
             }
-            None => coverage_points::STABILITY_WAITED.reach(),
+            None => coverage_points::STABLE_UPDATES_WAITED.reach(),
         }
     }
 
     /// What the disks of all replicas have, as far as this replica knows. `None` if one of them has not announced it in
     /// this epoch, or may still take updates of an earlier incarnation.
-    fn common_now(&self) -> Option<Common> {
+    fn common_now(&self) -> Option<DurableVersions> {
         let mut version = self.log.journal.durable().clone();
         let mut all = VersionVector::new();
         let mut unix_ms = self.log.journal.durable_until(self.unix_ms);
@@ -339,6 +339,6 @@ impl Leaderless {
             all.merge(&peer.durable);
             unix_ms = unix_ms.min(peer.unix_ms);
         }
-        Some(Common { version, all, unix_ms })
+        Some(DurableVersions { version, all, unix_ms })
     }
 }

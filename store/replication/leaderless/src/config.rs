@@ -13,19 +13,19 @@ pub enum Durability {
     Memory,
 }
 
-/// The settings of a core. Start with [`Config::new`] and change what is different. `durability`, `write_copies` and
-/// `read_copies` must be equal on all replicas.
+/// The settings of a core. Start with [`Config::new`] and change what is different. `durability`, `write_quorum` and
+/// `read_quorum` must be equal on all replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub node: NodeId,
     pub durability: Durability,
     /// W: an update is replicated when this many replicas have a copy, or all if there are fewer.
-    pub write_copies: usize,
-    /// Whether a write needs `write_copies` even if fewer replicas are reachable. If not, copies on all reachable
+    pub write_quorum: usize,
+    /// Whether a write needs `write_quorum` even if fewer replicas are reachable. If not, copies on all reachable
     /// replicas are enough.
     pub is_strict: bool,
     /// R: how many replicas a read needs, including this one, or all if there are fewer.
-    pub read_copies: usize,
+    pub read_quorum: usize,
     /// How often a replica announces its version.
     pub announce_interval: Duration,
     /// How often it does so while a write or a read waits. Also the delay before a missing update is fetched, because
@@ -52,9 +52,9 @@ impl Config {
         Config {
             node,
             durability: Durability::Disk,
-            write_copies: 2,
+            write_quorum: 2,
             is_strict: false,
-            read_copies: 1,
+            read_quorum: 1,
             announce_interval: Duration::from_millis(500),
             retry_interval: Duration::from_millis(100),
             response_timeout: Duration::from_secs(1),
@@ -77,8 +77,8 @@ impl Config {
             return Err(InvalidConfig::ResponseTimeoutTooShort);
         }
         let bounds = [
-            ("write_copies", self.write_copies),
-            ("read_copies", self.read_copies),
+            ("write_quorum", self.write_quorum),
+            ("read_quorum", self.read_quorum),
             ("retry_interval", self.retry_interval.as_nanos().min(1) as usize),
             ("announce_interval", self.announce_interval.as_nanos().min(1) as usize),
             ("max_message_bytes", self.max_message_bytes),
@@ -132,7 +132,7 @@ mod tests {
         };
         check(|_| (), Ok(()));
         check(|c| c.node = NodeId(0), Err(InvalidConfig::NodeIsZero));
-        check(|c| c.write_copies = 0, Err(InvalidConfig::Zero { field: "write_copies" }));
+        check(|c| c.write_quorum = 0, Err(InvalidConfig::Zero { field: "write_quorum" }));
         check(|c| c.retry_interval = Duration::ZERO, Err(InvalidConfig::Zero { field: "retry_interval" }));
         check(|c| c.response_timeout = c.announce_interval, Err(InvalidConfig::ResponseTimeoutTooShort));
     }

@@ -5,7 +5,7 @@ quorate_types::coverage_points! {
     EPOCH_REFUSED, "leaderless: a message was rejected because of its epoch";
     LOG_FULL, "leaderless: updates were dropped because the log is too slow";
     WAITING_FULL, "leaderless: an update was dropped because too many wait";
-    STABILITY_WAITED, "leaderless: nothing was reported as stable because updates are missing";
+    STABLE_UPDATES_WAITED, "leaderless: nothing was reported as stable because updates are missing";
     CHUNK_FETCHED_AGAIN, "leaderless: a chunk of rows was requested again";
     LATE_ROWS_DROPPED, "leaderless: late rows were dropped";
     ROWS_OF_TWO_STATES, "leaderless: rows were requested again because they came from two states";

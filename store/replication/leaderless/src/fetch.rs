@@ -126,7 +126,7 @@ impl Leaderless {
         let open = self.fetcher.open.take();
         // A source that has sent nothing yet and is silent may be gone for good.
         let may_respond = |open: &Open| {
-            let is_silent = open.fetch.sequence == 0 && !self.is_heard(open.source);
+            let is_silent = open.fetch.sequence == 0 && !self.is_active(open.source);
             open.attempts < MAX_ATTEMPTS && self.peers.contains_key(&open.source) && !is_silent
         };
         let open = match open.filter(may_respond) {
@@ -182,7 +182,7 @@ impl Leaderless {
         if !self.log.version().includes(&peer.version) {
             peer.version.intersect(self.log.version());
             peer.durable.intersect(self.log.version());
-            self.stability.restart();
+            self.stable_updates.restart();
         }
     }
 
@@ -200,7 +200,7 @@ impl Leaderless {
             return coverage_points::LATE_ROWS_DROPPED.reach();
         };
         if rows.sequence == 0 {
-            let mut is_new_enough = rows.version.includes(self.stability.version());
+            let mut is_new_enough = rows.version.includes(self.stable_updates.version());
             bug!(LateRowsMerged, is_new_enough = true);
             if !is_new_enough {
                 // An outdated source needs a moment to notice that it is one.
@@ -252,7 +252,7 @@ impl Leaderless {
         let is_first = fetch.sequence == 0;
         // A replica without any data gets all rows. Any other one has what is stable, unless its disk has lost it.
         let mut is_outdated =
-            is_first && !fetch.version.is_empty() && !fetch.version.includes(self.stability.version());
+            is_first && !fetch.version.is_empty() && !fetch.version.includes(self.stable_updates.version());
         bug!(OutdatedStateKept, is_outdated = false);
         if is_outdated {
             return self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);

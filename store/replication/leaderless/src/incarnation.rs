@@ -26,10 +26,10 @@ pub(crate) fn at_start(
     node: NodeId,
     version: &VersionVector,
     may_lack_records: bool,
-    start: u32,
+    min_incarnation: u32,
 ) -> (ReplicaId, Option<ReplicaId>) {
     let known = version.newest_incarnation(node);
-    let next = known.map_or(1, |known| known + 1).max(start);
+    let next = known.map_or(1, |known| known + 1).max(min_incarnation);
     let next = ReplicaId { node, incarnation: next };
     let mut is_whole = !may_lack_records;
     bug!(SequenceReused, is_whole = true);
@@ -109,7 +109,8 @@ impl Leaderless {
 
     /// Tells a replica that lacks stable updates which ones there are, instead of sending what it lacks.
     pub(crate) fn stable_here(&self, request: RequestId) -> Acknowledgment {
-        let (version, durable) = (self.stability.version().clone(), self.stability.version().clone());
+        let (version, durable) =
+            (self.stable_updates.version().clone(), self.stable_updates.version().clone());
         Acknowledgment { request: Some(request), version, durable, unix_ms: i64::MIN }
     }
 

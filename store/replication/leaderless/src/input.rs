@@ -25,9 +25,9 @@ pub enum Input {
     /// This replica's next updates, in order. The first dot is [`crate::Leaderless::next_dot`], and the state already
     /// contains them.
     Write { updates: Vec<NewUpdate> },
-    /// A batch of reads that must hear from `copies` replicas, this one included; from all if there are fewer. The
+    /// A batch of reads that must hear from `quorum` replicas, this one included; from all if there are fewer. The
     /// response is [`Effect::ReadReady`] or [`Effect::ReadUnavailable`]. The driver limits how many wait.
-    Read { id: ReadId, copies: usize },
+    Read { id: ReadId, quorum: usize },
     /// The log is durable up to and including this position.
     Persisted { position: LogIndex },
     /// The log cannot be written any more. The replica stops: it sends nothing and rejects reads until it is
@@ -105,7 +105,7 @@ pub struct Recovered {
     pub may_lack_records: bool,
     /// Larger than at any earlier start of this node, even if its disk was replaced by an old copy of itself. For
     /// example the time in seconds.
-    pub start: u32,
+    pub min_incarnation: u32,
 }
 
 impl Recovered {

@@ -43,7 +43,7 @@ pub use input::{Effect, Input, NewUpdate, ReadId, Recovered};
 pub use message::{Acknowledgment, Body, Fetch, Message, Record, RequestId, Rows, Update};
 pub use replicas::{Epoch, Members, Placement, Replicas};
 
-use acknowledgments::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, Stability};
+use acknowledgments::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, StableUpdates};
 use delivery::CausalLog;
 use fetch::Fetcher;
 use membership::{Arrival, has_data};
@@ -67,7 +67,7 @@ pub struct Leaderless {
     /// Updates of this replica up to here have enough copies.
     replicated: u64,
     recent_writes: RecentWrites,
-    stability: Stability,
+    stable_updates: StableUpdates,
     /// The other replicas.
     peers: BTreeMap<NodeId, Peer>,
     fetcher: Fetcher,
@@ -97,7 +97,7 @@ impl Leaderless {
     #[must_use]
     pub fn new(config: Config, recovered: Recovered, now: Time, seed: u64) -> Self {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
-        let Recovered { version, position, mut replicas, stable, records, may_lack_records, start } =
+        let Recovered { version, position, mut replicas, stable, records, may_lack_records, min_incarnation } =
             recovered;
         for record in &records {
             if let Record::Replicas(newer) = record {
@@ -107,7 +107,8 @@ impl Leaderless {
         let mut log = CausalLog::recover(version, position, records, &config);
         let node = config.node;
         let data = if has_data(&replicas, log.version(), node) { Data::Present } else { Data::Missing };
-        let (replica, next_incarnation) = incarnation::at_start(node, log.version(), may_lack_records, start);
+        let (replica, next_incarnation) =
+            incarnation::at_start(node, log.version(), may_lack_records, min_incarnation);
         if next_incarnation.is_none() {
             log.begin(replica);
         }
@@ -117,7 +118,7 @@ impl Leaderless {
             replicated: log.version().get(replica).unwrap_or(0),
             last_request: RequestId(first_request(seed)),
             recent_writes: RecentWrites::default(),
-            stability: Stability::new(stable),
+            stable_updates: StableUpdates::new(stable),
             unix_ms: i64::MIN,
             fetcher: Fetcher::default(),
             reads: Reads::default(),
@@ -142,7 +143,7 @@ impl Leaderless {
         self.now = self.now.max(now);
         self.recent_writes.on_time(self.now, MAX_LAG_TIMEOUTS * self.config.response_timeout);
         match input {
-            Input::Read { id, copies } => self.reads.push(id, copies),
+            Input::Read { id, quorum } => self.reads.push(id, quorum),
             _ if self.is_stopped => return,
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Write { updates } => self.on_write(updates, out),
@@ -183,19 +184,19 @@ impl Leaderless {
             return coverage_points::EPOCH_REFUSED.reach();
         }
         let mut is_earlier = self.log.version().newest_incarnation(from) > Some(incarnation);
-        bug!(EarlierIncarnationHeard, is_earlier = false);
+        bug!(EarlierIncarnationAccepted, is_earlier = false);
         if is_earlier {
             return coverage_points::EARLIER_INCARNATION_REFUSED.reach();
         }
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.heard_at = self.now;
+            peer.last_contact = self.now;
         }
         if !self.has_data() {
             // It needs the rows of another replica first, and has nothing to send to others.
             match body {
                 Body::Rows(rows) => self.on_rows(rows, out),
                 Body::Acknowledge(has) if self.fetcher.is_open(has.request) => {
-                    self.stability.raise(&has.version);
+                    self.stable_updates.raise(&has.version);
                 }
                 _ => {}
             }
@@ -273,7 +274,7 @@ impl Leaderless {
     /// The updates that were reported as stable. The driver stores this with the rows: see [`Recovered`].
     #[must_use]
     pub fn stable(&self) -> &VersionVector {
-        self.stability.version()
+        self.stable_updates.version()
     }
 
     /// The part of [`Leaderless::version`] that is on disk.

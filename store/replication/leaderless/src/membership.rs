@@ -64,7 +64,7 @@ impl Leaderless {
             peers.insert(node, known.unwrap_or_else(|| Peer::new(self.now)));
         }
         self.peers = peers;
-        self.stability.restart();
+        self.stable_updates.restart();
         // Some of these may come from nodes that are no longer replicas. The rest will be fetched again.
         self.log.drop_waiting();
         let mut logged = replicas.clone();
@@ -85,7 +85,7 @@ impl Leaderless {
     /// Whether to accept a message that `from` sent in `epoch`.
     pub(crate) fn admits(&self, from: NodeId, epoch: Epoch, body: &Body) -> bool {
         let is_data = matches!(body, Body::Updates { .. } | Body::Rows(_));
-        bug!(LeftReplicaHeard, {
+        bug!(LeftReplicaAccepted, {
             if is_data {
                 return true;
             }
@@ -111,19 +111,19 @@ impl Leaderless {
     ///
     /// Replicas that have left the cluster must respond too, because some updates may only be there. But the wait for
     /// them is short: they may never come back.
-    pub(crate) fn has_arrival_quorum(&self, heard: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn has_arrival_quorum(&self, responded: &BTreeSet<NodeId>) -> bool {
         let Replicas { current, removed, .. } = &self.replicas;
-        let (old, write_copies, read_copies) =
-            (current.len(), self.config.write_copies, self.config.read_copies);
-        let reads_are_fresh = write_copies + read_copies > old;
-        let smallest_quorum = if reads_are_fresh { write_copies.min(read_copies) } else { write_copies };
-        let count = heard.iter().filter(|node| current.contains_key(node)).count();
+        let (old, write_quorum, read_quorum) =
+            (current.len(), self.config.write_quorum, self.config.read_quorum);
+        let reads_are_fresh = write_quorum + read_quorum > old;
+        let smallest_quorum = if reads_are_fresh { write_quorum.min(read_quorum) } else { write_quorum };
+        let count = responded.iter().filter(|node| current.contains_key(node)).count();
         bug!(ArrivedFromOne, return count > 0);
         let has_waited =
             self.now.since(self.arrival.since) >= REMOVED_TIMEOUTS * self.config.response_timeout;
-        let is_gone = |node: &NodeId| has_waited || !self.is_heard(*node);
+        let is_gone = |node: &NodeId| has_waited || !self.is_active(*node);
         let needed = (old + 1 - smallest_quorum.min(old)).min(old - removed.len());
-        count >= needed && removed.iter().all(|node| heard.contains(node) || is_gone(node))
+        count >= needed && removed.iter().all(|node| responded.contains(node) || is_gone(node))
     }
 }
 

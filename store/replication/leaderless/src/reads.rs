@@ -31,7 +31,7 @@ pub(crate) enum Waiter {
 pub(crate) struct Read {
     waiter: Waiter,
     /// The replicas that have responded, including this one.
-    heard: BTreeSet<NodeId>,
+    responded: BTreeSet<NodeId>,
     /// The updates that these replicas have.
     pub(crate) version: VersionVector,
     pub(crate) deadline: Time,
@@ -45,8 +45,8 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub(crate) fn push(&mut self, id: ReadId, copies: usize) {
-        self.next.push((id, copies));
+    pub(crate) fn push(&mut self, id: ReadId, quorum: usize) {
+        self.next.push((id, quorum));
     }
 
     pub(crate) fn query_for(&self, waiter: &Waiter) -> Option<&Read> {
@@ -79,8 +79,8 @@ impl Reads {
 
 impl Leaderless {
     pub(crate) fn start_read(&mut self, waiter: Waiter, out: &mut Vec<Effect>) {
-        let (heard, version) = (BTreeSet::from([self.replica.node]), VersionVector::new());
-        let read = Read { waiter, heard, version, deadline: self.now + self.config.response_timeout };
+        let (responded, version) = (BTreeSet::from([self.replica.node]), VersionVector::new());
+        let read = Read { waiter, responded, version, deadline: self.now + self.config.response_timeout };
         let request = self.new_request();
         if !self.has_response(&read) {
             self.query(request, &read, out);
@@ -98,8 +98,9 @@ impl Leaderless {
         }
         let reads = std::mem::take(&mut self.reads.next);
         // A partitioned replica fails the read at once. Its clients need not wait for responses that will not come.
-        let is_possible =
-            |(_, copies): &(ReadId, usize)| self.replicas.has_quorum(|_| *copies, |node| self.is_heard(node));
+        let is_possible = |(_, quorum): &(ReadId, usize)| {
+            self.replicas.has_quorum(|_| *quorum, |node| self.is_active(node))
+        };
         let (reads, impossible): (Vec<_>, Vec<_>) = reads.into_iter().partition(is_possible);
         out.extend(impossible.into_iter().map(|(id, _)| Effect::ReadUnavailable { id }));
         if !reads.is_empty() {
@@ -108,7 +109,7 @@ impl Leaderless {
     }
 
     fn query(&self, request: RequestId, read: &Read, out: &mut Vec<Effect>) {
-        for node in self.others().filter(|node| !read.heard.contains(node)) {
+        for node in self.others().filter(|node| !read.responded.contains(node)) {
             self.send(node, Body::Query { request }, out);
         }
     }
@@ -122,21 +123,23 @@ impl Leaderless {
 
     pub(crate) fn has_response(&self, read: &Read) -> bool {
         match &read.waiter {
-            Waiter::Start => self.has_heard(&read.heard, usize::MAX),
-            Waiter::Arrival => self.has_arrival_quorum(&read.heard),
-            Waiter::Clients(reads) => reads.iter().all(|(_, copies)| self.has_heard(&read.heard, *copies)),
+            Waiter::Start => self.has_read_quorum(&read.responded, usize::MAX),
+            Waiter::Arrival => self.has_arrival_quorum(&read.responded),
+            Waiter::Clients(reads) => {
+                reads.iter().all(|(_, quorum)| self.has_read_quorum(&read.responded, *quorum))
+            }
         }
     }
 
-    fn has_heard(&self, heard: &BTreeSet<NodeId>, copies: usize) -> bool {
-        self.replicas.has_quorum(|_| copies, |node| heard.contains(&node))
+    fn has_read_quorum(&self, responded: &BTreeSet<NodeId>, quorum: usize) -> bool {
+        self.replicas.has_quorum(|_| quorum, |node| responded.contains(&node))
     }
 
     /// `from` had `version` after the request was made.
     pub(crate) fn on_response(&mut self, from: NodeId, request: RequestId, version: &VersionVector) {
         let Some(mut read) = self.reads.open.remove(&request) else { return };
         if !self.has_response(&read) {
-            read.heard.insert(from);
+            read.responded.insert(from);
             read.version.merge(version);
         }
         self.reads.open.insert(request, read);
@@ -157,7 +160,8 @@ impl Leaderless {
             if let Waiter::Clients(reads) = &mut read.waiter
                 && is_here
             {
-                let ready = reads.extract_if(.., |(_, copies)| self.has_heard(&read.heard, *copies));
+                let ready =
+                    reads.extract_if(.., |(_, quorum)| self.has_read_quorum(&read.responded, *quorum));
                 out.extend(ready.map(|(id, _)| Effect::ReadReady { id }));
             }
             let is_done = is_here && self.has_response(&read);

@@ -98,7 +98,7 @@ pub struct Placement {
     /// The nodes that have reported their arrival in this epoch.
     pub arrived: BTreeSet<NodeId>,
     /// The replication factor. `None`: all nodes store the data.
-    pub copies: Option<u8>,
+    pub replication_factor: Option<u8>,
 }
 
 impl Placement {

@@ -10,7 +10,7 @@
 //! message:   kind u8 · incarnation · epoch · the body's fields
 //! record:    kind u8 · its field
 //! update:    node · incarnation · sequence · time · dependencies · body
-//! placement: replicas · target · arrived · [copies]
+//! placement: replicas · target · arrived · [replication factor]
 //! ```
 //!
 //! Numbers are varints, byte strings carry their length ([`quorate_types::codec`]). A request is 0 where there is
@@ -90,18 +90,18 @@ impl Codec for Update {
     }
 }
 
-/// The number of copies is at the end, if there is one. So a placement must be the last value of the input.
+/// The replication factor is at the end, if there is one. So a placement must be the last value of the input.
 impl Codec for Placement {
     fn encode(&self, out: &mut Vec<u8>) {
         self.replicas.encode(out);
         self.target.encode(out);
         self.arrived.encode(out);
-        some::encode(&self.copies, out);
+        some::encode(&self.replication_factor, out);
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let (replicas, target, arrived) = (input.read()?, input.read()?, input.read()?);
-        let copies = if input.remaining() > 0 { some::decode(input)? } else { None };
-        Ok(Placement { replicas, target, arrived, copies })
+        let replication_factor = if input.remaining() > 0 { some::decode(input)? } else { None };
+        Ok(Placement { replicas, target, arrived, replication_factor })
     }
 }

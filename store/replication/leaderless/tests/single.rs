@@ -141,13 +141,13 @@ fn updates_become_stable_while_others_write() {
 #[test]
 fn a_replica_without_its_updates_stops() {
     let check = |has: &[(ReplicaId, u64)], stops: bool| {
-        let mut core = core(|config| config.read_copies = 2);
+        let mut core = core(|config| config.read_quorum = 2);
         write(&mut core, 0);
         let effects = acknowledge(&mut core, 1, B, has);
         assert_eq!(effects.contains(&Effect::DataLost), stops, "{has:?}");
         assert_eq!(core.next_deadline().is_none(), stops);
         let id = ReadId(7);
-        let read = step(&mut core, 2, Input::Read { id, copies: 2 });
+        let read = step(&mut core, 2, Input::Read { id, quorum: 2 });
         assert_eq!(read.contains(&Effect::ReadUnavailable { id }), stops);
     };
     check(&[(replica(A, 1), 0), (replica(B, 1), 3)], false);
@@ -176,9 +176,9 @@ fn a_slow_log_stops_writes() {
 
 #[test]
 fn a_read_fails_if_nobody_responds() {
-    let mut core = core(|config| config.read_copies = 2);
+    let mut core = core(|config| config.read_quorum = 2);
     let id = ReadId(1);
-    let effects = step(&mut core, 0, Input::Read { id, copies: 2 });
+    let effects = step(&mut core, 0, Input::Read { id, quorum: 2 });
     let is_query = |effect: &&Effect| matches!(effect, Effect::Send { message, .. } if matches!(message.body, Body::Query { .. }));
     assert_eq!(effects.iter().filter(is_query).count(), 2);
     let timeout = Config::new(A).response_timeout + Duration::from_millis(1);
@@ -187,13 +187,13 @@ fn a_read_fails_if_nobody_responds() {
     assert!(failed.contains(&Effect::ReadUnavailable { id }));
     // From now on, this replica knows that it is partitioned.
     let id = ReadId(2);
-    assert_eq!(step(&mut core, at_ms, Input::Read { id, copies: 2 }), [Effect::ReadUnavailable { id }]);
+    assert_eq!(step(&mut core, at_ms, Input::Read { id, quorum: 2 }), [Effect::ReadUnavailable { id }]);
 }
 
 #[test]
 fn one_query_serves_all_reads_that_came_before_it() {
     const LAST: u64 = 3000;
-    let mut core = core(|config| config.read_copies = 2);
+    let mut core = core(|config| config.read_quorum = 2);
     let respond = |core: &mut Leaderless, from, request| {
         let (version, durable) = (VersionVector::new(), VersionVector::new());
         let has = Acknowledgment { request: Some(request), version, durable, unix_ms: 1000 };
@@ -205,10 +205,10 @@ fn one_query_serves_all_reads_that_came_before_it() {
         (effects.iter().filter_map(ready).collect::<Vec<_>>(), query(&effects))
     };
     let first =
-        query(&step(&mut core, 0, Input::Read { id: ReadId(1), copies: 2 })).expect("the others are queried");
+        query(&step(&mut core, 0, Input::Read { id: ReadId(1), quorum: 2 })).expect("the others are queried");
     for id in 2..=LAST {
         assert_eq!(
-            query(&step(&mut core, 0, Input::Read { id: ReadId(id), copies: 2 })),
+            query(&step(&mut core, 0, Input::Read { id: ReadId(id), quorum: 2 })),
             None,
             "a query is open"
         );
@@ -284,9 +284,9 @@ fn what_a_slow_log_did_not_take_is_requested_again_soon() {
 #[test]
 fn a_read_waits_for_as_many_replicas_as_it_demands() {
     let mut core = core(|_| ());
-    let effects = step(&mut core, 0, Input::Read { id: ReadId(1), copies: 1 });
+    let effects = step(&mut core, 0, Input::Read { id: ReadId(1), quorum: 1 });
     assert!(effects.contains(&Effect::ReadReady { id: ReadId(1) }));
-    let more = step(&mut core, 0, Input::Read { id: ReadId(2), copies: 3 });
+    let more = step(&mut core, 0, Input::Read { id: ReadId(2), quorum: 3 });
     let request = query(&more);
     let respond = |core: &mut Leaderless, from| {
         let (version, durable) = (VersionVector::new(), VersionVector::new());

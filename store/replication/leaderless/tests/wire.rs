@@ -189,8 +189,8 @@ fn damaged_messages_are_refused() {
 
 #[test]
 fn a_placement_is_read_as_written() {
-    for copies in [None, Some(3)] {
-        let placement = Placement { copies, ..moving() };
+    for replication_factor in [None, Some(3)] {
+        let placement = Placement { replication_factor, ..moving() };
         assert_eq!(decode_whole(placement.encoded().into()), Ok(placement));
     }
 }

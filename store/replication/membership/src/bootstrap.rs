@@ -69,13 +69,16 @@ impl Bootstrapper {
         let before = self.missing();
         if !list.present.is_empty() {
             self.members.clear();
-            self.groups.retain(|(group, copies)| {
+            self.groups.retain(|(group, replication_factor)| {
                 list.groups.get(group).is_none_or(|initial| {
-                    initial.placement.as_ref().map(|placement| placement.copies) != *copies
+                    initial.placement.as_ref().map(|placement| placement.replication_factor)
+                        != *replication_factor
                 })
             });
-            let is_as_declared = |(group, copies): &(GroupId, Option<u8>)| {
-                list.replicas.get(group).is_some_and(|placement| placement.copies == *copies)
+            let is_as_declared = |(group, replication_factor): &(GroupId, Option<u8>)| {
+                list.replicas
+                    .get(group)
+                    .is_some_and(|placement| placement.replication_factor == *replication_factor)
             };
             self.replicas.retain(|replicas| !is_as_declared(replicas));
         }
@@ -94,20 +97,21 @@ impl Bootstrapper {
         // Members that do not declare a keyspace cannot hold its groups. Until they have started with the declaration,
         // all members are voters. The first voters are recorded at once: later, new members could be among them.
         let can_place = |group: GroupId| list.voters().all(|id| !list.present[&id].lacks(group));
-        let next = |(group, copies): &(GroupId, Option<u8>)| match list.groups.contains_key(group) {
-            true if copies.is_some() && !can_place(*group) => None,
-            true => Some(*copies),
-            false => Some(copies.filter(|_| can_place(*group))),
+        let next = |(group, replication_factor): &(GroupId, Option<u8>)| match list.groups.contains_key(group)
+        {
+            true if replication_factor.is_some() && !can_place(*group) => None,
+            true => Some(*replication_factor),
+            false => Some(replication_factor.filter(|_| can_place(*group))),
         };
-        let command = if let Some(copies) = self.groups.iter().find_map(next) {
-            let alike = self.groups.iter().filter(|group| next(group) == Some(copies));
+        let command = if let Some(replication_factor) = self.groups.iter().find_map(next) {
+            let alike = self.groups.iter().filter(|group| next(group) == Some(replication_factor));
             let (groups, first_candidate) = (alike.map(|(group, _)| *group).collect(), self.me);
-            MemberCommand::StartGroups { groups, voters: voters(), first_candidate, copies }
+            MemberCommand::StartGroups { groups, voters: voters(), first_candidate, replication_factor }
         } else {
-            let copies = self.replicas.first()?.1;
-            let alike = self.replicas.iter().filter(|replicas| replicas.1 == copies);
+            let replication_factor = self.replicas.first()?.1;
+            let alike = self.replicas.iter().filter(|replicas| replicas.1 == replication_factor);
             let groups = alike.map(|(group, _)| *group).collect();
-            MemberCommand::StartReplicas { groups, nodes: voters(), copies }
+            MemberCommand::StartReplicas { groups, nodes: voters(), replication_factor }
         };
         self.retry_at = Some(now + RETRY);
         Some(command)

@@ -22,16 +22,16 @@ layout! {
         64 = Promote { id },
         65 = Publish { member },
         66 = Bootstrap { bootstrap_id, members },
-        67 = StartGroups { copies = None, first_candidate, voters, groups },
-        68 = StartReplicas { copies = None, nodes, groups },
+        67 = StartGroups { replication_factor = None, first_candidate, voters, groups },
+        68 = StartReplicas { replication_factor = None, nodes, groups },
         69 = Arrived { id, group, epoch },
-        70 = StartReplicas { copies as some, nodes, groups },
+        70 = StartReplicas { replication_factor as some, nodes, groups },
         71 = Abandon { id },
-        72 = StartGroups { copies as some, first_candidate, voters, groups },
+        72 = StartGroups { replication_factor as some, first_candidate, voters, groups },
     }
     struct ClusterVersion(number)
     struct DeclaredGroups(ranges)
-    struct GroupPlacement { copies, leader, nodes }
+    struct GroupPlacement { replication_factor, leader, nodes }
 }
 
 impl MemberCommand {
@@ -95,17 +95,20 @@ mod tests {
         let encoded = [0xac, 0x02, 1, b'n', 1, 1, b'u', 0, 1, 3, 0, 0, 0];
         let bootstrap = MemberCommand::Bootstrap { members: vec![member.clone()], bootstrap_id: 7 };
         check(&bootstrap, &[&[66, 7, 1], &encoded]);
-        let start = |copies| MemberCommand::StartGroups {
+        let start = |replication_factor| MemberCommand::StartGroups {
             groups: vec![GroupId(5), GroupId(300)],
             voters: vec![id],
             first_candidate: id,
-            copies,
+            replication_factor,
         };
         let groups = [0xac, 0x02, 1, 0xac, 0x02, 2, 5, 0xac, 0x02];
         check(&start(None), &[&[67], &groups]);
         check(&start(Some(3)), &[&[72, 3], &groups]);
-        let start =
-            |copies| MemberCommand::StartReplicas { groups: vec![GroupId(5)], nodes: vec![id], copies };
+        let start = |replication_factor| MemberCommand::StartReplicas {
+            groups: vec![GroupId(5)],
+            nodes: vec![id],
+            replication_factor,
+        };
         check(&start(None), &[&[68, 1, 0xac, 0x02, 1, 5]]);
         check(&start(Some(3)), &[&[70, 3, 1, 0xac, 0x02, 1, 5]]);
         let arrived = MemberCommand::Arrived { group: GroupId(5), id, epoch: Epoch(7) };

@@ -29,7 +29,7 @@ pub enum MemberCommand {
         /// The voter that campaigns at once ([`crate::InitialVoters::first_candidate`]).
         first_candidate: NodeId,
         /// The number of replicas of each group. `None`: all voters.
-        copies: Option<u8>,
+        replication_factor: Option<u8>,
     },
     /// Records the first replicas of leaderless keyspaces, or of their shards. If they already have replicas, only
     /// their number changes.
@@ -38,7 +38,7 @@ pub enum MemberCommand {
         /// As `voters` in [`MemberCommand::StartGroups`].
         nodes: Vec<NodeId>,
         /// The number of replicas. `None`: all nodes.
-        copies: Option<u8>,
+        replication_factor: Option<u8>,
     },
     /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
     /// changes nothing.

@@ -27,7 +27,7 @@ pub(crate) struct Candidate {
 pub(crate) struct Shard {
     pub(crate) group: GroupId,
     /// The desired number of replicas.
-    pub(crate) copies: usize,
+    pub(crate) replication_factor: usize,
     /// The members that should hold it.
     pub(crate) nodes: BTreeSet<NodeId>,
 }
@@ -39,19 +39,19 @@ pub(crate) fn keyspace(group: GroupId) -> u32 {
 
 /// A fraction that can be compared. Smaller: the member has more free capacity.
 #[derive(Clone, Copy)]
-struct Fullness {
+struct Utilization {
     shards: u64,
     weight: u64,
 }
 
-impl Fullness {
-    fn is_less(self, other: Fullness) -> bool {
+impl Utilization {
+    fn is_less(self, other: Utilization) -> bool {
         self.shards * other.weight < other.shards * self.weight
     }
 }
 
 struct Shares<'a, F> {
-    places: BTreeMap<NodeId, &'a Candidate>,
+    candidates: BTreeMap<NodeId, &'a Candidate>,
     /// The number of shards that each member holds.
     loads: BTreeMap<NodeId, u64>,
     can_hold: F,
@@ -61,18 +61,19 @@ struct Shares<'a, F> {
 
 /// Moves as few replicas of `shards` as needed. `can_hold` says whether a member can hold a shard.
 pub(crate) fn place_evenly(
-    places: &[Candidate],
+    candidates: &[Candidate],
     shards: &mut [Shard],
     can_hold: impl Fn(GroupId, NodeId) -> bool,
 ) {
-    let places: BTreeMap<NodeId, &Candidate> = places.iter().map(|place| (place.node, place)).collect();
-    let loads = places.keys().map(|node| (*node, 0)).collect();
+    let candidates: BTreeMap<NodeId, &Candidate> =
+        candidates.iter().map(|candidate| (candidate.node, candidate)).collect();
+    let loads = candidates.keys().map(|node| (*node, 0)).collect();
     let keyspace = shards.first().map_or(0, |shard| keyspace(shard.group));
-    let mut members = Shares { places, loads, can_hold, keyspace };
+    let mut members = Shares { candidates, loads, can_hold, keyspace };
     for shard in shards.iter_mut() {
         shard
             .nodes
-            .retain(|node| members.places.contains_key(node) && (members.can_hold)(shard.group, *node));
+            .retain(|node| members.candidates.contains_key(node) && (members.can_hold)(shard.group, *node));
         shard.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
     }
     shards.iter_mut().for_each(|shard| members.complete(shard));
@@ -81,17 +82,17 @@ pub(crate) fn place_evenly(
 
 impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
     /// How full a member is halfway between its present number of shards and one more, or one less.
-    fn fullness(&self, node: NodeId, with_one_more: bool) -> Fullness {
+    fn utilization(&self, node: NodeId, with_one_more: bool) -> Utilization {
         let twice = 2 * self.loads[&node];
         let shards = if with_one_more { twice + 1 } else { twice.saturating_sub(1) };
-        Fullness { shards, weight: self.places[&node].weight.max(1).into() }
+        Utilization { shards, weight: self.candidates[&node].weight.max(1).into() }
     }
 
     /// All members, the one with the most capacity for another shard first.
     fn emptiest_first(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.places.keys().copied().collect();
+        let mut nodes: Vec<NodeId> = self.candidates.keys().copied().collect();
         nodes.sort_by(|a, b| {
-            let (full_a, full_b) = (self.fullness(*a, true), self.fullness(*b, true));
+            let (full_a, full_b) = (self.utilization(*a, true), self.utilization(*b, true));
             let order = (full_a.shards * full_b.weight).cmp(&(full_b.shards * full_a.weight));
             order.then_with(|| a.0.rotate_left(self.keyspace).cmp(&b.0.rotate_left(self.keyspace)))
         });
@@ -99,7 +100,7 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
     }
 
     fn region(&self, node: NodeId) -> &str {
-        &self.places[&node].region
+        &self.candidates[&node].region
     }
 
     fn regions(&self, nodes: &BTreeSet<NodeId>) -> usize {
@@ -135,12 +136,12 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
 
     /// Gives the shard as many replicas as it should have, in as many regions as possible.
     fn complete(&mut self, shard: &mut Shard) {
-        while shard.nodes.len() < shard.copies
+        while shard.nodes.len() < shard.replication_factor
             && let Some(node) = self.next(shard)
         {
             self.add(shard, node);
         }
-        while shard.nodes.len() > shard.copies
+        while shard.nodes.len() > shard.replication_factor
             && let Some(node) = self.last(shard)
         {
             self.remove(shard, node);
@@ -163,7 +164,8 @@ impl<F: Fn(GroupId, NodeId) -> bool> Shares<'_, F> {
         let mut pairs = Vec::new();
         for (position, to) in nodes.iter().enumerate() {
             let fuller = nodes[position..].iter().rev();
-            let is_fuller = |from: &&NodeId| self.fullness(*to, true).is_less(self.fullness(**from, false));
+            let is_fuller =
+                |from: &&NodeId| self.utilization(*to, true).is_less(self.utilization(**from, false));
             pairs.extend(fuller.filter(is_fuller).map(|from| (*from, *to)));
         }
         for (from, to) in pairs {
@@ -192,7 +194,7 @@ mod tests {
     use quorate_types::{GroupId, NodeId};
     use std::collections::BTreeSet;
 
-    fn places(weights: &[u16], regions: u64) -> Vec<Candidate> {
+    fn candidates(weights: &[u16], regions: u64) -> Vec<Candidate> {
         let place = |(id, weight): (u64, &u16)| Candidate {
             node: NodeId(id),
             region: format!("region {}", id % regions),
@@ -201,25 +203,27 @@ mod tests {
         (1..).zip(weights).map(place).collect()
     }
 
-    fn shards(count: u32, copies: usize) -> Vec<Shard> {
-        (0..count).map(|id| Shard { group: GroupId(256 + id), copies, nodes: BTreeSet::new() }).collect()
+    fn shards(count: u32, replication_factor: usize) -> Vec<Shard> {
+        (0..count)
+            .map(|id| Shard { group: GroupId(256 + id), replication_factor, nodes: BTreeSet::new() })
+            .collect()
     }
 
-    fn loads(places: &[Candidate], shards: &[Shard]) -> Vec<usize> {
+    fn loads(candidates: &[Candidate], shards: &[Shard]) -> Vec<usize> {
         let load =
             |place: &Candidate| shards.iter().filter(|shard| shard.nodes.contains(&place.node)).count();
-        places.iter().map(load).collect()
+        candidates.iter().map(load).collect()
     }
 
     /// Returns how many shards each member holds.
-    fn place(weights: &[u16], copies: usize) -> Vec<usize> {
-        let (places, mut shards) = (places(weights, 1), shards(32, copies));
-        place_evenly(&places, &mut shards, |_, _| true);
-        assert!(shards.iter().all(|shard| shard.nodes.len() == copies.min(places.len())));
+    fn place(weights: &[u16], replication_factor: usize) -> Vec<usize> {
+        let (candidates, mut shards) = (candidates(weights, 1), shards(32, replication_factor));
+        place_evenly(&candidates, &mut shards, |_, _| true);
+        assert!(shards.iter().all(|shard| shard.nodes.len() == replication_factor.min(candidates.len())));
         let placed = shards.clone();
-        place_evenly(&places, &mut shards, |_, _| true);
+        place_evenly(&candidates, &mut shards, |_, _| true);
         assert_eq!(shards, placed, "nothing moves without a reason");
-        loads(&places, &shards)
+        loads(&candidates, &shards)
     }
 
     #[test]
@@ -240,17 +244,17 @@ mod tests {
     #[test]
     fn only_as_many_replicas_move_as_must() {
         let mut shards = shards(128, 3);
-        place_evenly(&places(&[1; 3], 1), &mut shards, |_, _| true);
+        place_evenly(&candidates(&[1; 3], 1), &mut shards, |_, _| true);
         for count in 4..30 {
-            let (before, places) = (shards.clone(), places(&vec![1; count], 1));
-            place_evenly(&places, &mut shards, |_, _| true);
+            let (before, candidates) = (shards.clone(), candidates(&vec![1; count], 1));
+            place_evenly(&candidates, &mut shards, |_, _| true);
             let moved: usize =
                 before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
             assert!(moved <= 3 * 128 / count + 1, "{moved} moved to member {count}");
-            let loads = loads(&places, &shards);
+            let loads = loads(&candidates, &shards);
             assert!(loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref(), "{loads:?}");
         }
-        let (before, remaining) = (shards.clone(), &places(&[1; 29], 1)[1..]);
+        let (before, remaining) = (shards.clone(), &candidates(&[1; 29], 1)[1..]);
         place_evenly(remaining, &mut shards, |_, _| true);
         let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
         let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
@@ -261,16 +265,16 @@ mod tests {
     fn each_region_has_a_replica_first() {
         let mut shards = shards(32, 3);
         for (count, regions) in [(4, 2), (5, 3), (9, 3), (7, 5)] {
-            let places = places(&vec![1; count], regions);
-            place_evenly(&places, &mut shards, |_, _| true);
+            let candidates = candidates(&vec![1; count], regions);
+            place_evenly(&candidates, &mut shards, |_, _| true);
             for shard in &shards {
                 let in_regions: BTreeSet<u64> = shard.nodes.iter().map(|node| node.0 % regions).collect();
                 assert_eq!(in_regions.len() as u64, regions.min(3), "{shard:?}");
             }
         }
         assert_eq!(
-            loads(&places(&[1; 9], 3), &{
-                place_evenly(&places(&[1; 9], 3), &mut shards, |_, _| true);
+            loads(&candidates(&[1; 9], 3), &{
+                place_evenly(&candidates(&[1; 9], 3), &mut shards, |_, _| true);
                 shards.clone()
             })
             .into_iter()
@@ -281,9 +285,9 @@ mod tests {
 
     #[test]
     fn members_that_cannot_hold_a_shard_get_none() {
-        let (places, mut shards) = (places(&[1; 4], 1), shards(32, 2));
-        place_evenly(&places, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
+        let (candidates, mut shards) = (candidates(&[1; 4], 1), shards(32, 2));
+        place_evenly(&candidates, &mut shards, |group, node| node != NodeId(4) || group.0 % 2 == 0);
         assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));
-        assert_eq!(loads(&places, &shards), [16; 4]);
+        assert_eq!(loads(&candidates, &shards), [16; 4]);
     }
 }

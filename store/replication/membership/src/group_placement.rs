@@ -16,12 +16,18 @@ impl Members {
         self.groups.get(&group)?.placement.as_ref()
     }
 
-    /// Records the first voters of new groups: `copies` of the `voters` for each. If a group already has voters, only
-    /// its number of replicas changes. [`Members::place_groups`] does the rest.
-    pub(crate) fn start_placed_groups(&mut self, groups: &[GroupId], voters: &[NodeId], copies: u8) {
-        let places = voters.iter().map(|id| self.present[id].place()).collect::<Vec<_>>();
+    /// Records the first voters of new groups: `replication_factor` of the `voters` for each. If a group already has
+    /// voters, only its number of replicas changes. [`Members::place_groups`] does the rest.
+    pub(crate) fn start_placed_groups(
+        &mut self,
+        groups: &[GroupId],
+        voters: &[NodeId],
+        replication_factor: u8,
+    ) {
+        let candidates = voters.iter().map(|id| self.present[id].candidate()).collect::<Vec<_>>();
         let new = groups.iter().copied().filter(|group| !self.groups.contains_key(group));
-        let placed = self.place_with_leaders(&places, new.map(|group| (group, copies, None)).collect());
+        let placed = self
+            .place_with_leaders(&candidates, new.map(|group| (group, replication_factor, None)).collect());
         for (group, placement) in placed {
             let (first_candidate, voters) = (placement.leader, placement.nodes.iter().copied().collect());
             let initial = InitialVoters { first_candidate, voters, placement: Some(placement) };
@@ -32,7 +38,10 @@ impl Members {
             let Some(initial) = self.groups.get_mut(group) else { continue };
             // Until now, all members held a replica.
             let (nodes, leader) = (voters.clone(), initial.first_candidate);
-            initial.placement.get_or_insert(GroupPlacement { copies, nodes, leader }).copies = copies;
+            initial
+                .placement
+                .get_or_insert(GroupPlacement { replication_factor, nodes, leader })
+                .replication_factor = replication_factor;
         }
     }
 
@@ -40,15 +49,16 @@ impl Members {
     pub(crate) fn place_groups(&mut self) {
         let placed = self.groups.iter().filter_map(|(group, initial)| {
             let placement = initial.placement.clone()?;
-            Some((*group, placement.copies, Some(placement)))
+            Some((*group, placement.replication_factor, Some(placement)))
         });
         let placed: Vec<_> = placed.collect();
         if placed.is_empty() {
             return;
         }
         let can_vote = |member: &&Member| !member.is_learner && member.has_started();
-        let places: Vec<Candidate> = self.present.values().filter(can_vote).map(Member::place).collect();
-        for (group, placement) in self.place_with_leaders(&places, placed) {
+        let candidates: Vec<Candidate> =
+            self.present.values().filter(can_vote).map(Member::candidate).collect();
+        for (group, placement) in self.place_with_leaders(&candidates, placed) {
             self.groups.get_mut(&group).expect("it was there").placement = Some(placement);
         }
     }
@@ -57,25 +67,35 @@ impl Members {
     /// member can hold.
     fn place_with_leaders(
         &self,
-        places: &[Candidate],
+        candidates: &[Candidate],
         groups: Vec<(GroupId, u8, Option<GroupPlacement>)>,
     ) -> Vec<(GroupId, GroupPlacement)> {
-        let copies: BTreeMap<GroupId, u8> =
-            groups.iter().map(|(group, copies, _)| (*group, *copies)).collect();
+        let replication_factor: BTreeMap<GroupId, u8> =
+            groups.iter().map(|(group, replication_factor, _)| (*group, *replication_factor)).collect();
         let leaders = groups.iter().filter_map(|(group, _, now)| Some((*group, now.as_ref()?.leader)));
         let leaders: BTreeMap<GroupId, NodeId> = leaders.collect();
         let nodes = |now: Option<GroupPlacement>| now.map(|now| now.nodes).unwrap_or_default();
-        let groups =
-            groups.into_iter().map(|(group, copies, now)| (group, Some(copies), nodes(now))).collect();
-        let placed = self.place(places, groups, |group, node| !self.present[&node].lacks(group));
+        let groups = groups
+            .into_iter()
+            .map(|(group, replication_factor, now)| (group, Some(replication_factor), nodes(now)))
+            .collect();
+        let placed = self.place(candidates, groups, |group, node| !self.present[&node].lacks(group));
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
         let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
-        let leaders = self
-            .place(places, placed.keys().map(leader).collect(), |group, node| placed[&group].contains(&node));
+        let leaders = self.place(candidates, placed.keys().map(leader).collect(), |group, node| {
+            placed[&group].contains(&node)
+        });
         let placement = |(group, leader): (GroupId, BTreeSet<NodeId>)| {
             let leader = leader.first().copied().expect("each group has members, and one of them can lead");
-            (group, GroupPlacement { copies: copies[&group], nodes: placed[&group].clone(), leader })
+            (
+                group,
+                GroupPlacement {
+                    replication_factor: replication_factor[&group],
+                    nodes: placed[&group].clone(),
+                    leader,
+                },
+            )
         };
         leaders.into_iter().map(placement).collect()
     }
@@ -95,16 +115,16 @@ mod tests {
         }
     }
 
-    fn started(nodes: u64, copies: u8) -> Members {
-        start(&Members::of((1..=nodes).map(member), 7), nodes, copies)
+    fn started(nodes: u64, replication_factor: u8) -> Members {
+        start(&Members::of((1..=nodes).map(member), 7), nodes, replication_factor)
     }
 
-    fn start(list: &Members, nodes: u64, copies: u8) -> Members {
+    fn start(list: &Members, nodes: u64, replication_factor: u8) -> Members {
         let start = MemberCommand::StartGroups {
             groups: (256..384).map(GroupId).collect(),
             voters: (1..=nodes).map(NodeId).collect(),
             first_candidate: NodeId(1),
-            copies: Some(copies),
+            replication_factor: Some(replication_factor),
         };
         list.apply(&start).expect("allowed")
     }
@@ -119,16 +139,18 @@ mod tests {
         list.present.keys().map(load).collect()
     }
 
-    fn assert_even(list: &Members, copies: usize) {
+    fn assert_even(list: &Members, replication_factor: usize) {
         let (nodes, loads) = (list.present.len(), loads(list));
         let is_even = |count: usize, all: usize, slack: usize| {
             (all / nodes).saturating_sub(slack) <= count && count <= all.div_ceil(nodes) + slack
         };
-        assert!(loads.iter().all(|(kept, _)| is_even(*kept, 128 * copies, 0)), "{loads:?}");
+        assert!(loads.iter().all(|(kept, _)| is_even(*kept, 128 * replication_factor, 0)), "{loads:?}");
         assert!(loads.iter().all(|(_, led)| is_even(*led, 128, 1)), "{loads:?}");
         for group in (256..384).map(GroupId) {
             let placement = list.placement(group).expect("it is placed");
-            assert!(placement.nodes.len() == copies && placement.nodes.contains(&placement.leader));
+            assert!(
+                placement.nodes.len() == replication_factor && placement.nodes.contains(&placement.leader)
+            );
             let configuration = list.configuration(group).expect("there are members");
             assert!(
                 configuration.voters().iter().eq(&placement.nodes) && configuration.learners().is_empty()
@@ -164,11 +186,11 @@ mod tests {
         assert_even(&start(&list, 5, 1), 1);
         let small = started(2, 3);
         assert_eq!(loads(&small), [(128, 64); 2], "there are only two members");
-        let everywhere = |copies| MemberCommand::StartGroups {
+        let everywhere = |replication_factor| MemberCommand::StartGroups {
             groups: (256..384).map(GroupId).collect(),
             voters: (1..=5).map(NodeId).collect(),
             first_candidate: NodeId(1),
-            copies,
+            replication_factor,
         };
         let all = list.apply(&everywhere(None)).expect("allowed");
         assert_eq!(loads(&all), [(0, 0); 5], "no group is placed");

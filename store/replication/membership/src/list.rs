@@ -40,7 +40,7 @@ pub struct InitialVoters {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupPlacement {
     /// The declared number of replicas. There are fewer if the cluster is smaller.
-    pub copies: u8,
+    pub replication_factor: u8,
     pub nodes: BTreeSet<NodeId>,
     /// The one that should lead, so that each member leads its share of the groups.
     pub leader: NodeId,
@@ -89,19 +89,26 @@ impl Members {
     }
 
     /// Records the first replicas of `groups`. If they already have replicas, only their number changes.
-    pub(crate) fn start_replicas(&mut self, groups: &[GroupId], nodes: &[NodeId], copies: Option<u8>) {
-        let places: Vec<Candidate> =
-            nodes.iter().filter_map(|id| self.present.get(id)).map(Member::place).collect();
-        if places.is_empty() {
+    pub(crate) fn start_replicas(
+        &mut self,
+        groups: &[GroupId],
+        nodes: &[NodeId],
+        replication_factor: Option<u8>,
+    ) {
+        let candidates: Vec<Candidate> =
+            nodes.iter().filter_map(|id| self.present.get(id)).map(Member::candidate).collect();
+        if candidates.is_empty() {
             return;
         }
         let new = groups.iter().filter(|group| !self.replicas.contains_key(group));
-        let new = new.map(|group| (*group, copies, BTreeSet::new())).collect();
-        for (group, nodes) in self.place(&places, new, |_, _| true) {
+        let new = new.map(|group| (*group, replication_factor, BTreeSet::new())).collect();
+        for (group, nodes) in self.place(&candidates, new, |_, _| true) {
             self.replicas.insert(group, Placement::new(nodes));
         }
         for group in groups {
-            self.replicas.entry(*group).and_modify(|placement| placement.copies = copies);
+            self.replicas
+                .entry(*group)
+                .and_modify(|placement| placement.replication_factor = replication_factor);
         }
     }
 
@@ -112,9 +119,10 @@ impl Members {
             !placement.replicas.current.keys().any(is_other) && self.is_declared(**group)
         };
         let lost = self.replicas.iter().filter(is_lost);
-        let lost = lost.map(|(group, placement)| (*group, placement.copies, BTreeSet::new())).collect();
+        let lost =
+            lost.map(|(group, placement)| (*group, placement.replication_factor, BTreeSet::new())).collect();
         let can_hold = |group, node| node != id && !self.present[&node].lacks(group);
-        let placed = self.place(&self.places(), lost, can_hold);
+        let placed = self.place(&self.candidates(), lost, can_hold);
         if placed.iter().any(|(_, nodes)| nodes.is_empty()) {
             return false;
         }
@@ -125,43 +133,44 @@ impl Members {
     }
 
     /// The members that can store data. A member that has never been started cannot.
-    fn places(&self) -> Vec<Candidate> {
-        self.present.values().filter(|member| member.has_started()).map(Member::place).collect()
+    fn candidates(&self) -> Vec<Candidate> {
+        self.present.values().filter(|member| member.has_started()).map(Member::candidate).collect()
     }
 
     /// Moves the data of leaderless keyspaces to the members that should store it, unless it is there or on its way. A
     /// member that does not declare the keyspace gets none.
     pub(crate) fn place_replicas(&mut self) {
-        let target = |placement: &Placement| (placement.copies, placement.target.clone());
+        let target = |placement: &Placement| (placement.replication_factor, placement.target.clone());
         let all = self.replicas.iter().map(|(group, placement)| (*group, target(placement)));
-        let all = all.map(|(group, (copies, nodes))| (group, copies, nodes)).collect();
+        let all =
+            all.map(|(group, (replication_factor, nodes))| (group, replication_factor, nodes)).collect();
         let can_hold = |group: GroupId, node: NodeId| {
             self.replicas[&group].replicas.current.contains_key(&node) || !self.present[&node].lacks(group)
         };
-        let placed = self.place(&self.places(), all, can_hold);
+        let placed = self.place(&self.candidates(), all, can_hold);
         for (group, nodes) in placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
             let placement = self.replicas.get_mut(&group).expect("it was there");
             placement.move_to(&nodes, |node| self.removed.contains_key(&node));
         }
     }
 
-    /// The members at `places` that should hold each group. `groups` contains the number of replicas, and where they
-    /// should be now. Without a number, a group goes to all members for which `can_hold` is true.
+    /// The `candidates` that should hold each group. `groups` contains the number of replicas, and where
+    /// they should be now. Without a number, a group goes to all members for which `can_hold` is true.
     pub(crate) fn place(
         &self,
-        places: &[Candidate],
+        candidates: &[Candidate],
         groups: Vec<(GroupId, Option<u8>, BTreeSet<NodeId>)>,
         can_hold: impl Fn(GroupId, NodeId) -> bool,
     ) -> Vec<(GroupId, BTreeSet<NodeId>)> {
-        let shard = |(group, copies, nodes): (GroupId, Option<u8>, _)| Shard {
+        let shard = |(group, replication_factor, nodes): (GroupId, Option<u8>, _)| Shard {
             group,
-            copies: copies.map_or(usize::MAX, usize::from),
+            replication_factor: replication_factor.map_or(usize::MAX, usize::from),
             nodes,
         };
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
         let same_keyspace = |one: &Shard, other: &Shard| keyspace(one.group) == keyspace(other.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
-            place_evenly(places, shards, &can_hold);
+            place_evenly(candidates, shards, &can_hold);
         }
         shards.into_iter().map(|shard| (shard.group, shard.nodes)).collect()
     }

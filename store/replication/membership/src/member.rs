@@ -71,7 +71,7 @@ impl Member {
     }
 
     /// This member as a candidate for the placement of shards.
-    pub(crate) fn place(&self) -> Candidate {
+    pub(crate) fn candidate(&self) -> Candidate {
         Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
     }
 

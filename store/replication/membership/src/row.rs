@@ -4,7 +4,7 @@
 //! key                        value
 //! "member/"                  bootstrap id u64 BE | version in force; absent if both are 0
 //! "member/" | id u64 BE      is present bool | attributes, see `codec`
-//! "member/" | group u32 BE   first candidate | count, voter* | (copies u8 | leader | count, node*)?
+//! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | count, node*)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
 //! ```
 

@@ -28,11 +28,11 @@ impl Members {
             {
                 return Err(MemberRefusal::NotBootstrapped);
             }
-            MemberCommand::StartGroups { groups, voters, first_candidate, copies } => {
+            MemberCommand::StartGroups { groups, voters, first_candidate, replication_factor } => {
                 let is_present = |id: &NodeId| self.present.contains_key(id);
                 let voters: Vec<_> = voters.iter().copied().filter(is_present).collect();
-                if let Some(copies) = copies {
-                    list.start_placed_groups(groups, &voters, *copies);
+                if let Some(replication_factor) = replication_factor {
+                    list.start_placed_groups(groups, &voters, *replication_factor);
                 } else if !voters.is_empty() {
                     let first_candidate = *first_candidate;
                     let initial = InitialVoters { first_candidate, voters, placement: None };
@@ -41,8 +41,8 @@ impl Members {
                     }
                 }
             }
-            MemberCommand::StartReplicas { groups, nodes, copies } => {
-                list.start_replicas(groups, nodes, *copies);
+            MemberCommand::StartReplicas { groups, nodes, replication_factor } => {
+                list.start_replicas(groups, nodes, *replication_factor);
             }
             MemberCommand::Arrived { group, id, epoch } => {
                 let placement = list.replicas.get_mut(group);
@@ -189,7 +189,7 @@ mod tests {
             groups: vec![GroupId(5)],
             voters: voters.iter().copied().map(NodeId).collect(),
             first_candidate: NodeId(first),
-            copies: None,
+            replication_factor: None,
         };
         assert_eq!(change(&mut Members::default(), &start(1, &[1])), Err(MemberRefusal::NotBootstrapped));
         let mut list = of_three();
@@ -246,7 +246,7 @@ mod tests {
         let start = |ids: &[u64]| MemberCommand::StartReplicas {
             groups: vec![group],
             nodes: ids.iter().copied().map(NodeId).collect(),
-            copies: None,
+            replication_factor: None,
         };
         assert!(change(&mut list, &start(&[9])).is_ok() && list.replicas.is_empty(), "9 is no member");
         assert!(change(&mut list, &start(&[1])).is_ok() && change(&mut list, &start(&[2])).is_ok());
@@ -269,10 +269,10 @@ mod tests {
     fn a_few_members_hold_a_shard_and_their_number_can_change() {
         let mut list = of_three();
         let groups: Vec<GroupId> = (1..=32).map(GroupId).collect();
-        let start = |copies| MemberCommand::StartReplicas {
+        let start = |replication_factor| MemberCommand::StartReplicas {
             groups: groups.clone(),
             nodes: [1, 2, 3].map(NodeId).to_vec(),
-            copies: Some(copies),
+            replication_factor: Some(replication_factor),
         };
         let kept = |list: &Members, id: u64| {
             let placements = list.replicas.values();
@@ -295,7 +295,7 @@ mod tests {
     fn shards_are_placed_evenly() {
         let mut list = Members::of((1..=8).map(member), 7);
         let (groups, nodes) = ((256..288).map(GroupId).collect(), (1..=8).map(NodeId).collect());
-        let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(3) };
+        let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(3) };
         assert!(change(&mut list, &start).is_ok());
         let loads = |list: &Members| {
             let keeps =
@@ -313,7 +313,8 @@ mod tests {
     fn only_members_that_can_store_data_get_some() {
         let mut list = of_three();
         let nodes = [1, 2, 3].map(NodeId).to_vec();
-        let start = MemberCommand::StartReplicas { groups: vec![GroupId(5)], nodes, copies: None };
+        let start =
+            MemberCommand::StartReplicas { groups: vec![GroupId(5)], nodes, replication_factor: None };
         assert!(change(&mut list, &start).is_ok());
         assert!(add(&mut list, Member { name: String::new(), ..member(4) }).is_ok());
         assert_eq!(holders(&list, 5), [1, 2, 3], "4 has not started");
@@ -337,7 +338,7 @@ mod tests {
         assert!(add(&mut list, member(4)).is_ok() && add(&mut list, member(5)).is_ok());
         for (group, node) in [(5, 4), (6, 1)] {
             let (groups, nodes) = (vec![GroupId(group)], vec![NodeId(node)]);
-            let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(2) };
+            let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(2) };
             assert!(change(&mut list, &start).is_ok());
         }
         let other = list.replicas[&GroupId(6)].clone();
@@ -349,7 +350,10 @@ mod tests {
         assert!(remove(&mut list, 4).is_ok());
         let mut alone = Members::of([member(1)], 7);
         let (groups, nodes) = (vec![GroupId(5)], vec![NodeId(1)]);
-        assert!(change(&mut alone, &MemberCommand::StartReplicas { groups, nodes, copies: None }).is_ok());
+        assert!(
+            change(&mut alone, &MemberCommand::StartReplicas { groups, nodes, replication_factor: None })
+                .is_ok()
+        );
         let refused = change(&mut alone, &MemberCommand::Abandon { id: NodeId(1) });
         assert_eq!(refused, Err(MemberRefusal::LastReplica), "no other member can hold it");
     }
@@ -361,7 +365,7 @@ mod tests {
         let mut list = Members::of((1..=3).map(heavy), 7);
         let groups: Vec<GroupId> = (1..=512).map(GroupId).collect();
         let nodes = [1, 2, 3].map(NodeId).to_vec();
-        let start = MemberCommand::StartReplicas { groups, nodes, copies: Some(2) };
+        let start = MemberCommand::StartReplicas { groups, nodes, replication_factor: Some(2) };
         assert!(change(&mut list, &start).is_ok() && add(&mut list, heavy(4)).is_ok());
         let moving = |list: &Members| {
             let placements = list.replicas.iter().filter(|(_, placement)| placement.replicas.is_moving());

@@ -107,11 +107,11 @@ impl Plan {
                 .map_err(|source| format!("cannot write {}: {source}", path.display()))?;
         }
         let clock = (self.fault == Fault::ClockJump).then(|| Library::compile(&dir)).transpose()?;
-        network::cut(&[], self.fault.member_count())?;
+        network::partition(&[], self.fault.member_count())?;
         let mut members = Members::start(self.system, programs, &dir, self.fault.member_count(), clock)?;
         let leader = members.leader().await?;
         let scene =
-            Arc::new(Scene::new(members.endpoints(), self.fault.lease_slack(), self.fault.cuts_links_only()));
+            Arc::new(Scene::new(members.endpoints(), self.fault.lease_slack(), self.fault.only_partitions()));
         let ended = self.play(&scene, &mut members, leader, &programs.run_name).await?;
         let lost = members.lost();
         drop(members);

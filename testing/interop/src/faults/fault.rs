@@ -3,7 +3,7 @@
 use super::clock::{self, Offsets};
 use super::disk::{self, SlowDisk};
 use super::members::Members;
-use super::network::{self, Cut};
+use super::network::{self, Link};
 use std::time::Duration;
 
 quorate_types::named! {
@@ -54,7 +54,7 @@ impl Fault {
     }
 
     /// Whether it only affects messages between members.
-    pub fn cuts_links_only(self) -> bool {
+    pub fn only_partitions(self) -> bool {
         matches!(
             self,
             Fault::PartitionLeader
@@ -89,7 +89,7 @@ impl Fault {
             | Fault::PartitionRing
             | Fault::OneWayIn
             | Fault::OneWayOut
-            | Fault::Bridge => network::cut(&self.cuts(leader, count), count)?,
+            | Fault::Bridge => network::partition(&self.blocked(leader, count), count)?,
             Fault::ClockJump => {
                 let offsets = Offsets { wall_ns: HOUR_NS, monotonic_ns: SKIP.as_nanos() as i64 };
                 clock::set(&members.clock_file(leader), offsets)?;
@@ -104,7 +104,7 @@ impl Fault {
     }
 
     /// Which links are cut.
-    fn cuts(self, leader: usize, count: usize) -> Vec<Cut> {
+    fn blocked(self, leader: usize, count: usize) -> Vec<Link> {
         let distance = |a: usize, b: usize| (a + count - b) % count;
         // In a ring, starting at the leader, so that the leader is in one of the pairs, not the bridge.
         let half = |at: usize| match distance(at, leader) {
@@ -112,7 +112,7 @@ impl Fault {
             2 => None,
             _ => Some(true),
         };
-        let is_cut = |from: usize, to: usize| match self {
+        let is_blocked = |from: usize, to: usize| match self {
             Fault::PartitionLeader => from == leader || to == leader,
             Fault::OneWayIn => to == leader,
             Fault::OneWayOut => from == leader,
@@ -121,7 +121,7 @@ impl Fault {
             _ => false,
         };
         let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-        pairs.filter(|(from, to)| from != to && is_cut(*from, *to)).collect()
+        pairs.filter(|(from, to)| from != to && is_blocked(*from, *to)).collect()
     }
 }
 
@@ -147,7 +147,7 @@ impl Active {
             | Fault::PartitionRing
             | Fault::OneWayIn
             | Fault::OneWayOut
-            | Fault::Bridge => network::cut(&[], members.count()),
+            | Fault::Bridge => network::partition(&[], members.count()),
             Fault::ClockJump => {
                 let monotonic_ns = (SKIP * SKIP_COUNT).as_nanos() as i64;
                 clock::set(&members.clock_file(self.target), Offsets { wall_ns: -HOUR_NS, monotonic_ns })
@@ -169,26 +169,26 @@ mod tests {
     use super::Fault;
 
     #[test]
-    fn cuts_are_what_their_names_say() {
-        assert_eq!(Fault::PartitionLeader.cuts(1, 3), [(0, 1), (1, 0), (1, 2), (2, 1)]);
-        assert_eq!(Fault::OneWayIn.cuts(1, 3), [(0, 1), (2, 1)]);
-        assert_eq!(Fault::OneWayOut.cuts(1, 3), [(1, 0), (1, 2)]);
-        assert_eq!(Fault::KillLeader.cuts(1, 3), []);
+    fn partitions_are_what_their_names_say() {
+        assert_eq!(Fault::PartitionLeader.blocked(1, 3), [(0, 1), (1, 0), (1, 2), (2, 1)]);
+        assert_eq!(Fault::OneWayIn.blocked(1, 3), [(0, 1), (2, 1)]);
+        assert_eq!(Fault::OneWayOut.blocked(1, 3), [(1, 0), (1, 2)]);
+        assert_eq!(Fault::KillLeader.blocked(1, 3), []);
     }
 
     #[test]
     fn each_of_a_ring_hears_two_others() {
-        let cuts = Fault::PartitionRing.cuts(3, 5);
+        let blocked = Fault::PartitionRing.blocked(3, 5);
         for at in 0..5 {
-            assert_eq!(cuts.iter().filter(|(_, to)| *to == at).count(), 2, "{cuts:?}");
+            assert_eq!(blocked.iter().filter(|(_, to)| *to == at).count(), 2, "{blocked:?}");
         }
     }
 
     #[test]
     fn a_bridge_hears_all_and_each_other_hears_half() {
-        let cuts = Fault::Bridge.cuts(4, 5);
-        let deaf_to = |at: usize| cuts.iter().filter(|(_, to)| *to == at).count();
+        let blocked = Fault::Bridge.blocked(4, 5);
+        let deaf_to = |at: usize| blocked.iter().filter(|(_, to)| *to == at).count();
         assert_eq!((0..5).map(deaf_to).collect::<Vec<_>>(), [2, 0, 2, 2, 2]);
-        assert!(cuts.iter().all(|(from, to)| cuts.contains(&(*to, *from))));
+        assert!(blocked.iter().all(|(from, to)| blocked.contains(&(*to, *from))));
     }
 }

@@ -1,8 +1,8 @@
-//! Network namespaces for the members, a bridge between them, and cuts of their links.
+//! Network namespaces for the members, a bridge between them, and partitions between them.
 //!
 //! **Idea.** Each member has a namespace with one interface, whose other end is on a bridge. The clients are on the
 //! host side of the bridge and can always reach all members, like the clients in a data center that is partitioned only
-//! internally. A cut is a packet filter at the receiving member: packets are silently dropped, in one direction.
+//! internally. A partition is a packet filter at the receiving member: packets are silently dropped, in one direction.
 
 use crate::namespaces::run;
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use std::process::{Command, Stdio};
 const PREFIX: &str = "10.77.0.";
 const CLIENTS: &str = "10.77.0.1/24";
 const FIRST_MEMBER: usize = 11;
-/// The packet filter table with the cuts.
+/// The packet filter table with the blocked links.
 const TABLE: &str = "faults";
 
-/// A cut link: from a member, to a member.
-pub type Cut = (usize, usize);
+/// A link: from a member, to a member.
+pub type Link = (usize, usize);
 
 /// A member's address.
 pub fn address(at: usize) -> String {
@@ -52,13 +52,13 @@ pub fn build(count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Cuts these links, and restores all others, between `count` members.
+/// Blocks these links, and restores all others, between `count` members.
 ///
 /// # Errors
 /// The error of `nft`.
-pub fn cut(cuts: &[Cut], count: usize) -> Result<(), String> {
+pub fn partition(blocked: &[Link], count: usize) -> Result<(), String> {
     let mut senders: BTreeMap<usize, Vec<String>> = (0..count).map(|at| (at, Vec::new())).collect();
-    for (from, to) in cuts {
+    for (from, to) in blocked {
         senders.entry(*to).or_default().push(address(*from));
     }
     senders.into_iter().try_for_each(|(at, from)| filter(at, &from))

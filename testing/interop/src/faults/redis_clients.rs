@@ -118,13 +118,13 @@ fn test(root: &Path, libraries: &Path, quorate: PathBuf) -> Result<(), String> {
 
     let mut written = BTreeSet::new();
     write(libraries, "before", &mut written)?;
-    network::cut(&[(0, 1), (0, 2), (1, 0), (2, 0)], MEMBERS)?;
+    network::partition(&[(0, 1), (0, 2), (1, 0), (2, 0)], MEMBERS)?;
     write(libraries, "during", &mut written)?;
     let sides = [0, 1].map(|at| Library::RedisCli.read(libraries, at));
     if sides[0] == sides[1] {
         return Err(format!("the members were not separated: both return {:?}", sides[0]));
     }
-    network::cut(&[], MEMBERS)?;
+    network::partition(&[], MEMBERS)?;
     let (elements, visits) = agreement(libraries)?;
     if elements != written || visits != written.len() {
         let lost: Vec<_> = written.difference(&elements).collect();

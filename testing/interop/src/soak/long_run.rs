@@ -16,8 +16,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
 
-/// The default of `--storage-unit-bytes`.
-const UNIT_LEN_BYTES: u64 = 16 * MIB;
+/// The default of `--segment-bytes`.
+const SEGMENT_LEN_BYTES: u64 = 16 * MIB;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Progress is printed and the files are written after this many samples.
 const SAMPLES_PER_REPORT: u32 = 6;
@@ -189,7 +189,7 @@ impl Run<'_> {
     }
 
     fn disk_bound(&self) -> u64 {
-        disk_bound(self.clients.data_len_bytes(), UNIT_LEN_BYTES)
+        disk_bound(self.clients.data_len_bytes(), SEGMENT_LEN_BYTES)
     }
 
     fn clock(&self) -> String {

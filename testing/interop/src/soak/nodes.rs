@@ -13,12 +13,12 @@ pub const MIB: u64 = 1 << 20;
 /// The nodes share the cores with each other and with the clients. With the default timeouts, a busy machine would
 /// cause elections.
 const TIMING: &str = "heartbeat-ms = 100\nelection-ms = 1000\n";
-/// A data directory may exceed twice its data by this many storage units.
-const ALLOWANCE_UNITS: u64 = 16;
+/// A data directory may exceed twice its data by this many log segments.
+const ALLOWANCE_SEGMENTS: u64 = 16;
 
 /// How large a data directory may be, if live data and kept history have `data_len_bytes`.
-pub fn disk_bound(data_len_bytes: u64, unit_len_bytes: u64) -> u64 {
-    2 * data_len_bytes + ALLOWANCE_UNITS * unit_len_bytes
+pub fn disk_bound(data_len_bytes: u64, segment_len_bytes: u64) -> u64 {
+    2 * data_len_bytes + ALLOWANCE_SEGMENTS * segment_len_bytes
 }
 
 /// The disk space that a file or a directory takes. Files that are deleted meanwhile do not count.

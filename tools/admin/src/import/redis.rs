@@ -8,7 +8,7 @@ use super::spool::Spool;
 use crate::snapshot::load;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, progress_line};
-use quorate_redis_client::{JoinError, Joined, RedisLink, RedisReplica, ReplicationOffset};
+use quorate_redis_client::{JoinError, RedisLink, RedisReplica, ReplicationOffset, SyncKind};
 use quorate_resp::Reply;
 use quorate_serve::serving::StopSignals;
 use quorate_tls::TlsOptions;
@@ -39,7 +39,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let mut signals = StopSignals::listen()?;
     let source = Link { args, address, tls };
     let (mut replica, joined) = source.join(None).await.map_err(|error| source.unreachable(&error))?;
-    let Joined::FromDump(start) = joined else {
+    let SyncKind::FromDump(start) = joined else {
         return Err(Failure::new(format!("{address} did not send its data")));
     };
     let file = tokio::select! {
@@ -97,7 +97,7 @@ struct Link<'a> {
 }
 
 impl Link<'_> {
-    async fn join(&self, from: Option<&ReplicationOffset>) -> Result<(RedisReplica, Joined), JoinError> {
+    async fn join(&self, from: Option<&ReplicationOffset>) -> Result<(RedisReplica, SyncKind), JoinError> {
         let user = self.args.source.user.as_ref().map(|user| (&*user.name, &*user.password));
         RedisReplica::join(self.address, self.tls.as_ref(), user, from).await
     }
@@ -182,11 +182,11 @@ impl Following<'_> {
             let from =
                 ReplicationOffset { history: self.history.borrow().clone(), offset: self.received.get() };
             match self.source.join(Some(&from)).await {
-                Ok((replica, Joined::Continued { history })) => {
+                Ok((replica, SyncKind::Continued { history })) => {
                     history.into_iter().for_each(|history| drop(self.history.replace(history)));
                     return Ok(replica);
                 }
-                Ok((_, Joined::FromDump(_))) => {
+                Ok((_, SyncKind::FromDump(_))) => {
                     return Err(Failure::new(format!(
                         "{} no longer has the changes since the connection was lost: delete the imported data, and run this command again",
                         self.source.address

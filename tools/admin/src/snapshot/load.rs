@@ -1,7 +1,7 @@
 //! `quorate snapshot load`: loads a Redis dump file into a running cluster.
 
 use super::commands::Commands;
-use super::redis_file::{self, Census, is_taken, unreadable};
+use super::redis_file::{self, KeyCounts, is_taken, unreadable};
 use bytes::Bytes;
 use quorate_command::client_tls::ClientTlsArgs;
 use quorate_command::connection::{ConnectionArgs, block_on, login};
@@ -121,7 +121,7 @@ impl Args {
             // Delete all keys first, because the scores of a leaderboard have keys of their own.
             self.remove_present(&mut loading).await?;
         }
-        let (mut loaded, mut left_out) = (Census::default(), Census::default());
+        let (mut loaded, mut left_out) = (KeyCounts::default(), KeyCounts::default());
         let progress = progress_line("{pos} of {len} keys");
         progress.set_length(keys);
         let mut reader = redis_file::open(&self.file)?;

@@ -41,8 +41,8 @@ pub(super) fn is_taken(kind: Kind) -> bool {
 }
 
 /// Adds the content of a file to the data of a new keyspace.
-pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, Failure> {
-    let (mut commands, mut census, mut database) = (Commands::default(), Census::default(), 0);
+pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<KeyCounts, Failure> {
+    let (mut commands, mut key_counts, mut database) = (Commands::default(), KeyCounts::default(), 0);
     let mut put = |database: u64, args: &[&[u8]]| {
         data.execute(database, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
     };
@@ -53,7 +53,7 @@ pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, F
                 commands.end_key(0, |args| put(database, args));
                 database = key.database;
                 if is_taken(key.kind) {
-                    census.add(key.kind);
+                    key_counts.add(key.kind);
                     commands.begin(key);
                 }
             }
@@ -62,18 +62,18 @@ pub(super) fn restore(path: &Path, data: &mut RestoredRedis) -> Result<Census, F
         }
     }
     commands.end_key(0, |args| put(database, args));
-    Ok(census)
+    Ok(key_counts)
 }
 
 /// The number of keys of each kind.
 #[derive(Default)]
-pub(super) struct Census(BTreeMap<Kind, u64>);
+pub(super) struct KeyCounts(BTreeMap<Kind, u64>);
 
-impl Census {
+impl KeyCounts {
     /// Reads the whole file, which also verifies its checksum.
-    pub(super) fn of(path: &Path) -> Result<BTreeMap<u64, Census>, Failure> {
+    pub(super) fn of(path: &Path) -> Result<BTreeMap<u64, KeyCounts>, Failure> {
         let mut reader = open(path)?;
-        let mut databases: BTreeMap<u64, Census> = BTreeMap::new();
+        let mut databases: BTreeMap<u64, KeyCounts> = BTreeMap::new();
         while let Some(item) = reader.next().map_err(|error| unreadable(path, &error))? {
             if let Item::Key(key) = item {
                 databases.entry(key.database).or_default().add(key.kind);

@@ -1,6 +1,6 @@
 //! `quorate snapshot restore`: creates the data directory of a new cluster's node from a backup.
 
-use super::redis_file::{self, Census};
+use super::redis_file::{self, KeyCounts};
 use super::{KEYSPACES_FILE, file_name, say_origin};
 use quorate_backup::{Backup, Filled, LEASE_OF_UNKNOWN_TTL_S};
 use quorate_command::failure::Failure;
@@ -78,7 +78,7 @@ enum Source {
 /// What was restored into a keyspace.
 enum Report {
     Keys(Filled),
-    Redis(Census),
+    Redis(KeyCounts),
 }
 
 /// The keyspaces to restore, by name.
@@ -103,10 +103,10 @@ impl Args {
             }
             Source::Redis(file) => {
                 let mut data = RestoredRedis::new(tables);
-                let census = redis_file::restore(file, &mut data)?;
+                let key_counts = redis_file::restore(file, &mut data)?;
                 let state = data.finish(RESTORED);
                 let state = state.map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
-                Ok((RestoredData::Redis(state), Report::Redis(census)))
+                Ok((RestoredData::Redis(state), Report::Redis(key_counts)))
             }
         });
         let reports = reports.map_err(|error| failure(&dir, &error))?;
@@ -249,8 +249,8 @@ fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
 fn print(keyspace: &str, dir: &Path, report: &Report) {
     let filled = match report {
         Report::Keys(filled) => filled,
-        Report::Redis(census) => {
-            println!("restored {} of keyspace {keyspace:?} into {}", census.text(), dir.display());
+        Report::Redis(key_counts) => {
+            println!("restored {} of keyspace {keyspace:?} into {}", key_counts.text(), dir.display());
             return;
         }
     };

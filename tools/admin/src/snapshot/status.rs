@@ -1,6 +1,6 @@
 //! `quorate snapshot status`: shows the contents of a backup.
 
-use super::redis_file::{self, Census};
+use super::redis_file::{self, KeyCounts};
 use super::say_origin;
 use quorate_backup::{Backup, BackupError, BackupStatus};
 use quorate_command::failure::Failure;
@@ -65,13 +65,13 @@ impl Args {
     }
 
     fn show_redis(&self) -> Result<(), Failure> {
-        for (database, census) in Census::of(&self.file)? {
+        for (database, key_counts) in KeyCounts::of(&self.file)? {
             if self.json {
                 let kinds: Map<_, _> =
-                    census.kinds().map(|(kind, keys)| (kind.to_owned(), keys.into())).collect();
-                print_json(&json!({ "database": database, "keys": census.keys(), "kinds": kinds }))?;
+                    key_counts.kinds().map(|(kind, keys)| (kind.to_owned(), keys.into())).collect();
+                print_json(&json!({ "database": database, "keys": key_counts.keys(), "kinds": kinds }))?;
             } else {
-                println!("database {database}: {}", census.text());
+                println!("database {database}: {}", key_counts.text());
             }
         }
         Ok(())

@@ -40,7 +40,7 @@ pub fn text(history: &History, violation: &Violation) -> String {
     match &violation.refutation {
         Refutation::Cycle(edges) => cycle(&mut text, &names, edges),
         Refutation::Stuck(stuck) => dead_end(&mut text, history, &names, stuck),
-        Refutation::Fact => {}
+        Refutation::Direct => {}
         Refutation::Implied(level) => {
             let _ = writeln!(text, "\n  The weaker level {level} is already violated.");
         }

@@ -94,14 +94,14 @@ impl Search<'_, '_> {
 
     /// Removes each group of operations with the same key, process or session, if it is not necessary.
     fn without_groups<G: Eq + Hash>(&mut self, group: impl Fn(&Op) -> G) -> Result<(), Exhausted> {
-        let mut places: FxHashMap<G, usize> = FxHashMap::default();
+        let mut positions: FxHashMap<G, usize> = FxHashMap::default();
         let mut groups: Vec<Vec<OpId>> = Vec::new();
         for id in &self.best {
-            let place = *places.entry(group(self.history.op(*id))).or_insert(groups.len());
-            if place == groups.len() {
+            let position = *positions.entry(group(self.history.op(*id))).or_insert(groups.len());
+            if position == groups.len() {
                 groups.push(Vec::new());
             }
-            groups[place].push(*id);
+            groups[position].push(*id);
         }
         self.halves(groups)
     }

@@ -5,7 +5,7 @@ use crate::explain::verify::{self, Check, Why};
 use crate::history::History;
 use crate::level::Level;
 use crate::subject::Subject;
-use crate::verdict::{Answer, Report};
+use crate::verdict::{Report, VerdictKind};
 
 /// The result of verifying the proof of each level.
 ///
@@ -17,7 +17,7 @@ pub fn confirm(
     report: &Report,
     allowance: &dyn Allowance,
 ) -> Result<Vec<(Level, Check)>, BadHistory> {
-    if report.levels.iter().any(|(_, verdict)| verdict.answer() == Answer::Violated) {
+    if report.levels.iter().any(|(_, verdict)| verdict.kind() == VerdictKind::Violated) {
         // The time for weaker levels does not reduce the time for verification.
         allowance.settle();
     }

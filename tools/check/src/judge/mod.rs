@@ -20,7 +20,7 @@ use crate::limits::{Budget, Exhausted, Runner};
 use crate::model::BadOperation;
 use crate::subject::Subject;
 use crate::txn::BadTxn;
-use crate::verdict::{Answer, Cause, Report, Unknown, Verdict, Violation};
+use crate::verdict::{Cause, Report, Unknown, Verdict, VerdictKind, Violation};
 use crate::workload;
 pub use confirm::confirm;
 use verdict_table::VerdictTable;
@@ -166,7 +166,7 @@ fn decide_all(
             }
             table.enter(level, verdict);
         }
-        if !is_settled && table.answer(demanded) == Some(Answer::Violated) {
+        if !is_settled && table.verdict_kind(demanded) == Some(VerdictKind::Violated) {
             is_settled = true;
             allowance.settle();
             reduce(table);

@@ -16,7 +16,7 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Objects(kind), history));
     let problem = Problem { calls: kind.parse(history)?, history, runner: settings.runner };
     decide_all(&mut table, &plan(settings.level, demanded), demanded, settings.allowance, &problem);
-    Ok(Report { model: kind.name(), levels: table.finish(), findings: Vec::new(), facts: Vec::new() })
+    Ok(Report { model: kind.name(), levels: table.finish(), findings: Vec::new(), statistics: Vec::new() })
 }
 
 /// The order in which levels are decided. Linearizability comes first even if only a weaker level is requested: it is

@@ -32,8 +32,8 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
             finding.violation = smaller;
         }
     }
-    let (levels, facts) = (table.finish(), analysis.facts);
-    Ok(Report { model: name(kind), levels, findings, facts })
+    let (levels, statistics) = (table.finish(), analysis.statistics);
+    Ok(Report { model: name(kind), levels, findings, statistics })
 }
 
 /// The transactions, and where to search for smaller violations.
@@ -121,5 +121,5 @@ fn undecided(kind: Kind, cause: crate::limits::Exhausted) -> Report {
     let progress = "the search for anomalies was not finished".to_owned();
     let verdict = Verdict::Unknown(Unknown { cause: Cause::Exhausted(cause), progress });
     let levels = TXN_LEVELS.into_iter().map(|level| (level, verdict.clone())).collect();
-    Report { model: name(kind), levels, findings: Vec::new(), facts: Vec::new() }
+    Report { model: name(kind), levels, findings: Vec::new(), statistics: Vec::new() }
 }

@@ -1,7 +1,7 @@
 //! The results so far, and everything that they imply.
 
 use crate::level::Level;
-use crate::verdict::{Answer, Refutation, Verdict, Violation, Witness};
+use crate::verdict::{Refutation, Verdict, VerdictKind, Violation, Witness};
 
 /// The results for all levels, entered in any order. Each result is entered together with those that it implies.
 ///
@@ -25,11 +25,11 @@ impl VerdictTable {
 
     /// Whether the level has a result, even if it is unknown.
     pub(super) fn knows(&self, level: Level) -> bool {
-        self.answer(level).is_some()
+        self.verdict_kind(level).is_some()
     }
 
-    pub(super) fn answer(&self, level: Level) -> Option<Answer> {
-        self.entries.iter().find(|entry| entry.level == level)?.verdict.as_ref().map(Verdict::answer)
+    pub(super) fn verdict_kind(&self, level: Level) -> Option<VerdictKind> {
+        self.entries.iter().find(|entry| entry.level == level)?.verdict.as_ref().map(Verdict::kind)
     }
 
     /// Replaces each new violation by its smallest form, also in the results that it implies.
@@ -101,7 +101,7 @@ mod tests {
     use super::VerdictTable;
     use crate::level::{Level, OBJECT_LEVELS};
     use crate::limits::Exhausted;
-    use crate::verdict::{Answer, Cause, Refutation, Unknown, Verdict, Violation, Witness};
+    use crate::verdict::{Cause, Refutation, Unknown, Verdict, VerdictKind, Violation, Witness};
 
     fn holds() -> Verdict {
         Verdict::Holds(Witness::Argument("test"))
@@ -109,7 +109,7 @@ mod tests {
 
     fn violated() -> Verdict {
         let (ops, reason) = (Vec::new(), String::new());
-        let violation = Violation { anomaly: "test", ops, reason, refutation: Refutation::Fact };
+        let violation = Violation { anomaly: "test", ops, reason, refutation: Refutation::Direct };
         Verdict::Violated(Box::new(violation))
     }
 
@@ -118,21 +118,21 @@ mod tests {
         Verdict::Unknown(Unknown { cause: Cause::Exhausted(Exhausted::Time), progress })
     }
 
-    fn check(entered: &[(Level, Verdict)], expect: &[(Level, Option<Answer>)]) {
+    fn check(entered: &[(Level, Verdict)], expect: &[(Level, Option<VerdictKind>)]) {
         let mut table = VerdictTable::new(&OBJECT_LEVELS);
         for (level, verdict) in entered {
             table.enter(*level, verdict.clone());
         }
         let verdicts = table.finish();
-        for (level, answer) in expect {
-            let found = verdicts.iter().find(|(at, _)| at == level).map(|(_, verdict)| verdict.answer());
-            assert_eq!(found, *answer, "{level}");
+        for (level, verdict_kind) in expect {
+            let found = verdicts.iter().find(|(at, _)| at == level).map(|(_, verdict)| verdict.kind());
+            assert_eq!(found, *verdict_kind, "{level}");
         }
     }
 
     #[test]
     fn implied_results_are_entered() {
-        let (yes, no) = (Some(Answer::Holds), Some(Answer::Violated));
+        let (yes, no) = (Some(VerdictKind::Holds), Some(VerdictKind::Violated));
         check(
             &[(Level::Pram, violated()), (Level::Causal, holds())],
             &[
@@ -153,11 +153,11 @@ mod tests {
     fn unknown_results_can_be_replaced() {
         check(
             &[(Level::Sequential, unknown()), (Level::Linearizable, holds())],
-            &[(Level::Sequential, Some(Answer::Holds))],
+            &[(Level::Sequential, Some(VerdictKind::Holds))],
         );
         check(
             &[(Level::Linearizable, holds()), (Level::Sequential, unknown())],
-            &[(Level::Sequential, Some(Answer::Holds))],
+            &[(Level::Sequential, Some(VerdictKind::Holds))],
         );
     }
 

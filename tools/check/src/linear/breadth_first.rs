@@ -19,7 +19,7 @@ use super::order::{HIDDEN, straighten};
 use super::prefix_tree::{PrefixTree, ROOT};
 use super::spent::NOTHING;
 use super::timeline::Kind;
-use super::window::{Window, place};
+use super::window::{Window, word_and_bit};
 use crate::limits::{Budget, Exhausted, Held};
 use crate::sort::sort_by_key;
 
@@ -82,7 +82,7 @@ impl<'a> Configurations<'a> {
     }
 }
 
-pub struct Broad<'a> {
+pub struct BreadthFirst<'a> {
     window: Window<'a>,
     /// The configurations at the current return, and those that they lead to.
     current: Configurations<'a>,
@@ -98,7 +98,7 @@ pub struct Broad<'a> {
     placed: usize,
 }
 
-impl<'a> Broad<'a> {
+impl<'a> BreadthFirst<'a> {
     /// A search at the first return.
     pub fn new(space: &Space<'a>) -> Result<Self, Exhausted> {
         let (words, budget) = (space.timeline.words, space.budget);
@@ -107,7 +107,7 @@ impl<'a> Broad<'a> {
             Head { state: INITIAL, spent: NOTHING, freed: 0, link: ROOT, placed: 0 },
             &vec![0; words],
         )?;
-        Ok(Broad {
+        Ok(BreadthFirst {
             window: Window::new(space.timeline),
             current,
             next: Configurations::new(words, budget)?,
@@ -154,7 +154,7 @@ impl<'a> Broad<'a> {
         self.visited.clear();
         self.arrived.clear();
         let front = self.window.front_op();
-        let (word, bit) = place(self.window.front_slot());
+        let (word, bit) = word_and_bit(self.window.front_slot());
         let mut done = vec![0; space.timeline.words];
         let is_overwrite = space.timeline.kind(front) == Kind::Overwrite;
         let came = self.current.heads.len();
@@ -231,7 +231,7 @@ impl<'a> Broad<'a> {
             let freed = if is_overwrite { self.called(space) } else { head.freed };
             let head = Head { state, freed, link, placed: head.placed + 1, ..head };
             if space.timeline.is_certain(op) {
-                let (word, bit) = place(slot);
+                let (word, bit) = word_and_bit(slot);
                 done[word] |= bit;
                 self.current.push(head, done)?;
                 done[word] &= !bit;
@@ -245,7 +245,7 @@ impl<'a> Broad<'a> {
 
     /// Adds a configuration to `next` in which the returning operation is placed.
     fn arrive(&mut self, space: &Space<'a>, head: Head, done: &mut [u64]) -> Result<(), Exhausted> {
-        let (word, bit) = place(self.window.front_slot());
+        let (word, bit) = word_and_bit(self.window.front_slot());
         let is_new = insert(&mut self.arrived, &self.window, space, &head, done, &mut self.free)?;
         done[word] &= !bit;
         if is_new { self.next.push(head, done) } else { Ok(()) }

@@ -19,7 +19,7 @@ use super::moves::{Moves, Space};
 use super::order::{HIDDEN, straighten};
 use super::spent::{NOTHING, SpentId};
 use super::timeline::{Kind, Timeline};
-use super::window::{Window, place};
+use super::window::{Window, word_and_bit};
 use crate::limits::{Exhausted, Held};
 
 /// A placed operation, with everything needed to undo it.
@@ -43,7 +43,7 @@ const FORESIGHT: usize = 64;
 /// not backtrack.
 const FAILED_MAX: usize = 1 << 16;
 
-pub struct Deep<'a> {
+pub struct DepthFirst<'a> {
     timeline: &'a Timeline<'a>,
     window: Window<'a>,
     state: u32,
@@ -62,11 +62,11 @@ pub struct Deep<'a> {
     _held: Held<'a, 'a>,
 }
 
-impl<'a> Deep<'a> {
+impl<'a> DepthFirst<'a> {
     pub fn new(space: &mut Space<'a>) -> Result<Self, Exhausted> {
         let (timeline, budget) = (space.timeline, space.budget);
         let bytes = timeline.len() * (std::mem::size_of::<Frame>() + std::mem::size_of::<u32>());
-        let mut deep = Deep {
+        let mut deep = DepthFirst {
             timeline,
             window: Window::new(timeline),
             state: INITIAL,
@@ -174,7 +174,7 @@ impl<'a> Deep<'a> {
         let called = self.timeline.called[front];
         let next = &self.timeline.returns[front + 1..];
         for op in next.iter().take(FORESIGHT).filter(|op| self.timeline.kind(**op) != Kind::Overwrite) {
-            let (word, bit) = place(self.timeline.slot[*op as usize]);
+            let (word, bit) = word_and_bit(self.timeline.slot[*op as usize]);
             if *op < called && self.done[word] & bit != 0 {
                 continue;
             }
@@ -192,7 +192,7 @@ impl<'a> Deep<'a> {
         let real = op & !HIDDEN;
         let slot = self.timeline.slot[real as usize];
         if self.timeline.is_certain(real) {
-            let (word, bit) = place(slot);
+            let (word, bit) = word_and_bit(slot);
             self.done[word] |= bit;
         } else {
             self.spent = space.spent.with(self.spent, slot)?;
@@ -233,7 +233,7 @@ impl<'a> Deep<'a> {
     }
 
     fn take_bit(&mut self, slot: u32) -> bool {
-        let (word, bit) = place(slot);
+        let (word, bit) = word_and_bit(slot);
         let was_set = self.done[word] & bit != 0;
         self.done[word] &= !bit;
         was_set
@@ -244,7 +244,7 @@ impl<'a> Deep<'a> {
         while let Some(frame) = self.frames.pop() {
             while self.window.front() > frame.front {
                 self.window.retreat();
-                let (word, bit) = place(self.window.front_slot());
+                let (word, bit) = word_and_bit(self.window.front_slot());
                 self.done[word] |= bit;
             }
             let op = frame.op & !HIDDEN;

@@ -29,7 +29,7 @@ use crate::limits::{Budget, Exhausted, Runner};
 use crate::model::{Calls, ErasedModel, Item};
 use crate::sort::sort_by_key;
 use crate::verdict::{Cause, Refutation, Sequence, Unknown, Verdict, Violation, Witness};
-pub use search::Effort;
+pub use search::SearchOptions;
 use search::{Found, GivenUp, search};
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -50,11 +50,16 @@ enum ObjectResult {
 
 /// Decides whether the calls are linearizable.
 pub fn decide(calls: &Calls, budget: &Budget<'_>, runner: &dyn Runner) -> Verdict {
-    decide_with(Effort::default(), calls, budget, runner)
+    decide_with(SearchOptions::default(), calls, budget, runner)
 }
 
 /// Like [`decide`], with a different effort.
-pub fn decide_with(effort: Effort, calls: &Calls, budget: &Budget<'_>, runner: &dyn Runner) -> Verdict {
+pub fn decide_with(
+    effort: SearchOptions,
+    calls: &Calls,
+    budget: &Budget<'_>,
+    runner: &dyn Runner,
+) -> Verdict {
     let Calls { model, items } = calls;
     let (sorted, parts) = match partition(&**model, items, budget) {
         Ok(parted) => parted,
@@ -107,7 +112,7 @@ fn partition(model: &dyn ErasedModel, items: &[Item], budget: &Budget<'_>) -> Re
 fn decide_object(
     model: &dyn ErasedModel,
     items: &[Item],
-    effort: Effort,
+    effort: SearchOptions,
     budget: &Budget<'_>,
 ) -> ObjectResult {
     let direct = if effort.direct { unique::decide(model, items, budget) } else { None };

@@ -5,8 +5,8 @@
 //! depth-first search continues. Each turn has four times the limit of the previous one. So the total cost is not much
 //! higher than that of the search that finishes first.
 
-use super::breadth_first::Broad;
-use super::depth_first::Deep;
+use super::breadth_first::BreadthFirst;
+use super::depth_first::DepthFirst;
 use super::end::End;
 use super::machine::Machine;
 use super::moves::Space;
@@ -20,7 +20,7 @@ use crate::verdict::Violation;
 
 /// The methods to try, and the limits for the first turn of each search. This affects only the cost, never the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Effort {
+pub struct SearchOptions {
     /// Number of failed configurations without progress after which the depth-first search stops.
     pub deep: usize,
     /// Number of configurations at one return at which the breadth-first search stops.
@@ -29,9 +29,9 @@ pub struct Effort {
     pub direct: bool,
 }
 
-impl Default for Effort {
+impl Default for SearchOptions {
     fn default() -> Self {
-        Effort { deep: 1 << 14, broad: 1 << 12, direct: true }
+        SearchOptions { deep: 1 << 14, broad: 1 << 12, direct: true }
     }
 }
 
@@ -53,7 +53,7 @@ pub struct GivenUp {
 pub fn search(
     model: &dyn ErasedModel,
     items: &[Item],
-    effort: Effort,
+    effort: SearchOptions,
     budget: &Budget<'_>,
 ) -> Result<Found, GivenUp> {
     let mut placed = 0;
@@ -63,7 +63,7 @@ pub fn search(
 fn run<'a>(
     model: &'a dyn ErasedModel,
     items: &'a [Item],
-    effort: Effort,
+    effort: SearchOptions,
     budget: &'a Budget<'a>,
     placed: &mut usize,
 ) -> Result<Found, Exhausted> {
@@ -84,8 +84,8 @@ fn run<'a>(
     }
 }
 
-fn find_end(space: &mut Space<'_>, mut effort: Effort, placed: &mut usize) -> Result<End, Exhausted> {
-    let mut deep = Deep::new(space)?;
+fn find_end(space: &mut Space<'_>, mut effort: SearchOptions, placed: &mut usize) -> Result<End, Exhausted> {
+    let mut deep = DepthFirst::new(space)?;
     let mut broad = None;
     loop {
         let end = deep.run(space, effort.deep);
@@ -95,14 +95,14 @@ fn find_end(space: &mut Space<'_>, mut effort: Effort, placed: &mut usize) -> Re
         }
         let broad = match &mut broad {
             Some(broad) => broad,
-            none => none.insert(Broad::new(space)?),
+            none => none.insert(BreadthFirst::new(space)?),
         };
         let end = broad.run(space, effort.broad);
         *placed = broad.placed().max(*placed);
         if let Some(end) = end? {
             return Ok(end);
         }
-        effort = Effort { deep: more(effort.deep), broad: more(effort.broad), ..effort };
+        effort = SearchOptions { deep: more(effort.deep), broad: more(effort.broad), ..effort };
     }
 }
 

@@ -161,7 +161,7 @@ impl<'a> Window<'a> {
 
     fn open_slot(&mut self, op: u32) {
         let slot = self.timeline.slot[op as usize];
-        let (word, bit) = place(slot);
+        let (word, bit) = word_and_bit(slot);
         self.open[word] |= bit;
         match self.timeline.kind(op) {
             Kind::Read => self.reads[word] |= bit,
@@ -172,7 +172,7 @@ impl<'a> Window<'a> {
     }
 
     fn close_slot(&mut self, op: u32) {
-        let (word, bit) = place(self.timeline.slot[op as usize]);
+        let (word, bit) = word_and_bit(self.timeline.slot[op as usize]);
         self.open[word] &= !bit;
         self.reads[word] &= !bit;
         self.overwrites[word] &= !bit;
@@ -180,6 +180,6 @@ impl<'a> Window<'a> {
 }
 
 /// The word and the bit of a slot.
-pub fn place(slot: u32) -> (usize, u64) {
+pub fn word_and_bit(slot: u32) -> (usize, u64) {
     (slot as usize / 64, 1 << (slot % 64))
 }

@@ -5,7 +5,7 @@
 //! **Idea.** Checkers refer to calls and states by number, so they are compiled only once. Only this file is compiled
 //! for each model.
 
-use super::{Access, BadOperation, Discipline, Item, Misfit, Model};
+use super::{Access, BadOperation, Discipline, Item, Model, UnsupportedOp};
 use crate::history::{History, Op, OpId, Outcome};
 use crate::index::{Index, hash_of};
 use crate::limits::{Budget, Exhausted, Held};
@@ -26,8 +26,9 @@ impl Calls {
     pub fn parse<M: Model>(model: M, history: &History) -> Result<Self, BadOperation> {
         let mut parser = model.clone();
         if !parser.start_from(&history.initial) {
-            let misfit = Misfit::InitialValue { model: M::NAME, given: history.initial.to_string() };
-            return Err(BadOperation { op: OpId(0), misfit });
+            let unsupported =
+                UnsupportedOp::InitialValue { model: M::NAME, given: history.initial.to_string() };
+            return Err(BadOperation { op: OpId(0), unsupported });
         }
         let mut calls = Vec::with_capacity(history.ops.len());
         let items = parse_items(history, &mut |op| {
@@ -51,11 +52,11 @@ impl Calls {
 
 fn parse_items(
     history: &History,
-    parse: &mut dyn FnMut(&Op) -> Result<(), Misfit>,
+    parse: &mut dyn FnMut(&Op) -> Result<(), UnsupportedOp>,
 ) -> Result<Vec<Item>, BadOperation> {
     let mut items = Vec::with_capacity(history.ops.len());
     for (id, op) in history.iter().filter(|(_, op)| op.outcome != Outcome::Fail) {
-        parse(op).map_err(|misfit| BadOperation { op: id, misfit })?;
+        parse(op).map_err(|unsupported| BadOperation { op: id, unsupported })?;
         let (call, certain) = (items.len() as u32, op.outcome == Outcome::Ok);
         items.push(Item { id, call, from: op.call, until: op.ret, session: op.session, certain });
     }

@@ -1,6 +1,6 @@
 //! A counter, or many of them by key.
 
-use super::{Interner, Misfit, Model};
+use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Value};
 
 /// A number with the initial value 0. It wraps around at 64 bits.
@@ -37,30 +37,30 @@ enum Returned {
 
 const FUNCTIONS: &str = "read, add, inc, dec, add-and-get and fetch-and-add";
 
-fn delta(op: &Op) -> Result<i64, Misfit> {
+fn delta(op: &Op) -> Result<i64, UnsupportedOp> {
     match &op.input {
         Value::Nil => Ok(1),
         Value::Int(delta) => Ok(*delta),
-        given => Err(Misfit::value::<Counter>(op, "a number", given)),
+        given => Err(UnsupportedOp::value::<Counter>(op, "a number", given)),
     }
 }
 
 /// The number in the result, or `None` if the operation may not have happened.
-fn returned(op: &Op) -> Result<Option<i64>, Misfit> {
+fn returned(op: &Op) -> Result<Option<i64>, UnsupportedOp> {
     if op.outcome != crate::history::Outcome::Ok {
         return Ok(None);
     }
-    let wrong = || Misfit::value::<Counter>(op, "a number as its result", &op.output);
+    let wrong = || UnsupportedOp::value::<Counter>(op, "a number as its result", &op.output);
     op.output.as_int().map(Some).ok_or_else(wrong)
 }
 
 /// Additions have no result of their own: the output can only repeat the input.
-fn echo(op: &Op) -> Result<Option<Returned>, Misfit> {
+fn echo(op: &Op) -> Result<Option<Returned>, UnsupportedOp> {
     match &op.output {
         Value::Int(after) if op.input.is_nil() => Ok(Some(Returned::After(*after))),
         Value::Int(_) if op.output != op.input => {
             let wanted = "no result, or its input again (add-and-get and fetch-and-add have results)";
-            Err(Misfit::value::<Counter>(op, wanted, &op.output))
+            Err(UnsupportedOp::value::<Counter>(op, wanted, &op.output))
         }
         _ => Ok(None),
     }
@@ -72,7 +72,7 @@ impl Model for Counter {
 
     const NAME: &'static str = "counter";
 
-    fn parse(&mut self, op: &Op) -> Result<CounterCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<CounterCall, UnsupportedOp> {
         let (delta, result) = match &*op.f {
             "read" | "r" | "get" if op.output.is_nil() => (0, Some(Returned::Before(self.initial))),
             "read" | "r" | "get" => (0, returned(op)?.map(Returned::Before)),
@@ -84,7 +84,7 @@ impl Model for Counter {
             "fetch-and-add" | "get-and-add" | "fetch-add" | "get-and-increment" => {
                 (delta(op)?, returned(op)?.map(Returned::Before))
             }
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         Ok(CounterCall { object: self.objects.id(&op.key), delta, result })
     }

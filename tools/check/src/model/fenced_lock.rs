@@ -1,6 +1,6 @@
 //! A lock with fencing tokens, and the resource that it protects.
 
-use super::{Interner, Misfit, Model};
+use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, ProcessId, Value};
 
 /// A lock with an owner. Each holder gets a larger token than all previous ones. A resource rejects old tokens.
@@ -69,21 +69,21 @@ impl Model for FencedLock {
 
     const NAME: &'static str = "fenced-lock";
 
-    fn parse(&mut self, op: &Op) -> Result<LockCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<LockCall, UnsupportedOp> {
         let done = op.output != Value::Bool(false);
         let what = match &*op.f {
             "acquire" | "lock" if op.outcome != Outcome::Ok || !done => Function::Acquire(None),
             "acquire" | "lock" => {
-                let wrong = || Misfit::value::<Self>(op, "a token or false as its result", &op.output);
+                let wrong = || UnsupportedOp::value::<Self>(op, "a token or false as its result", &op.output);
                 Function::Acquire(Some(token(&op.output).ok_or_else(wrong)?))
             }
             "release" | "unlock" => Function::Release { done },
             "expire" => Function::Expire,
             "guarded" | "write-with-token" | "guarded-write" => {
-                let wrong = || Misfit::value::<Self>(op, "a token", &op.input);
+                let wrong = || UnsupportedOp::value::<Self>(op, "a token", &op.input);
                 Function::Guarded { token: token(&op.input).ok_or_else(wrong)?, admitted: done }
             }
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         Ok(LockCall { object: self.objects.id(&op.key), process: op.process, what })
     }

@@ -1,7 +1,7 @@
 //! A map from keys to texts: get, put, append, delete, compare-and-set.
 
 use super::chain::{BASE, Chain};
-use super::{Access, Interner, Misfit, Model};
+use super::{Access, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Value};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -139,13 +139,13 @@ fn keyed(op: &Op, has_argument: bool) -> (&Value, &[Value]) {
 }
 
 impl Kv {
-    fn chunk(&mut self, op: &Op, value: &Value) -> Result<Option<Chunk>, Misfit> {
+    fn chunk(&mut self, op: &Op, value: &Value) -> Result<Option<Chunk>, UnsupportedOp> {
         let text: Arc<str> = match value {
             Value::Nil => return Ok(None),
             Value::Text(text) | Value::Keyword(text) | Value::Other(text) => Arc::clone(text),
             Value::Int(_) | Value::Bool(_) => value.to_string().into(),
             Value::List(_) | Value::Set(_) | Value::Map(_) => {
-                return Err(Misfit::value::<Self>(op, "a text or a number", value));
+                return Err(UnsupportedOp::value::<Self>(op, "a text or a number", value));
             }
         };
         if text.is_empty() {
@@ -155,18 +155,18 @@ impl Kv {
         Ok(Some(Chunk { id, hash: hash_of(&text), text }))
     }
 
-    fn argument(&mut self, op: &Op, arguments: &[Value]) -> Result<Option<Chunk>, Misfit> {
+    fn argument(&mut self, op: &Op, arguments: &[Value]) -> Result<Option<Chunk>, UnsupportedOp> {
         match arguments {
             [value] => self.chunk(op, value),
-            _ => Err(Misfit::value::<Self>(op, "one value", &op.input)),
+            _ => Err(UnsupportedOp::value::<Self>(op, "one value", &op.input)),
         }
     }
 
-    fn cas(&mut self, op: &Op, arguments: &[Value]) -> Result<Function, Misfit> {
+    fn cas(&mut self, op: &Op, arguments: &[Value]) -> Result<Function, UnsupportedOp> {
         let (old, new) = match arguments {
             [Value::List(pair)] if pair.len() == 2 => (&pair[0], &pair[1]),
             [old, new] => (old, new),
-            _ => return Err(Misfit::value::<Self>(op, "[old new]", &op.input)),
+            _ => return Err(UnsupportedOp::value::<Self>(op, "[old new]", &op.input)),
         };
         let done = op.output != Value::Bool(false);
         Ok(Function::Cas { old: self.chunk(op, old)?, new: self.chunk(op, new)?, done })
@@ -179,7 +179,7 @@ impl Model for Kv {
 
     const NAME: &'static str = "kv";
 
-    fn parse(&mut self, op: &Op) -> Result<KvCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<KvCall, UnsupportedOp> {
         let f = &*op.f;
         let has_argument = !matches!(f, "get" | "read" | "r" | "delete" | "remove" | "del");
         let (key, arguments) = keyed(op, has_argument);
@@ -194,7 +194,7 @@ impl Model for Kv {
             "append" => Function::Append(self.argument(op, arguments)?),
             "delete" | "remove" | "del" => Function::Put(None),
             "cas" | "compare-and-set" => self.cas(op, arguments)?,
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         Ok(KvCall { object, what })
     }

@@ -2,7 +2,7 @@
 
 use super::ordered::Ordered;
 use super::set::truth;
-use super::{Interner, Misfit, Model};
+use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 use std::sync::Arc;
 
@@ -87,31 +87,31 @@ fn member(value: &Value) -> Member {
     }
 }
 
-fn scored(op: &Op) -> Result<(Member, i64), Misfit> {
+fn scored(op: &Op) -> Result<(Member, i64), UnsupportedOp> {
     match op.input.as_pair() {
         Some((name, Value::Int(score))) => Ok((member(name), *score)),
-        _ => Err(Misfit::value::<Leaderboard>(op, "[member number]", &op.input)),
+        _ => Err(UnsupportedOp::value::<Leaderboard>(op, "[member number]", &op.input)),
     }
 }
 
 /// A result that is a number or nil.
-fn number(op: &Op) -> Result<Option<i64>, Misfit> {
+fn number(op: &Op) -> Result<Option<i64>, UnsupportedOp> {
     match &op.output {
         Value::Int(number) => Ok(Some(*number)),
         Value::Nil => Ok(None),
         _ if op.outcome != Outcome::Ok => Ok(None),
-        given => Err(Misfit::value::<Leaderboard>(op, "a number or nil as its result", given)),
+        given => Err(UnsupportedOp::value::<Leaderboard>(op, "a number or nil as its result", given)),
     }
 }
 
-fn top(op: &Op) -> Result<Function, Misfit> {
-    let wrong_input = || Misfit::value::<Leaderboard>(op, "how many", &op.input);
+fn top(op: &Op) -> Result<Function, UnsupportedOp> {
+    let wrong_input = || UnsupportedOp::value::<Leaderboard>(op, "how many", &op.input);
     let count = op.input.as_int().and_then(|count| usize::try_from(count).ok()).ok_or_else(wrong_input)?;
     let returned: &[Value] = match &op.output {
         Value::List(returned) => returned,
         Value::Nil => &[],
         _ if op.outcome != Outcome::Ok => &[],
-        given => return Err(Misfit::value::<Leaderboard>(op, "a list as its result", given)),
+        given => return Err(UnsupportedOp::value::<Leaderboard>(op, "a list as its result", given)),
     };
     let entries = returned.iter().map(|entry| match entry.as_pair() {
         Some((name, Value::Int(score))) => (member(name), Some(*score)),
@@ -126,7 +126,7 @@ impl Model for Leaderboard {
 
     const NAME: &'static str = "leaderboard";
 
-    fn parse(&mut self, op: &Op) -> Result<BoardCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<BoardCall, UnsupportedOp> {
         let what = match &*op.f {
             "add" | "set-score" | "zadd" => {
                 let (member, score) = scored(op)?;
@@ -140,7 +140,7 @@ impl Model for Leaderboard {
             "score" | "zscore" => Function::Score { member: member(&op.input), score: number(op)? },
             "rank" | "zrevrank" => Function::Rank { member: member(&op.input), rank: number(op)? },
             "top" | "top-n" | "zrevrange" => top(op)?,
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         Ok(BoardCall { object: self.objects.id(&op.key), what })
     }

@@ -13,7 +13,6 @@ mod intern;
 mod kind;
 mod kv;
 mod leaderboard;
-mod misfit;
 mod multi_register;
 mod mutex;
 mod ordered;
@@ -23,6 +22,7 @@ mod rate_limiter;
 mod register;
 mod set;
 mod stack;
+mod unsupported;
 
 pub use calls::{CallEffect, Calls, ErasedModel, Objects, States};
 pub use counter::Counter;
@@ -59,7 +59,7 @@ pub trait Model: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// If the model does not support the operation or its values.
-    fn parse(&mut self, op: &Op) -> Result<Self::Call, Misfit>;
+    fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp>;
 
     /// The object that a call uses, if it is a single one. Calls on different objects commute. With `None`, the whole
     /// history is about one object.
@@ -169,7 +169,7 @@ pub enum Access {
 
 /// An operation that a model does not support.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Misfit {
+pub enum UnsupportedOp {
     #[error("a {model} has no operation {f:?}; it has {known}")]
     UnknownFunction {
         model: &'static str,
@@ -199,8 +199,8 @@ pub struct Item<C = u32> {
 
 /// An unsupported operation with its position.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{misfit}")]
+#[error("{unsupported}")]
 pub struct BadOperation {
     pub op: OpId,
-    pub misfit: Misfit,
+    pub unsupported: UnsupportedOp,
 }

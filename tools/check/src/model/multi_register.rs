@@ -1,7 +1,7 @@
 //! Registers that are read and written several at a time.
 
 use super::ordered::Ordered;
-use super::{Access, Interner, Misfit, Model};
+use super::{Access, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
 /// Registers by key, with atomic transactions. The initial value is nil unless the history specifies another one.
@@ -51,8 +51,8 @@ impl MultiRegister {
         Mop { key, value, is_read }
     }
 
-    fn mops(&mut self, op: &Op, list: &Value) -> Result<Box<[Mop]>, Misfit> {
-        let wrong = || Misfit::value::<Self>(op, TRANSACTION, list);
+    fn mops(&mut self, op: &Op, list: &Value) -> Result<Box<[Mop]>, UnsupportedOp> {
+        let wrong = || UnsupportedOp::value::<Self>(op, TRANSACTION, list);
         let list = list.as_list().ok_or_else(wrong)?;
         let mops = list.iter().map(|mop| {
             let (f, key, value) = match mop.as_list().ok_or_else(wrong)? {
@@ -98,12 +98,12 @@ impl Model for MultiRegister {
 
     const NAME: &'static str = "multi-register";
 
-    fn parse(&mut self, op: &Op) -> Result<TxnCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<TxnCall, UnsupportedOp> {
         let is_read = match &*op.f {
             "txn" | "transaction" => None,
             "read" | "r" => Some(true),
             "write" | "w" => Some(false),
-            _ => return Err(Misfit::function::<Self>(op, "txn, read and write")),
+            _ => return Err(UnsupportedOp::function::<Self>(op, "txn, read and write")),
         };
         let source = if op.outcome == Outcome::Ok && !op.output.is_nil() { &op.output } else { &op.input };
         let mops = match (is_read, source) {

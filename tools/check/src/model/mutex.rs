@@ -1,6 +1,6 @@
 //! A lock, or many of them by key.
 
-use super::{Interner, Misfit, Model};
+use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, ProcessId, Value};
 
 /// A lock with an owner. It is initially free.
@@ -31,11 +31,11 @@ impl Model for Mutex {
 
     const NAME: &'static str = "mutex";
 
-    fn parse(&mut self, op: &Op) -> Result<MutexCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<MutexCall, UnsupportedOp> {
         let is_acquire = match &*op.f {
             "acquire" | "lock" => true,
             "release" | "unlock" => false,
-            _ => return Err(Misfit::function::<Self>(op, "acquire and release")),
+            _ => return Err(UnsupportedOp::function::<Self>(op, "acquire and release")),
         };
         let done = op.output != Value::Bool(false);
         Ok(MutexCall { object: self.objects.id(&op.key), process: op.process, is_acquire, done })

@@ -1,7 +1,7 @@
 //! A priority queue, or many of them by key.
 
 use super::ordered::Ordered;
-use super::{Access, Discipline, Interner, Misfit, Model};
+use super::{Access, Discipline, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Value};
 
 /// The lowest priority number is removed first. Initially empty.
@@ -122,7 +122,7 @@ impl Model for PriorityQueue {
 
     const NAME: &'static str = "priority-queue";
 
-    fn parse(&mut self, op: &Op) -> Result<HeapCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<HeapCall, UnsupportedOp> {
         let what = match &*op.f {
             "insert" | "enqueue" | "push" | "add" | "offer" => match (&op.input, op.input.as_pair()) {
                 (_, Some((Value::Int(priority), value))) if !value.is_nil() => {
@@ -131,12 +131,12 @@ impl Model for PriorityQueue {
                 (Value::Int(priority), _) => {
                     Function::Insert { priority: *priority, value: self.values.id(&op.input) }
                 }
-                _ => return Err(Misfit::value::<Self>(op, "[priority value] or a number", &op.input)),
+                _ => return Err(UnsupportedOp::value::<Self>(op, "[priority value] or a number", &op.input)),
             },
             "delete-min" | "dequeue" | "pop" | "pop-min" | "extract-min" | "poll" | "remove-min" => {
                 Function::DeleteMin(self.returned(&op.output))
             }
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         if let Function::Insert { priority, value } = what {
             self.note(value, priority);

@@ -1,7 +1,7 @@
 //! A first-in-first-out queue, or many of them by key.
 
 use super::chain::{BASE, Chain, spread};
-use super::{Access, Discipline, Interner, Misfit, Model};
+use super::{Access, Discipline, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Value};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -96,15 +96,15 @@ impl Model for Queue {
 
     const NAME: &'static str = "queue";
 
-    fn parse(&mut self, op: &Op) -> Result<QueueCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<QueueCall, UnsupportedOp> {
         let what = match &*op.f {
             "enqueue" | "enq" | "offer" | "send" if op.input.is_nil() => {
-                return Err(Misfit::value::<Self>(op, "a value", &op.input));
+                return Err(UnsupportedOp::value::<Self>(op, "a value", &op.input));
             }
             "enqueue" | "enq" | "offer" | "send" => Function::Enqueue(self.values.id(&op.input)),
             "dequeue" | "deq" | "poll" | "receive" if op.output.is_nil() => Function::Dequeue(None),
             "dequeue" | "deq" | "poll" | "receive" => Function::Dequeue(Some(self.values.id(&op.output))),
-            _ => return Err(Misfit::function::<Self>(op, "enqueue and dequeue")),
+            _ => return Err(UnsupportedOp::function::<Self>(op, "enqueue and dequeue")),
         };
         Ok(QueueCall { object: self.objects.id(&op.key), what })
     }

@@ -1,6 +1,6 @@
 //! A rate limiter, or many of them by key.
 
-use super::{Interner, Misfit, Model};
+use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
 /// Admits a limited total cost per time window. Times and costs are integers in any unit.
@@ -158,24 +158,28 @@ impl Model for RateLimiter {
 
     const NAME: &'static str = "rate-limiter";
 
-    fn parse(&mut self, op: &Op) -> Result<LimiterCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<LimiterCall, UnsupportedOp> {
         if !matches!(&*op.f, "allow" | "acquire" | "try-acquire" | "request" | "take") {
-            return Err(Misfit::function::<Self>(op, "allow"));
+            return Err(UnsupportedOp::function::<Self>(op, "allow"));
         }
-        let wrong = || Misfit::value::<Self>(op, REQUEST, &op.input);
+        let wrong = || UnsupportedOp::value::<Self>(op, REQUEST, &op.input);
         let Request { key, now, cost, rule } = self.request(op).ok_or_else(wrong)?;
         let rule = rule.filter(|rule| rule.window > 0 && rule.limit >= 0 && cost >= 0).ok_or_else(wrong)?;
         let admitted = match op.output {
             Value::Bool(admitted) => admitted,
             _ if op.outcome != Outcome::Ok => true,
-            _ => return Err(Misfit::value::<Self>(op, "true or false as its result", &op.output)),
+            _ => return Err(UnsupportedOp::value::<Self>(op, "true or false as its result", &op.output)),
         };
         let object = self.objects.id(key);
         if object as usize == self.rules.len() {
             self.rules.push(rule);
         }
         if self.rules[object as usize] != rule {
-            return Err(Misfit::value::<Self>(op, "the same limits as other requests of its key", &op.input));
+            return Err(UnsupportedOp::value::<Self>(
+                op,
+                "the same limits as other requests of its key",
+                &op.input,
+            ));
         }
         Ok(LimiterCall { object, now, cost, admitted })
     }

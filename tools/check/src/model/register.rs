@@ -1,6 +1,6 @@
 //! A register, or many of them by key: read, write, compare-and-set.
 
-use super::{Access, Interner, Misfit, Model};
+use super::{Access, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
 /// A single value with read, write and compare-and-set. The initial value is `nil`, unless the history specifies
@@ -45,18 +45,18 @@ impl Model for Register {
 
     const NAME: &'static str = "register";
 
-    fn parse(&mut self, op: &Op) -> Result<RegisterCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<RegisterCall, UnsupportedOp> {
         let what = match &*op.f {
             "read" | "r" | "get" => Function::Read(self.number(&op.output)),
             "write" | "w" | "put" | "set" => Function::Write(self.number(&op.input)),
             "delete" => Function::Write(self.number(&Value::Nil)),
             "cas" | "compare-and-set" => {
-                let wrong = || Misfit::value::<Self>(op, "[old new]", &op.input);
+                let wrong = || UnsupportedOp::value::<Self>(op, "[old new]", &op.input);
                 let (old, new) = op.input.as_pair().ok_or_else(wrong)?;
                 let done = op.outcome != Outcome::Ok || op.output != Value::Bool(false);
                 Function::Cas { old: self.number(old), new: self.number(new), done }
             }
-            _ => return Err(Misfit::function::<Self>(op, "read, write, cas and delete")),
+            _ => return Err(UnsupportedOp::function::<Self>(op, "read, write, cas and delete")),
         };
         Ok(RegisterCall { object: self.objects.id(&op.key), what })
     }

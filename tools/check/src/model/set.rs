@@ -1,7 +1,7 @@
 //! A set, or many of them by key.
 
 use super::ordered::Ordered;
-use super::{Access, Discipline, Interner, Misfit, Model};
+use super::{Access, Discipline, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
 /// A set of elements. Initially empty.
@@ -46,11 +46,11 @@ struct Content {
 const FUNCTIONS: &str = "add, remove, contains and read";
 
 impl Set {
-    fn content(&mut self, op: &Op) -> Result<Content, Misfit> {
+    fn content(&mut self, op: &Op) -> Result<Content, UnsupportedOp> {
         let given: &[Value] = match &op.output {
             Value::Nil => &[],
             output => {
-                let wrong = || Misfit::value::<Self>(op, "a set or a list as its result", output);
+                let wrong = || UnsupportedOp::value::<Self>(op, "a set or a list as its result", output);
                 output.elements().ok_or_else(wrong)?
             }
         };
@@ -75,7 +75,7 @@ impl Model for Set {
 
     const NAME: &'static str = "set";
 
-    fn parse(&mut self, op: &Op) -> Result<SetCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<SetCall, UnsupportedOp> {
         let what = match &*op.f {
             "add" | "insert" => Function::Add { element: self.elements.id(&op.input), was_new: truth(op) },
             "remove" | "delete" | "del" => {
@@ -85,12 +85,18 @@ impl Model for Set {
                 let is_there = match op.output {
                     Value::Bool(is_there) => is_there,
                     _ if op.outcome != Outcome::Ok => false,
-                    _ => return Err(Misfit::value::<Self>(op, "true or false as its result", &op.output)),
+                    _ => {
+                        return Err(UnsupportedOp::value::<Self>(
+                            op,
+                            "true or false as its result",
+                            &op.output,
+                        ));
+                    }
                 };
                 Function::Contains { element: self.elements.id(&op.input), is_there }
             }
             "read" | "read-all" | "members" | "elements" => Function::Read(self.content(op)?),
-            _ => return Err(Misfit::function::<Self>(op, FUNCTIONS)),
+            _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         Ok(SetCall { object: self.objects.id(&op.key), what })
     }

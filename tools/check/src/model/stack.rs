@@ -1,7 +1,7 @@
 //! A stack, or many of them by key.
 
 use super::chain::{BASE, Chain, spread};
-use super::{Access, Discipline, Interner, Misfit, Model};
+use super::{Access, Discipline, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Value};
 
 /// Last in, first out. Initially empty.
@@ -34,13 +34,15 @@ impl Model for Stack {
 
     const NAME: &'static str = "stack";
 
-    fn parse(&mut self, op: &Op) -> Result<StackCall, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<StackCall, UnsupportedOp> {
         let what = match &*op.f {
-            "push" if op.input.is_nil() => return Err(Misfit::value::<Self>(op, "a value", &op.input)),
+            "push" if op.input.is_nil() => {
+                return Err(UnsupportedOp::value::<Self>(op, "a value", &op.input));
+            }
             "push" => Function::Push(self.values.id(&op.input)),
             "pop" if op.output.is_nil() => Function::Pop(None),
             "pop" => Function::Pop(Some(self.values.id(&op.output))),
-            _ => return Err(Misfit::function::<Self>(op, "push and pop")),
+            _ => return Err(UnsupportedOp::function::<Self>(op, "push and pop")),
         };
         Ok(StackCall { object: self.objects.id(&op.key), what })
     }

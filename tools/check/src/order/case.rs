@@ -21,7 +21,7 @@ pub(super) struct Sessions {
     /// By operation: its session's index in `ops`.
     pub of: Vec<u32>,
     /// By operation: its position in its session.
-    pub place: Vec<u32>,
+    pub position: Vec<u32>,
 }
 
 impl<'a> Case<'a> {
@@ -29,7 +29,7 @@ impl<'a> Case<'a> {
     pub fn new(calls: &'a Calls, history: &'a History, budget: &'a Budget<'a>) -> Self {
         let Calls { model, items } = calls;
         let mut dense: Vec<Option<u32>> = vec![None; history.sessions.len()];
-        let mut sessions = Sessions { ops: Vec::new(), of: Vec::new(), place: Vec::new() };
+        let mut sessions = Sessions { ops: Vec::new(), of: Vec::new(), position: Vec::new() };
         for (at, item) in items.iter().enumerate() {
             let session = *dense[item.session.0 as usize].get_or_insert_with(|| {
                 sessions.ops.push(Vec::new());
@@ -37,7 +37,7 @@ impl<'a> Case<'a> {
             });
             let ops = &mut sessions.ops[session as usize];
             sessions.of.push(session);
-            sessions.place.push(ops.len() as u32);
+            sessions.position.push(ops.len() as u32);
             ops.push(at as u32);
         }
         Case { model: &**model, items, history, budget, sessions }

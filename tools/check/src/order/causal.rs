@@ -18,9 +18,9 @@
 
 use super::case::Case;
 use super::clocks::{Clocks, last_among};
-use super::facts::{Facts, INITIAL, Read};
 use super::graph::{Graph, Sorted, Visibility, Why};
 use super::report::{self, Anomaly};
+use super::rw_sets::{INITIAL, Read, ReadWriteSets};
 use crate::level::Level;
 use crate::limits::Exhausted;
 use crate::verdict::{Sequence, Verdict, Witness};
@@ -56,9 +56,12 @@ pub(super) fn sessions(case: &Case<'_>) -> Graph {
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn causality(case: &Case<'_>, facts: &Facts) -> Result<Result<Causality, Verdict>, Exhausted> {
+pub(super) fn causality(
+    case: &Case<'_>,
+    rw_sets: &ReadWriteSets,
+) -> Result<Result<Causality, Verdict>, Exhausted> {
     let mut graph = sessions(case);
-    for (op, reads) in facts.reads.iter().enumerate() {
+    for (op, reads) in rw_sets.reads.iter().enumerate() {
         for read in reads.iter().filter(|read| read.source != INITIAL) {
             graph.add(read.source, op as u32, Why::Read, 0);
         }
@@ -76,21 +79,25 @@ pub(super) fn causality(case: &Case<'_>, facts: &Facts) -> Result<Result<Causali
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Option<Verdict>, Exhausted> {
+pub(super) fn decide(
+    case: &Case<'_>,
+    rw_sets: &ReadWriteSets,
+    level: Level,
+) -> Result<Option<Verdict>, Exhausted> {
     let _held = case.budget.hold(Clocks::bytes(&case.sessions))?;
-    let mut causality = match causality(case, facts)? {
+    let mut causality = match causality(case, rw_sets)? {
         Ok(causality) => causality,
         Err(verdict) => return Ok(Some(verdict)),
     };
-    if let Some(verdict) = weak(case, facts, &mut causality)? {
+    if let Some(verdict) = weak(case, rw_sets, &mut causality)? {
         return Ok(Some(verdict));
     }
     if level == Level::CausalConvergence {
-        return convergence(case, facts, causality);
+        return convergence(case, rw_sets, causality);
     }
     let why =
         "sessions and reads-from relations form no cycle, and no operation's causes overwrite what it read";
-    Ok(facts.complete.then_some(Verdict::Holds(Witness::Argument(why))))
+    Ok(rw_sets.complete.then_some(Verdict::Holds(Witness::Argument(why))))
 }
 
 /// Returns the violation of CC, if there is one.
@@ -99,15 +106,15 @@ pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Opt
 /// If the budget is exhausted.
 pub(super) fn weak(
     case: &Case<'_>,
-    facts: &Facts,
+    rw_sets: &ReadWriteSets,
     causality: &mut Causality,
 ) -> Result<Option<Verdict>, Exhausted> {
     let mut excluded = Vec::new();
-    for (op, reads) in facts.reads.iter().enumerate() {
+    for (op, reads) in rw_sets.reads.iter().enumerate() {
         let op = op as u32;
         excluded.clear();
         for read in reads {
-            known_writes(case, facts, &causality.clocks, op, *read, |write| {
+            known_writes(case, rw_sets, &causality.clocks, op, *read, |write| {
                 excluded.push((write, read.source));
             })?;
             if read.source == INITIAL
@@ -142,13 +149,13 @@ pub(super) fn weak(
 /// that precede it.
 fn known_writes(
     case: &Case<'_>,
-    facts: &Facts,
+    rw_sets: &ReadWriteSets,
     clocks: &Clocks,
     op: u32,
     read: Read,
     mut each: impl FnMut(u32),
 ) -> Result<(), Exhausted> {
-    let writers = &facts.writers[read.object as usize];
+    let writers = &rw_sets.writers[read.object as usize];
     case.budget.step(1 + writers.len() as u64)?;
     let past = clocks.past(op);
     for (session, ops) in writers {
@@ -177,13 +184,17 @@ fn contradicts(case: &Case<'_>, clocks: &Clocks, excluded: &[(u32, u32)]) -> Res
     Ok(matches!(graph.sort(case.budget)?, Sorted::Cycle(_)))
 }
 
-fn convergence(case: &Case<'_>, facts: &Facts, causality: Causality) -> Result<Option<Verdict>, Exhausted> {
+fn convergence(
+    case: &Case<'_>,
+    rw_sets: &ReadWriteSets,
+    causality: Causality,
+) -> Result<Option<Verdict>, Exhausted> {
     let Causality { mut graph, clocks } = causality;
     let mut held = case.budget.hold(0)?;
-    for (op, reads) in facts.reads.iter().enumerate() {
+    for (op, reads) in rw_sets.reads.iter().enumerate() {
         let before = graph.edges.len();
         for read in reads {
-            known_writes(case, facts, &clocks, op as u32, *read, |write| {
+            known_writes(case, rw_sets, &clocks, op as u32, *read, |write| {
                 let why = Why::Before { reader: op as u32, shown: Visibility::Path };
                 graph.add(write, read.source, why, 1);
             })?;
@@ -192,7 +203,7 @@ fn convergence(case: &Case<'_>, facts: &Facts, causality: Causality) -> Result<O
     }
     match graph.sort(case.budget)? {
         Sorted::Cycle(cycle) => report::cycle(case, &graph, &cycle, CYCLIC_CF).map(Some),
-        Sorted::Order(order) if facts.complete => {
+        Sorted::Order(order) if rw_sets.complete => {
             let sequence = Sequence { scope: String::new(), ops: case.ids(order) };
             Ok(Some(Verdict::Holds(Witness::Orders(vec![sequence]))))
         }

@@ -34,7 +34,7 @@ impl Clocks {
         for node in order {
             let at = *node as usize * width;
             row.copy_from_slice(&counts[at..at + width]);
-            row[sessions.of[*node as usize] as usize] = sessions.place[*node as usize] + 1;
+            row[sessions.of[*node as usize] as usize] = sessions.position[*node as usize] + 1;
             let leaving = index.of(*node);
             budget.step(1 + leaving.len() as u64)?;
             for edge in leaving {
@@ -56,7 +56,7 @@ impl Clocks {
     }
 
     pub fn precedes(&self, sessions: &Sessions, a: u32, b: u32) -> bool {
-        self.past(b)[sessions.of[a as usize] as usize] > sessions.place[a as usize]
+        self.past(b)[sessions.of[a as usize] as usize] > sessions.position[a as usize]
     }
 }
 
@@ -67,6 +67,6 @@ pub(super) fn join(into: &mut [u32], other: &[u32]) {
 
 /// The last of `ops`, all of one session, that is among the session's first `count` operations.
 pub(super) fn last_among(ops: &[u32], count: u32, sessions: &Sessions) -> Option<u32> {
-    let within = ops.partition_point(|op| sessions.place[*op as usize] < count);
+    let within = ops.partition_point(|op| sessions.position[*op as usize] < count);
     within.checked_sub(1).map(|at| ops[at])
 }

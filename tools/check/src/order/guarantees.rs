@@ -23,9 +23,9 @@
 
 use super::case::Case;
 use super::clocks::last_among;
-use super::facts::{Facts, INITIAL};
 use super::graph::{Graph, Sorted, Visibility, Why};
 use super::report::{self, Anomaly};
+use super::rw_sets::{INITIAL, ReadWriteSets};
 use crate::level::Level;
 use crate::limits::Exhausted;
 use crate::verdict::{Verdict, View, Witness};
@@ -55,15 +55,19 @@ fn anomaly(level: Level) -> Anomaly {
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Option<Verdict>, Exhausted> {
-    let base = demanded(case, facts, level);
+pub(super) fn decide(
+    case: &Case<'_>,
+    rw_sets: &ReadWriteSets,
+    level: Level,
+) -> Result<Option<Verdict>, Exhausted> {
+    let base = demanded(case, rw_sets, level);
     let _held = case.budget.hold((base.edges.len() * 64) as u64)?;
     let mut views = Vec::new();
-    let is_write = |op: &u32| !facts.writes[*op as usize].is_empty();
+    let is_write = |op: &u32| !rw_sets.writes[*op as usize].is_empty();
     for session in 0..case.sessions.ops.len() {
         let mut graph = Graph { nodes: base.nodes, edges: base.edges.clone(), knows: base.knows };
         let mut conditions =
-            Conditions { case, facts, level, graph: &mut graph, pending: Vec::new(), own: Vec::new() };
+            Conditions { case, rw_sets, level, graph: &mut graph, pending: Vec::new(), own: Vec::new() };
         for op in &case.sessions.ops[session] {
             if let Some(verdict) = conditions.see(*op)? {
                 return Ok(Some(verdict));
@@ -80,11 +84,11 @@ pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Opt
             }
         }
     }
-    Ok(facts.complete.then_some(Verdict::Holds(Witness::Views(views))))
+    Ok(rw_sets.complete.then_some(Verdict::Holds(Witness::Views(views))))
 }
 
 /// The order of writes that a guarantee requires, whatever the reads returned.
-fn demanded(case: &Case<'_>, facts: &Facts, level: Level) -> Graph {
+fn demanded(case: &Case<'_>, rw_sets: &ReadWriteSets, level: Level) -> Graph {
     let count = case.len();
     let mut graph = Graph::new(count);
     if matches!(level, Level::MonotonicWrites | Level::ReadYourWrites) {
@@ -108,7 +112,7 @@ fn demanded(case: &Case<'_>, facts: &Facts, level: Level) -> Graph {
                 graph.add(pair[0] + graph.knows, pair[1] + graph.knows, Why::Session, 0);
             }
         }
-        for (op, reads) in facts.reads.iter().enumerate() {
+        for (op, reads) in rw_sets.reads.iter().enumerate() {
             for read in reads.iter().filter(|read| read.source != INITIAL) {
                 graph.add(read.source, op as u32 + graph.knows, Why::Read, 0);
             }
@@ -120,7 +124,7 @@ fn demanded(case: &Case<'_>, facts: &Facts, level: Level) -> Graph {
 /// Processes the operations of one session in order.
 struct Conditions<'a> {
     case: &'a Case<'a>,
-    facts: &'a Facts,
+    rw_sets: &'a ReadWriteSets,
     level: Level,
     graph: &'a mut Graph,
     /// For monotonic reads. By object: writes that became visible since the session last read it, each with the
@@ -133,12 +137,12 @@ struct Conditions<'a> {
 impl Conditions<'_> {
     /// Adds the conditions of one operation. Returns a violation if no order can satisfy them.
     fn see(&mut self, op: u32) -> Result<Option<Verdict>, Exhausted> {
-        let (case, facts) = (self.case, self.facts);
-        let reads = &facts.reads[op as usize];
+        let (case, rw_sets) = (self.case, self.rw_sets);
+        let reads = &rw_sets.reads[op as usize];
         case.budget.step(1 + reads.len() as u64)?;
         let is_future = |source: u32| {
-            let (of, place) = (&case.sessions.of, &case.sessions.place);
-            of[source as usize] == of[op as usize] && place[source as usize] >= place[op as usize]
+            let (of, position) = (&case.sessions.of, &case.sessions.position);
+            of[source as usize] == of[op as usize] && position[source as usize] >= position[op as usize]
         };
         let sources = reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);
         if let Some(source) = sources.clone().find(|source| is_future(*source)) {
@@ -172,21 +176,21 @@ impl Conditions<'_> {
 
     /// The visible writes of the objects that an operation reads, except those that are known to precede the source.
     fn visible(&mut self, op: u32) -> Result<Vec<(u32, u32, Visibility)>, Exhausted> {
-        let (case, facts) = (self.case, self.facts);
-        let reads = &facts.reads[op as usize];
+        let (case, rw_sets) = (self.case, self.rw_sets);
+        let reads = &rw_sets.reads[op as usize];
         let mut visible = Vec::new();
         let sources = || reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);
         let is_read = |object: &u32| reads.iter().any(|read| read.object == *object);
         if reads.len() > 1 {
             // The source of one object may also write another object that the operation reads.
             for source in sources() {
-                let writes = facts.writes[source as usize].iter().filter(|object| is_read(object));
+                let writes = rw_sets.writes[source as usize].iter().filter(|object| is_read(object));
                 visible.extend(writes.map(|object| (*object, source, Visibility::By(op))));
             }
         }
         match self.level {
             Level::ReadYourWrites => {
-                self.own.resize(facts.writers.len(), INITIAL);
+                self.own.resize(rw_sets.writers.len(), INITIAL);
                 let own = reads.iter().map(|read| (read.object, self.own[read.object as usize]));
                 visible.extend(
                     own.filter(|(_, write)| *write != INITIAL)
@@ -194,7 +198,7 @@ impl Conditions<'_> {
                 );
             }
             Level::MonotonicReads => {
-                self.pending.resize(facts.writers.len(), Vec::new());
+                self.pending.resize(rw_sets.writers.len(), Vec::new());
                 for read in reads {
                     let pending = self.pending[read.object as usize].drain(..);
                     visible.extend(pending.map(|(write, via)| (read.object, write, Visibility::By(via))));
@@ -203,9 +207,9 @@ impl Conditions<'_> {
             Level::MonotonicWrites => {
                 for source in sources() {
                     let session = case.sessions.of[source as usize];
-                    let count = case.sessions.place[source as usize] + 1;
+                    let count = case.sessions.position[source as usize] + 1;
                     for read in reads {
-                        let writers = &facts.writers[read.object as usize];
+                        let writers = &rw_sets.writers[read.object as usize];
                         case.budget.step(1)?;
                         let Ok(at) = writers.binary_search_by_key(&session, |(of, _)| *of) else { continue };
                         let last = last_among(&writers[at].1, count, &case.sessions);
@@ -214,8 +218,8 @@ impl Conditions<'_> {
                 }
             }
             _ if reads.len() > 1 => {
-                for write in known(case, facts, op)? {
-                    let writes = facts.writes[write as usize].iter().filter(|object| is_read(object));
+                for write in known(case, rw_sets, op)? {
+                    let writes = rw_sets.writes[write as usize].iter().filter(|object| is_read(object));
                     visible.extend(writes.map(|object| (*object, write, Visibility::Path)));
                 }
             }
@@ -226,10 +230,10 @@ impl Conditions<'_> {
     }
 
     fn remember(&mut self, op: u32) {
-        let facts = self.facts;
+        let rw_sets = self.rw_sets;
         if self.level == Level::ReadYourWrites {
-            self.own.resize(facts.writers.len(), INITIAL);
-            for object in &facts.writes[op as usize] {
+            self.own.resize(rw_sets.writers.len(), INITIAL);
+            for object in &rw_sets.writes[op as usize] {
                 let last = std::mem::replace(&mut self.own[*object as usize], op);
                 if last != INITIAL {
                     self.graph.add(last, op, Why::Session, 0);
@@ -237,8 +241,8 @@ impl Conditions<'_> {
             }
         }
         if self.level == Level::MonotonicReads {
-            for read in facts.reads[op as usize].iter().filter(|read| read.source != INITIAL) {
-                for object in &facts.writes[read.source as usize] {
+            for read in rw_sets.reads[op as usize].iter().filter(|read| read.source != INITIAL) {
+                for object in &rw_sets.writes[read.source as usize] {
                     self.pending[*object as usize].push((read.source, op));
                 }
             }
@@ -248,21 +252,21 @@ impl Conditions<'_> {
 
 /// For writes-follow-reads: the writes that are visible to an operation, because it or the sessions of visible writes
 /// had read them.
-fn known(case: &Case<'_>, facts: &Facts, op: u32) -> Result<Vec<u32>, Exhausted> {
+fn known(case: &Case<'_>, rw_sets: &ReadWriteSets, op: u32) -> Result<Vec<u32>, Exhausted> {
     let mut writes = Vec::new();
     let mut seen = vec![false; case.len()];
     // By session: the number of operations whose reads were followed.
     let mut followed = vec![0_u32; case.sessions.ops.len()];
-    let mut open: Vec<u32> = facts.reads[op as usize].iter().map(|read| read.source).collect();
+    let mut open: Vec<u32> = rw_sets.reads[op as usize].iter().map(|read| read.source).collect();
     while let Some(write) = open.pop() {
         if write == INITIAL || std::mem::replace(&mut seen[write as usize], true) {
             continue;
         }
         writes.push(write);
         let session = case.sessions.of[write as usize] as usize;
-        let count = case.sessions.place[write as usize] + 1;
+        let count = case.sessions.position[write as usize] + 1;
         for at in followed[session]..count {
-            let reads = &facts.reads[case.sessions.ops[session][at as usize] as usize];
+            let reads = &rw_sets.reads[case.sessions.ops[session][at as usize] as usize];
             case.budget.step(1 + reads.len() as u64)?;
             open.extend(reads.iter().map(|read| read.source));
         }

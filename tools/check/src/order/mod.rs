@@ -33,10 +33,10 @@
 mod case;
 mod causal;
 mod clocks;
-mod facts;
 mod graph;
 mod guarantees;
 mod report;
+mod rw_sets;
 mod search;
 mod sequential;
 mod small;
@@ -48,8 +48,8 @@ use crate::limits::{Budget, Exhausted};
 use crate::model::Calls;
 use crate::verdict::{Cause, Refutation, Sequence, Stuck, Verdict, View, Violation, Witness};
 use case::{Case, unknown};
-use facts::{Facts, Found, Results};
 use report::Anomaly;
+use rw_sets::{Found, ReadWriteSets, Results};
 use search::{Hints, Outcome, search};
 
 /// The levels that this module checks, strongest first.
@@ -82,20 +82,20 @@ pub fn decide(level: Level, calls: &Calls, history: &History, budget: &Budget<'_
 
 fn decide_case(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
     let results = if level == Level::Sequential { Results::All } else { Results::Own };
-    let facts = match Facts::find(case, results)? {
+    let rw_sets = match ReadWriteSets::find(case, results)? {
         Found::Unwritten(op) => return Ok(report::unwritten(case, op)),
-        Found::Facts(facts, held) => Some((facts, held)),
+        Found::ReadWriteSets(rw_sets, held) => Some((rw_sets, held)),
         Found::Nothing => None,
     };
-    let facts = facts.as_ref().map(|(facts, _)| facts);
+    let rw_sets = rw_sets.as_ref().map(|(rw_sets, _)| rw_sets);
     if level == Level::Sequential {
-        return sequential::decide(case, facts);
+        return sequential::decide(case, rw_sets);
     }
-    let decided = match (facts, level) {
+    let decided = match (rw_sets, level) {
         (None, _) => None,
-        (Some(facts), Level::Causal | Level::CausalConvergence) => causal::decide(case, facts, level)?,
-        (Some(facts), Level::CausalMemory | Level::Pram) => views::decide(case, facts, level)?,
-        (Some(facts), _) => guarantees::decide(case, facts, level)?,
+        (Some(rw_sets), Level::Causal | Level::CausalConvergence) => causal::decide(case, rw_sets, level)?,
+        (Some(rw_sets), Level::CausalMemory | Level::Pram) => views::decide(case, rw_sets, level)?,
+        (Some(rw_sets), _) => guarantees::decide(case, rw_sets, level)?,
     };
     match decided {
         Some(verdict) => Ok(verdict),
@@ -108,9 +108,9 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
     /// Maximum number of steps to try a stronger level: enough for histories that are almost linearizable.
     const TRY: u64 = 1 << 16;
     let steps = TRY + 4 * case.len() as u64;
-    let found = Facts::find(case, Results::All)?;
-    let facts = if let Found::Facts(facts, _) = &found { Some(facts) } else { None };
-    let hints = Hints { own: None, clocks: None, facts, steps };
+    let found = ReadWriteSets::find(case, Results::All)?;
+    let rw_sets = if let Found::ReadWriteSets(rw_sets, _) = &found { Some(rw_sets) } else { None };
+    let hints = Hints { own: None, clocks: None, rw_sets, steps };
     if let Outcome::Order(order) = search(case, hints)? {
         return Ok(by_one_order(case, level, order));
     }
@@ -167,7 +167,7 @@ fn pram(case: &Case<'_>, steps: u64) -> Result<Verdict, Exhausted> {
     let mut views = Vec::new();
     for (own, ops) in case.sessions.ops.iter().enumerate() {
         let session = case.items[ops[0] as usize].session;
-        match search(case, Hints { own: Some(own), clocks: None, facts: None, steps })? {
+        match search(case, Hints { own: Some(own), clocks: None, rw_sets: None, steps })? {
             Outcome::Order(order) => views.push(View { session, op: None, order: case.ids(order) }),
             Outcome::Stuck(mut stuck) => {
                 stuck.scope = format!("session {}", case.history.sessions[session.0 as usize]);

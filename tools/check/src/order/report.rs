@@ -43,7 +43,7 @@ pub(super) fn unwritten(case: &Case<'_>, op: u32) -> Verdict {
         anomaly: "read of a value that was never written",
         ops: vec![case.id(op)],
         reason: format!("{} saw a value that no operation wrote", case.describe(op)),
-        refutation: Refutation::Fact,
+        refutation: Refutation::Direct,
     };
     Verdict::Violated(Box::new(violation))
 }

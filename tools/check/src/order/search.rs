@@ -13,7 +13,7 @@
 
 use super::case::Case;
 use super::clocks::Clocks;
-use super::facts::{Facts, INITIAL};
+use super::rw_sets::{INITIAL, ReadWriteSets};
 use crate::limits::{Exhausted, Held};
 use crate::model::States;
 use crate::sort::sort_by_key;
@@ -28,7 +28,7 @@ pub(super) struct Hints<'a> {
     /// Operations that are known to precede each operation.
     pub clocks: Option<&'a Clocks>,
     /// The sources of all reads. Only valid if all results count.
-    pub facts: Option<&'a Facts>,
+    pub rw_sets: Option<&'a ReadWriteSets>,
     /// Maximum number of steps, in addition to the budget.
     pub steps: u64,
 }
@@ -96,10 +96,10 @@ struct PendingReaders {
 }
 
 impl PendingReaders {
-    fn new(facts: &Facts) -> Self {
-        let objects = facts.writers.len();
-        let (mut readers, mut initial) = (vec![0; facts.reads.len()], vec![0; objects]);
-        for read in facts.reads.iter().flatten() {
+    fn new(rw_sets: &ReadWriteSets) -> Self {
+        let objects = rw_sets.writers.len();
+        let (mut readers, mut initial) = (vec![0; rw_sets.reads.len()], vec![0; objects]);
+        for read in rw_sets.reads.iter().flatten() {
             match read.source {
                 INITIAL => initial[read.object as usize] += 1,
                 source => readers[source as usize] += 1,
@@ -108,8 +108,8 @@ impl PendingReaders {
         PendingReaders { writer: vec![INITIAL; objects], readers, initial, log: Vec::new() }
     }
 
-    fn count(&mut self, facts: &Facts, op: u32, change: i32) {
-        for read in &facts.reads[op as usize] {
+    fn count(&mut self, rw_sets: &ReadWriteSets, op: u32, change: i32) {
+        for read in &rw_sets.reads[op as usize] {
             let count = match read.source {
                 INITIAL => &mut self.initial[read.object as usize],
                 source => &mut self.readers[source as usize],
@@ -119,33 +119,33 @@ impl PendingReaders {
     }
 
     /// Places an operation, unless it would overwrite a value that must still be read.
-    fn place(&mut self, facts: &Facts, op: u32) -> bool {
-        self.count(facts, op, -1);
+    fn place(&mut self, rw_sets: &ReadWriteSets, op: u32) -> bool {
+        self.count(rw_sets, op, -1);
         let is_wanted = |object: &u32| {
             let object = *object as usize;
             match self.writer[object] {
                 INITIAL => self.initial[object] > 0,
                 // If an operation wrote several objects, its remaining readers may need only another object.
-                writer => self.readers[writer as usize] > 0 && facts.writes[writer as usize].len() == 1,
+                writer => self.readers[writer as usize] > 0 && rw_sets.writes[writer as usize].len() == 1,
             }
         };
-        if facts.writes[op as usize].iter().any(is_wanted) {
-            self.count(facts, op, 1);
+        if rw_sets.writes[op as usize].iter().any(is_wanted) {
+            self.count(rw_sets, op, 1);
             return false;
         }
-        for object in &facts.writes[op as usize] {
+        for object in &rw_sets.writes[op as usize] {
             let before = std::mem::replace(&mut self.writer[*object as usize], op);
             self.log.push((*object, before));
         }
         true
     }
 
-    fn take_back(&mut self, facts: &Facts, op: u32, log: usize) {
+    fn take_back(&mut self, rw_sets: &ReadWriteSets, op: u32, log: usize) {
         while self.log.len() > log {
             let (object, writer) = self.log.pop().expect("the log is longer");
             self.writer[object as usize] = writer;
         }
-        self.count(facts, op, 1);
+        self.count(rw_sets, op, 1);
     }
 }
 
@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
             frames: Vec::new(),
             choices: Vec::new(),
             dead: FxHashSet::default(),
-            pending: hints.facts.map(PendingReaders::new),
+            pending: hints.rw_sets.map(PendingReaders::new),
             longest: Vec::new(),
             held: case.budget.hold((case.len() * 48) as u64)?,
         })
@@ -278,9 +278,9 @@ impl<'a> Search<'a> {
         let op = self.next(session).expect("a choice has a next operation");
         let Some(state) = self.step(op)? else { return Ok(false) };
         let frame = self.frames.last_mut().expect("a choice belongs to a frame");
-        if let (Some(pending), Some(facts)) = (&mut self.pending, self.hints.facts) {
+        if let (Some(pending), Some(rw_sets)) = (&mut self.pending, self.hints.rw_sets) {
             frame.log = pending.log.len();
-            if !pending.place(facts, op) {
+            if !pending.place(rw_sets, op) {
                 return Ok(false);
             }
         }
@@ -296,8 +296,8 @@ impl<'a> Search<'a> {
         let frame = self.frames.last().expect("a placed operation belongs to a frame");
         self.states[self.objects[op as usize] as usize] = frame.before;
         self.frontier[self.case.sessions.of[op as usize] as usize] -= 1;
-        if let (Some(pending), Some(facts)) = (&mut self.pending, self.hints.facts) {
-            pending.take_back(facts, op, frame.log);
+        if let (Some(pending), Some(rw_sets)) = (&mut self.pending, self.hints.rw_sets) {
+            pending.take_back(rw_sets, op, frame.log);
         }
     }
 

@@ -17,9 +17,9 @@
 use super::case::{Case, unknown};
 use super::causal;
 use super::clocks::{Clocks, last_among};
-use super::facts::{Facts, INITIAL};
 use super::graph::{Graph, Sorted, Visibility, Why};
 use super::report::{self, Anomaly};
+use super::rw_sets::{INITIAL, ReadWriteSets};
 use super::search::{Hints, Outcome, search};
 use crate::limits::Exhausted;
 use crate::verdict::{Cause, Refutation, Sequence, Stuck, Verdict, Violation, Witness};
@@ -31,14 +31,14 @@ const NO_ORDER: Anomaly =
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn decide(case: &Case<'_>, facts: Option<&Facts>) -> Result<Verdict, Exhausted> {
-    let hints = Hints { own: None, clocks: None, facts, steps: 4 * case.len() as u64 + 64 };
+pub(super) fn decide(case: &Case<'_>, rw_sets: Option<&ReadWriteSets>) -> Result<Verdict, Exhausted> {
+    let hints = Hints { own: None, clocks: None, rw_sets, steps: 4 * case.len() as u64 + 64 };
     if let Outcome::Order(order) = search(case, hints)? {
         return Ok(holds(case, order));
     }
-    let Some(facts) = facts else { return searched(case, Hints { steps: u64::MAX, ..hints }) };
+    let Some(rw_sets) = rw_sets else { return searched(case, Hints { steps: u64::MAX, ..hints }) };
     let _held = case.budget.hold(Clocks::bytes(&case.sessions))?;
-    match saturate(case, facts)? {
+    match saturate(case, rw_sets)? {
         Saturated::Cycle(verdict) => Ok(verdict),
         Saturated::Order(order) => Ok(holds(case, order)),
         Saturated::Open(clocks) => searched(case, Hints { clocks: Some(&clocks), steps: u64::MAX, ..hints }),
@@ -81,15 +81,15 @@ enum Saturated {
     Open(Clocks),
 }
 
-fn saturate(case: &Case<'_>, facts: &Facts) -> Result<Saturated, Exhausted> {
+fn saturate(case: &Case<'_>, rw_sets: &ReadWriteSets) -> Result<Saturated, Exhausted> {
     let mut graph = causal::sessions(case);
-    for (op, reads) in facts.reads.iter().enumerate() {
+    for (op, reads) in rw_sets.reads.iter().enumerate() {
         for read in reads {
             if read.source != INITIAL {
                 graph.add(read.source, op as u32, Why::Read, 0);
                 continue;
             }
-            for (_, ops) in &facts.writers[read.object as usize] {
+            for (_, ops) in &rw_sets.writers[read.object as usize] {
                 // An operation that reads the initial value may write the object afterwards.
                 let first = ops.iter().find(|write| **write != op as u32);
                 if let Some(write) = first {
@@ -108,7 +108,7 @@ fn saturate(case: &Case<'_>, facts: &Facts) -> Result<Saturated, Exhausted> {
         };
         let clocks = Clocks::of(&graph, &order, &case.sessions, case.budget)?;
         let before = graph.edges.len();
-        let is_open = derive(case, facts, &clocks, &mut graph, round)?;
+        let is_open = derive(case, rw_sets, &clocks, &mut graph, round)?;
         if graph.edges.len() == before {
             return Ok(if is_open { Saturated::Open(clocks) } else { Saturated::Order(order) });
         }
@@ -121,17 +121,17 @@ fn saturate(case: &Case<'_>, facts: &Facts) -> Result<Saturated, Exhausted> {
 /// ordered.
 fn derive(
     case: &Case<'_>,
-    facts: &Facts,
+    rw_sets: &ReadWriteSets,
     clocks: &Clocks,
     graph: &mut Graph,
     round: u32,
 ) -> Result<bool, Exhausted> {
     let sessions = &case.sessions;
     let mut is_open = false;
-    for (op, reads) in facts.reads.iter().enumerate() {
+    for (op, reads) in rw_sets.reads.iter().enumerate() {
         let op = op as u32;
         for read in reads.iter().filter(|read| read.source != INITIAL) {
-            let writers = &facts.writers[read.object as usize];
+            let writers = &rw_sets.writers[read.object as usize];
             case.budget.step(1 + writers.len() as u64)?;
             for (session, ops) in writers {
                 let before = last_among(ops, clocks.past(op)[*session as usize], sessions);

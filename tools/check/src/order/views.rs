@@ -20,9 +20,9 @@
 use super::case::Case;
 use super::causal::{self, Causality, sessions};
 use super::clocks::{Clocks, join};
-use super::facts::{Facts, INITIAL};
 use super::graph::{Graph, Sorted, Visibility, Why};
 use super::report::{self, Anomaly};
+use super::rw_sets::{INITIAL, ReadWriteSets};
 use crate::level::Level;
 use crate::limits::Exhausted;
 use crate::sort::sort_by_key;
@@ -45,7 +45,11 @@ const PRAM: Anomaly = Anomaly {
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Option<Verdict>, Exhausted> {
+pub(super) fn decide(
+    case: &Case<'_>,
+    rw_sets: &ReadWriteSets,
+    level: Level,
+) -> Result<Option<Verdict>, Exhausted> {
     let _held = case.budget.hold(2 * Clocks::bytes(&case.sessions))?;
     let base = if level == Level::Pram {
         let graph = sessions(case);
@@ -53,31 +57,31 @@ pub(super) fn decide(case: &Case<'_>, facts: &Facts, level: Level) -> Result<Opt
         let clocks = Clocks::of(&graph, &order, &case.sessions, case.budget)?;
         Causality { graph, clocks }
     } else {
-        let mut causality = match causal::causality(case, facts)? {
+        let mut causality = match causal::causality(case, rw_sets)? {
             Ok(causality) => causality,
             Err(verdict) => return Ok(Some(verdict)),
         };
-        if let Some(verdict) = causal::weak(case, facts, &mut causality)? {
+        if let Some(verdict) = causal::weak(case, rw_sets, &mut causality)? {
             return Ok(Some(verdict));
         }
         causality
     };
     let mut views = Vec::new();
     for session in 0..case.sessions.ops.len() {
-        let mut predecessors = Predecessors::new(case, facts, &base, session);
+        let mut predecessors = Predecessors::new(case, rw_sets, &base, session);
         let names = if level == Level::Pram { [PRAM; 2] } else { [CYCLIC_HB, WRITE_HB_INIT_READ] };
         match predecessors.view(names)? {
             Ok(view) => views.push(view),
             Err(verdict) => return Ok(Some(verdict)),
         }
     }
-    Ok(facts.complete.then_some(Verdict::Holds(Witness::Views(views))))
+    Ok(rw_sets.complete.then_some(Verdict::Holds(Witness::Views(views))))
 }
 
 /// The operations that must precede each operation of one session.
 struct Predecessors<'a> {
     case: &'a Case<'a>,
-    facts: &'a Facts,
+    rw_sets: &'a ReadWriteSets,
     base: &'a Causality,
     own: &'a [u32],
     session: usize,
@@ -95,23 +99,23 @@ struct Predecessors<'a> {
 const NEVER: u32 = u32::MAX;
 
 impl<'a> Predecessors<'a> {
-    fn new(case: &'a Case<'a>, facts: &'a Facts, base: &'a Causality, session: usize) -> Self {
+    fn new(case: &'a Case<'a>, rw_sets: &'a ReadWriteSets, base: &'a Causality, session: usize) -> Self {
         let own = &case.sessions.ops[session][..];
         let mut graph = Graph::new(case.len());
         graph.edges.clone_from(&base.graph.edges);
-        let mut reads = vec![Vec::new(); facts.writers.len()];
+        let mut reads = vec![Vec::new(); rw_sets.writers.len()];
         let mut sets: Vec<Vec<u32>> = Vec::with_capacity(own.len());
-        for (place, op) in own.iter().enumerate() {
+        for (position, op) in own.iter().enumerate() {
             let mut set = base.clocks.past(*op).to_vec();
-            set[session] = place as u32 + 1;
-            for read in &facts.reads[*op as usize] {
-                reads[read.object as usize].push((place as u32, read.source));
+            set[session] = position as u32 + 1;
+            for read in &rw_sets.reads[*op as usize] {
+                reads[read.object as usize].push((position as u32, read.source));
                 if read.source == INITIAL {
                     continue;
                 }
                 let of = case.sessions.of[read.source as usize] as usize;
                 join(&mut set, base.clocks.past(read.source));
-                set[of] = set[of].max(case.sessions.place[read.source as usize] + 1);
+                set[of] = set[of].max(case.sessions.position[read.source as usize] + 1);
                 graph.add(read.source, *op, Why::Read, 0);
             }
             if let Some(last) = sets.last() {
@@ -119,9 +123,9 @@ impl<'a> Predecessors<'a> {
             }
             sets.push(set);
         }
-        let targets = facts.writes.iter().map(|objects| vec![NEVER; objects.len()]).collect();
+        let targets = rw_sets.writes.iter().map(|objects| vec![NEVER; objects.len()]).collect();
         let layers = vec![NEVER; case.len()];
-        Predecessors { case, facts, base, own, session, sets, layers, reads, graph, targets }
+        Predecessors { case, rw_sets, base, own, session, sets, layers, reads, graph, targets }
     }
 
     /// Returns the view or the violation.
@@ -139,7 +143,7 @@ impl<'a> Predecessors<'a> {
             }
             let is_stable = !self.grow()?;
             let is_absurd =
-                self.sets.iter().enumerate().any(|(place, set)| set[self.session] > place as u32 + 1);
+                self.sets.iter().enumerate().any(|(position, set)| set[self.session] > position as u32 + 1);
             if is_stable || is_absurd {
                 break;
             }
@@ -164,10 +168,10 @@ impl<'a> Predecessors<'a> {
     fn find_layers(&mut self) {
         let sessions = &self.case.sessions;
         let mut shown = vec![0_u32; sessions.ops.len()];
-        for (place, set) in self.sets.iter().enumerate() {
+        for (position, set) in self.sets.iter().enumerate() {
             for (of, count) in set.iter().enumerate() {
                 while shown[of] < *count {
-                    self.layers[sessions.ops[of][shown[of] as usize] as usize] = place as u32;
+                    self.layers[sessions.ops[of][shown[of] as usize] as usize] = position as u32;
                     shown[of] += 1;
                 }
             }
@@ -182,18 +186,18 @@ impl<'a> Predecessors<'a> {
             if layer == NEVER {
                 continue;
             }
-            for (slot, object) in self.facts.writes[write].iter().enumerate() {
+            for (slot, object) in self.rw_sets.writes[write].iter().enumerate() {
                 let reads = &self.reads[*object as usize];
-                let mut at = reads.partition_point(|(place, _)| {
+                let mut at = reads.partition_point(|(position, _)| {
                     // An operation's own write comes after its reads.
-                    *place < layer || (*place == layer && self.own[layer as usize] == write as u32)
+                    *position < layer || (*position == layer && self.own[layer as usize] == write as u32)
                 });
                 self.case.budget.step(1)?;
                 while reads.get(at).is_some_and(|(_, source)| *source == write as u32) {
                     at += 1;
                 }
-                let Some((place, source)) = reads.get(at) else { continue };
-                let reader = self.own[*place as usize];
+                let Some((position, source)) = reads.get(at) else { continue };
+                let reader = self.own[*position as usize];
                 if *source == INITIAL {
                     return Ok(Some((reader, write as u32)));
                 }
@@ -222,13 +226,13 @@ impl<'a> Predecessors<'a> {
                 let set = &mut self.sets[wanted as usize];
                 join(set, self.base.clocks.past(write as u32));
                 let of = sessions.of[write] as usize;
-                set[of] = set[of].max(sessions.place[write] + 1);
+                set[of] = set[of].max(sessions.position[write] + 1);
                 self.case.budget.step(1)?;
             }
         }
-        for place in 1..self.sets.len() {
-            let (before, from) = self.sets.split_at_mut(place);
-            join(&mut from[0], &before[place - 1]);
+        for position in 1..self.sets.len() {
+            let (before, from) = self.sets.split_at_mut(position);
+            join(&mut from[0], &before[position - 1]);
         }
         Ok(has_grown)
     }

@@ -13,7 +13,7 @@
 //! known.
 
 use super::steps::{Called, Ended, Open, Step};
-use super::{Check, Stop, fact, progress, violated};
+use super::{Check, Stop, direct_violation, progress, violated};
 use crate::history::{OpId, Order, Outcome, Value};
 use crate::level::Level;
 use crate::limits::{Budget, Held};
@@ -175,7 +175,7 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
         let value = match ended.output {
             // A counter without additions may not exist yet.
             Value::Nil => 0,
-            output => i128::from(output.as_int().ok_or_else(|| Stop::unfit(called, output, KNOWN))?),
+            output => i128::from(output.as_int().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?),
         };
         self.read_count += 1;
         let since = self.called.minus(window.called).minus(self.failed.minus(window.failed));
@@ -199,7 +199,7 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
             let reason = format!(
                 "the read on line {line} gives {value}, and the counter was between {low} and {high}"
             );
-            self.violation = Some(fact("counter out of bounds", vec![read], reason));
+            self.violation = Some(direct_violation("counter out of bounds", vec![read], reason));
         }
     }
 }
@@ -207,13 +207,13 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
 fn delta(called: &Called) -> Result<i128, Stop> {
     let number = match &called.input {
         Value::Nil => None,
-        input => Some(i128::from(input.as_int().ok_or_else(|| Stop::unfit(called, input, KNOWN))?)),
+        input => Some(i128::from(input.as_int().ok_or_else(|| Stop::unsupported(called, input, KNOWN))?)),
     };
     match (&*called.f, number) {
         ("add", Some(number)) => Ok(number),
         ("increment" | "inc", number) => Ok(number.unwrap_or(1)),
         ("decrement" | "dec", number) => Ok(-number.unwrap_or(1)),
-        _ => Err(Stop::unfit(called, &called.input, KNOWN)),
+        _ => Err(Stop::unsupported(called, &called.input, KNOWN)),
     }
 }
 
@@ -252,10 +252,10 @@ impl Check for CounterCheck<'_, '_> {
             judge(Level::Linearizable, undecided),
             judge(Level::Invariant, Verdict::Holds(Witness::Argument(argument))),
         ];
-        let facts = vec![
+        let statistics = vec![
             ("reads".to_owned(), self.read_count.to_string()),
             ("acknowledged sum".to_owned(), self.sum.to_string()),
         ];
-        Report { model: "counter", levels, findings, facts }
+        Report { model: "counter", levels, findings, statistics }
     }
 }

@@ -58,7 +58,7 @@ pub enum Stop {
     NoRealTime,
     /// The check does not support this operation.
     #[error("{f} {given} is not an operation of this check, which has {known}")]
-    Unfit {
+    Unsupported {
         f: String,
         /// The argument or result.
         given: String,
@@ -68,8 +68,8 @@ pub enum Stop {
 }
 
 impl Stop {
-    fn unfit(called: &Called, given: &Value, known: &'static str) -> Stop {
-        Stop::Unfit { f: called.f.to_string(), given: given.to_string(), known }
+    fn unsupported(called: &Called, given: &Value, known: &'static str) -> Stop {
+        Stop::Unsupported { f: called.f.to_string(), given: given.to_string(), known }
     }
 
     /// The verdict of a check that ended for this reason.
@@ -77,7 +77,7 @@ impl Stop {
         let (cause, progress) = match self {
             Stop::Exhausted(exhausted) => (Cause::Exhausted(*exhausted), progress),
             Stop::NoRealTime => (Cause::NoRealTime, progress),
-            Stop::Unfit { .. } => (Cause::NoMethod, format!("{self}; {progress}")),
+            Stop::Unsupported { .. } => (Cause::NoMethod, format!("{self}; {progress}")),
         };
         Verdict::Unknown(Unknown { cause, progress })
     }
@@ -112,10 +112,10 @@ fn progress(op_count: u64) -> String {
 }
 
 /// A violation that the operations prove by themselves.
-fn fact(anomaly: &'static str, mut ops: Vec<OpId>, reason: String) -> Violation {
+fn direct_violation(anomaly: &'static str, mut ops: Vec<OpId>, reason: String) -> Violation {
     ops.sort_unstable();
     ops.dedup();
-    Violation { anomaly, ops, reason, refutation: Refutation::Fact }
+    Violation { anomaly, ops, reason, refutation: Refutation::Direct }
 }
 
 fn violated(level: Level, violation: Violation) -> (Verdict, Finding) {

@@ -57,13 +57,13 @@ struct Object {
 #[derive(Debug)]
 enum Event {
     /// A call, with its fate once known, and its possible effect if the fate stays unknown.
-    Call(OpId, Option<Fate>, Option<Action>),
+    Call(OpId, Option<OpOutcome>, Option<Action>),
     Return(OpId),
 }
 
 /// The result of an operation that has ended.
 #[derive(Debug)]
-enum Fate {
+enum OpOutcome {
     /// It did not happen, or says nothing about the value.
     Nothing,
     /// It happened.
@@ -102,11 +102,11 @@ impl Action {
             "delete" => Ok(Action::Write(Value::Nil)),
             "cas" | "compare-and-set" => {
                 let pair = called.input.as_pair();
-                let (old, new) = pair.ok_or_else(|| Stop::unfit(called, &called.input, KNOWN))?;
+                let (old, new) = pair.ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
                 let done = (outcome == Outcome::Ok).then(|| *output != Value::Bool(false));
                 Ok(Action::Cas { old: old.clone(), new: new.clone(), done })
             }
-            _ => Err(Stop::unfit(called, &called.input, KNOWN)),
+            _ => Err(Stop::unsupported(called, &called.input, KNOWN)),
         }
     }
 
@@ -186,7 +186,7 @@ impl Object {
     }
 
     /// Stores the result of a waiting call.
-    fn resolve(&mut self, called: OpId, result: Fate) {
+    fn resolve(&mut self, called: OpId, result: OpOutcome) {
         let calls = self.waiting.iter_mut().rev();
         let mut slots = calls.filter_map(|event| match event {
             Event::Call(id, slot, _) if *id == called => Some(slot),
@@ -208,8 +208,8 @@ impl Object {
             let event = self.waiting.pop_front();
             held.shrink(EVENT_BYTES);
             let (id, what, certain) = match event {
-                Some(Event::Call(id, Some(Fate::Certain(what)), _)) => (id, what, true),
-                Some(Event::Call(id, Some(Fate::Doubtful(what)), _)) => (id, what, false),
+                Some(Event::Call(id, Some(OpOutcome::Certain(what)), _)) => (id, what, true),
+                Some(Event::Call(id, Some(OpOutcome::Doubtful(what)), _)) => (id, what, false),
                 Some(Event::Return(id)) => {
                     if !self.returned(id, budget, held)? {
                         return Ok(Some(id));
@@ -314,11 +314,11 @@ impl<'b, 'a> RegisterCheck<'b, 'a> {
         let Some(object) = self.objects.get_mut(self.keys.id(&called.key) as usize) else { return Ok(()) };
         let what = Action::of(called, *outcome, output)?;
         let result = match (outcome, what) {
-            (Outcome::Fail, _) | (Outcome::Info, Action::Read(_)) => Fate::Nothing,
-            (Outcome::Info, what) => Fate::Doubtful(what),
-            (Outcome::Ok, what) => Fate::Certain(what),
+            (Outcome::Fail, _) | (Outcome::Info, Action::Read(_)) => OpOutcome::Nothing,
+            (Outcome::Info, what) => OpOutcome::Doubtful(what),
+            (Outcome::Ok, what) => OpOutcome::Certain(what),
         };
-        if matches!(result, Fate::Certain(_)) {
+        if matches!(result, OpOutcome::Certain(_)) {
             self.held.grow(EVENT_BYTES)?;
             object.waiting.push_back(Event::Return(called.id));
         }
@@ -349,8 +349,8 @@ impl Check for RegisterCheck<'_, '_> {
             }
             // Operations that never returned may have happened.
             for event in &mut object.waiting {
-                if let Event::Call(_, fate @ None, doubtful) = event {
-                    *fate = Some(doubtful.take().map_or(Fate::Nothing, Fate::Doubtful));
+                if let Event::Call(_, op_outcome @ None, doubtful) = event {
+                    *op_outcome = Some(doubtful.take().map_or(OpOutcome::Nothing, OpOutcome::Doubtful));
                 }
             }
             match object.advance(self.budget, &mut self.held) {
@@ -367,8 +367,8 @@ impl Check for RegisterCheck<'_, '_> {
         };
         let findings = self.violation.into_iter();
         let findings = findings.map(|violation| Finding { violation, rules_out: vec![Level::Linearizable] });
-        let facts = vec![("keys".to_owned(), self.objects.len().to_string())];
+        let statistics = vec![("keys".to_owned(), self.objects.len().to_string())];
         let levels = vec![(Level::Linearizable, verdict)];
-        Report { model: "register", levels, findings: findings.collect(), facts }
+        Report { model: "register", levels, findings: findings.collect(), statistics }
     }
 }

@@ -22,7 +22,7 @@
 
 use super::elements::Elements;
 use super::steps::{Called, Ended, Step};
-use super::{Check, Stop, fact, progress, violated};
+use super::{Check, Stop, direct_violation, progress, violated};
 use crate::history::{OpId, Outcome, Value};
 use crate::level::Level;
 use crate::limits::{Budget, Held};
@@ -114,7 +114,7 @@ impl<'b, 'a> Sessions<'b, 'a> {
     }
 
     fn violate(&mut self, level: Level, anomaly: &'static str, ops: Vec<OpId>, reason: String) {
-        self.guarantee(level).violation.get_or_insert_with(|| fact(anomaly, ops, reason));
+        self.guarantee(level).violation.get_or_insert_with(|| direct_violation(anomaly, ops, reason));
     }
 
     fn doubt(&mut self, level: Level, reason: &str) {
@@ -152,10 +152,10 @@ impl<'b, 'a> Sessions<'b, 'a> {
         if !is_write(called)? {
             return Ok(());
         }
-        let number = called.input.as_int().ok_or_else(|| Stop::unfit(called, &called.input, KNOWN))?;
+        let number = called.input.as_int().ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
         let key = self.key(&called.key)?;
         if !key.written.insert(&called.input)? {
-            return Err(Stop::unfit(called, &called.input, KNOWN));
+            return Err(Stop::unsupported(called, &called.input, KNOWN));
         }
         key.open.push(called.input.clone());
         let grows = key.largest_called.is_none_or(|largest| largest < number);
@@ -242,7 +242,7 @@ impl<'b, 'a> Sessions<'b, 'a> {
             }
             return Ok(());
         }
-        let number = output.as_int().ok_or_else(|| Stop::unfit(called, output, KNOWN))?;
+        let number = output.as_int().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?;
         let key = self.key(&called.key)?;
         let is_written = key.written.contains(output);
         if (!is_written || key.open.contains(output)) && !key.early.contains_key(output) {
@@ -321,7 +321,7 @@ fn is_write(called: &Called) -> Result<bool, Stop> {
     match &*called.f {
         "write" | "w" | "put" | "set" => Ok(true),
         "read" | "r" | "get" => Ok(false),
-        _ => Err(Stop::unfit(called, &called.input, KNOWN)),
+        _ => Err(Stop::unsupported(called, &called.input, KNOWN)),
     }
 }
 
@@ -356,7 +356,7 @@ impl Check for Sessions<'_, '_> {
             (level, verdict)
         });
         let levels = levels.collect();
-        let facts = vec![("keys".to_owned(), self.keys.len().to_string())];
-        Report { model: "sessions", levels, findings, facts }
+        let statistics = vec![("keys".to_owned(), self.keys.len().to_string())];
+        Report { model: "sessions", levels, findings, statistics }
     }
 }

@@ -12,7 +12,7 @@
 
 use super::elements::{Elements, VALUE_BYTES};
 use super::steps::{Called, Ended, Open, Step};
-use super::{Check, Stop, fact, progress, violated};
+use super::{Check, Stop, direct_violation, progress, violated};
 use crate::history::{OpId, Order, Outcome, Value};
 use crate::level::Level;
 use crate::limits::{Budget, Held};
@@ -91,7 +91,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
             "read" => {
                 self.reads.push(called.id, self.acknowledged_count);
             }
-            _ => return Err(Stop::unfit(called, &called.input, KNOWN)),
+            _ => return Err(Stop::unsupported(called, &called.input, KNOWN)),
         }
         Ok(())
     }
@@ -122,7 +122,8 @@ impl<'b, 'a> SetCheck<'b, 'a> {
                         "the read on line {} has {element}, whose add on line {} failed",
                         seen.line, called.line
                     );
-                    self.unexpected = Some(fact("unexpected element", vec![seen.read, called.id], reason));
+                    self.unexpected =
+                        Some(direct_violation("unexpected element", vec![seen.read, called.id], reason));
                 }
             }
             (seen @ Some(_), _) => {
@@ -144,7 +145,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
         if ended.outcome == Outcome::Ok {
             let elements = match ended.output {
                 Value::Nil => &[],
-                output => output.elements().ok_or_else(|| Stop::unfit(called, output, KNOWN))?,
+                output => output.elements().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?,
             };
             let mut elements: Vec<&Value> = elements.iter().collect();
             elements.sort_unstable();
@@ -178,7 +179,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
         if !unexpected.is_empty() && self.unexpected.is_none() {
             let reason =
                 format!("the read on line {} has {}, which was never added", called.line, named(&unexpected));
-            self.unexpected = Some(fact("unexpected element", vec![called.id], reason));
+            self.unexpected = Some(direct_violation("unexpected element", vec![called.id], reason));
         }
     }
 
@@ -196,7 +197,7 @@ impl<'b, 'a> SetCheck<'b, 'a> {
                 called.line,
                 named(&missing)
             );
-            fact("lost element", vec![called.id], reason)
+            direct_violation("lost element", vec![called.id], reason)
         });
         if self.stale.is_none() {
             self.stale = violation.clone().map(|violation| Violation { anomaly: "stale read", ..violation });
@@ -253,11 +254,11 @@ impl Check for SetCheck<'_, '_> {
             ),
             judge(Level::Invariant, self.unexpected.or(lost), whole),
         ];
-        let facts = vec![
+        let statistics = vec![
             ("acknowledged".to_owned(), self.acknowledged.count().to_string()),
             ("unknown outcome".to_owned(), self.doubtful.count().to_string()),
             ("reads".to_owned(), self.read_count.to_string()),
         ];
-        Report { model: "set", levels, findings, facts }
+        Report { model: "set", levels, findings, statistics }
     }
 }

@@ -29,7 +29,7 @@ pub struct Analysis {
     /// Set if values do not identify their writers. A level without a violation is then unknown.
     pub ambiguous: Option<String>,
     /// Statistics by name.
-    pub facts: Vec<(String, String)>,
+    pub statistics: Vec<(String, String)>,
 }
 
 /// Finds all anomalies.
@@ -70,18 +70,21 @@ pub fn analyse_with(
     let summary = cyclic::find(&graph, &describer, &mut tally, budget)?;
     let ambiguous = ambiguous(&describer);
     let (findings, counts) = tally.finish();
-    let mut facts = figures(txns, &inference);
-    let mut fact = |name: &str, value: String| facts.push((name.to_owned(), value));
-    fact("edges", graph.arc_count().to_string());
-    fact("cyclic components", summary.components.to_string());
+    let mut statistics = figures(txns, &inference);
+    let mut statistic = |name: &str, value: String| statistics.push((name.to_owned(), value));
+    statistic("edges", graph.arc_count().to_string());
+    statistic("cyclic components", summary.components.to_string());
     if summary.cut_short > 0 {
-        fact("searches for cycles cut short", summary.cut_short.to_string());
+        statistic("searches for cycles cut short", summary.cut_short.to_string());
     }
     for (name, count) in counts {
         let shown = count.min(MAX_FINDINGS_PER_NAME);
-        fact(name, if shown < count { format!("{count}, {shown} of them shown") } else { count.to_string() });
+        statistic(
+            name,
+            if shown < count { format!("{count}, {shown} of them shown") } else { count.to_string() },
+        );
     }
-    Ok(Analysis { findings, versions: inference.versions, ambiguous, facts })
+    Ok(Analysis { findings, versions: inference.versions, ambiguous, statistics })
 }
 
 /// Adds the version order that follows from the assumptions, except for keys where it contradicts known facts.
@@ -125,7 +128,7 @@ fn order_versions(
                 names.join(", ")
             );
             let ops = cycle.iter().map(|txn| describer.op(txn.0)).collect();
-            tally.fact("cyclic versions", level, ops, reason);
+            tally.direct_violation("cyclic versions", level, ops, reason);
         }
     }
     Ok(())

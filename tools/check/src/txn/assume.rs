@@ -26,7 +26,7 @@ pub struct Assumptions {
 
 /// The access of a transaction to a key: the first version that it used and the last. `None` is the initial version.
 #[derive(Clone, Copy)]
-struct Touch {
+struct KeyAccess {
     txn: u32,
     first: Option<u32>,
     last: Option<u32>,
@@ -42,7 +42,7 @@ impl Assumptions {
     pub fn pairs(self, txns: &Txns, inference: &Inference, key: u32) -> Vec<(TxnId, TxnId)> {
         let touches = touches(txns, &inference.by_key, &inference.orders[key as usize], key);
         let mut pairs = Vec::new();
-        let mut follow = |before: &Touch, after: &Touch| {
+        let mut follow = |before: &KeyAccess, after: &KeyAccess| {
             if let (Some(first), Some(second)) = (before.last, after.first)
                 && first != second
                 && [first, second].iter().all(|txn| inference.is_live[*txn as usize])
@@ -51,7 +51,7 @@ impl Assumptions {
             }
         };
         if self.sequential_keys {
-            let mut sessions: FxHashMap<u32, Touch> = FxHashMap::default();
+            let mut sessions: FxHashMap<u32, KeyAccess> = FxHashMap::default();
             for touch in &touches {
                 if let Some(before) = sessions.insert(txns.txns[touch.txn as usize].session.0, *touch) {
                     follow(&before, touch);
@@ -69,13 +69,13 @@ impl Assumptions {
 
 /// Passes each access with its direct predecessors: those that returned before its call, with no other access in
 /// between.
-fn in_real_time(txns: &Txns, touches: &[Touch], mut follow: impl FnMut(&Touch, &Touch)) {
-    let from = |touch: &Touch| txns.txns[touch.txn as usize].from;
-    let until = |touch: &Touch| txns.txns[touch.txn as usize].until;
-    let mut returns: Vec<Touch> = touches.to_vec();
+fn in_real_time(txns: &Txns, touches: &[KeyAccess], mut follow: impl FnMut(&KeyAccess, &KeyAccess)) {
+    let from = |touch: &KeyAccess| txns.txns[touch.txn as usize].from;
+    let until = |touch: &KeyAccess| txns.txns[touch.txn as usize].until;
+    let mut returns: Vec<KeyAccess> = touches.to_vec();
     returns.sort_unstable_by_key(until);
     let mut next = 0;
-    let mut frontier: Vec<Touch> = Vec::new();
+    let mut frontier: Vec<KeyAccess> = Vec::new();
     for touch in touches {
         while next < returns.len() && until(&returns[next]) < from(touch) {
             let new = returns[next];
@@ -88,13 +88,13 @@ fn in_real_time(txns: &Txns, touches: &[Touch], mut follow: impl FnMut(&Touch, &
 }
 
 /// The committed transactions that access a key, in call order.
-fn touches(txns: &Txns, by_key: &ByKey, order: &KeyOrder, key: u32) -> Vec<Touch> {
-    let mut touches: FxHashMap<u32, Touch> = FxHashMap::default();
+fn touches(txns: &Txns, by_key: &ByKey, order: &KeyOrder, key: u32) -> Vec<KeyAccess> {
+    let mut touches: FxHashMap<u32, KeyAccess> = FxHashMap::default();
     for (read, source) in by_key.reads(key).iter().zip(&order.sources) {
         let version = source.and_then(|source| source.txn());
         if by_key.is_external(read.mop) && (version.is_some() || source.is_none()) {
             let touch =
-                touches.entry(read.txn).or_insert(Touch { txn: read.txn, first: version, last: version });
+                touches.entry(read.txn).or_insert(KeyAccess { txn: read.txn, first: version, last: version });
             touch.last = version;
         }
     }
@@ -102,9 +102,9 @@ fn touches(txns: &Txns, by_key: &ByKey, order: &KeyOrder, key: u32) -> Vec<Touch
         by_key.writes(key).iter().filter(|write| txns.txns[write.txn as usize].outcome == Outcome::Ok)
     {
         let own = Some(write.txn);
-        touches.entry(write.txn).or_insert(Touch { txn: write.txn, first: own, last: own }).last = own;
+        touches.entry(write.txn).or_insert(KeyAccess { txn: write.txn, first: own, last: own }).last = own;
     }
-    let mut touches: Vec<Touch> = touches.into_values().collect();
+    let mut touches: Vec<KeyAccess> = touches.into_values().collect();
     touches.sort_unstable_by_key(|touch| touch.txn);
     touches
 }

@@ -146,7 +146,7 @@ impl Direct<'_> {
                 )
             }
         };
-        self.tally.fact("internal", level, vec![self.describer.op(txn)], reason);
+        self.tally.direct_violation("internal", level, vec![self.describer.op(txn)], reason);
     }
 
     /// Whether a read returned a value that its transaction wrote later.
@@ -166,7 +166,12 @@ impl Direct<'_> {
                 (self.describer.name(txn), self.describer.key(key), self.describer.seen(mop));
             let reason =
                 format!("{name} read {key}={seen} before it wrote {} itself", self.describer.value(value));
-            self.tally.fact("future read", Level::ReadCommitted, vec![self.describer.op(txn)], reason);
+            self.tally.direct_violation(
+                "future read",
+                Level::ReadCommitted,
+                vec![self.describer.op(txn)],
+                reason,
+            );
         }
         true
     }
@@ -292,7 +297,7 @@ impl Direct<'_> {
             }
             None => format!("{name} read {key}={seen}, but {value} was never written"),
         };
-        self.tally.fact(anomaly, Level::ReadCommitted, ops, reason);
+        self.tally.direct_violation(anomaly, Level::ReadCommitted, ops, reason);
     }
 
     fn dirty_update(&mut self, key: u32, aborted: u32, value: u32, writer: u32) {
@@ -310,7 +315,7 @@ impl Direct<'_> {
                 Kind::ListAppend => self.with_longest_reader(key, ops),
                 Kind::RwRegister => ops,
             };
-            self.tally.fact("dirty update", Level::ReadCommitted, ops, reason);
+            self.tally.direct_violation("dirty update", Level::ReadCommitted, ops, reason);
         }
     }
 
@@ -348,7 +353,7 @@ impl Direct<'_> {
                 self.describer.value(value)
             );
             let ops = vec![self.describer.op(read.txn), self.describer.op(writer)];
-            self.tally.fact("G1b", Level::ReadCommitted, ops, reason);
+            self.tally.direct_violation("G1b", Level::ReadCommitted, ops, reason);
         }
     }
 
@@ -372,7 +377,7 @@ impl Direct<'_> {
             );
             let mut ops: Vec<_> = writes.iter().map(|write| self.describer.op(write.txn)).collect();
             ops.push(self.describer.op(read.txn));
-            self.tally.fact("duplicate elements", Level::ReadCommitted, ops, reason);
+            self.tally.direct_violation("duplicate elements", Level::ReadCommitted, ops, reason);
         }
     }
 
@@ -404,7 +409,7 @@ impl Direct<'_> {
             self.describer.value(list[at]),
         );
         let ops = vec![self.describer.op(writer), self.describer.op(read.txn)];
-        self.tally.fact("incompatible order", Level::ReadCommitted, ops, reason);
+        self.tally.direct_violation("incompatible order", Level::ReadCommitted, ops, reason);
     }
 
     fn incompatible(&mut self, key: u32, stray: Read, longest: Read) {
@@ -420,7 +425,7 @@ impl Direct<'_> {
             key = self.describer.key(key),
         );
         let ops = vec![self.describer.op(stray.txn), self.describer.op(longest.txn)];
-        self.tally.fact("incompatible order", Level::ReadCommitted, ops, reason);
+        self.tally.direct_violation("incompatible order", Level::ReadCommitted, ops, reason);
     }
 
     /// Finds transactions that read the same version of a key and wrote the next one.
@@ -441,7 +446,7 @@ impl Direct<'_> {
             let reason = self.lost_reason(key, first, second, same[0].0, same.len() - 2);
             let mut ops = vec![self.describer.op(first), self.describer.op(second)];
             ops.extend(same[0].0.map(|writer| self.describer.op(writer.0)));
-            self.tally.fact("lost update", Level::SnapshotIsolation, ops, reason);
+            self.tally.direct_violation("lost update", Level::SnapshotIsolation, ops, reason);
         }
     }
 

@@ -116,7 +116,7 @@ impl Graph {
         held: &mut Held<'_, '_>,
         budget: &Budget<'_>,
     ) -> Result<Graph, Exhausted> {
-        let mut draft = Draft { arcs: Vec::new(), nodes: txns.txns.len() as u32 };
+        let mut draft = GraphBuilder { arcs: Vec::new(), nodes: txns.txns.len() as u32 };
         for key in 0..txns.keys.len() as u32 {
             match txns.kind {
                 Kind::ListAppend => draft.list(txns, inference, key),
@@ -137,12 +137,12 @@ impl Graph {
 }
 
 /// A graph under construction.
-struct Draft {
+struct GraphBuilder {
     arcs: Vec<(u32, Arc)>,
     nodes: u32,
 }
 
-impl Draft {
+impl GraphBuilder {
     fn add(&mut self, from: u32, to: u32, label: Label, key: u32) {
         if from != to {
             self.arcs.push((from, Arc { to, tag: (label as u32) << KEY_BITS | key }));
@@ -303,9 +303,9 @@ impl Draft {
         }
         let mut arcs = vec![Arc::default(); self.arcs.len()];
         for (from, arc) in self.arcs {
-            let place = &mut starts[from as usize + 1];
-            arcs[*place as usize] = arc;
-            *place += 1;
+            let position = &mut starts[from as usize + 1];
+            arcs[*position as usize] = arc;
+            *position += 1;
         }
         starts.pop();
         Graph { starts, arcs, txn_count }

@@ -30,8 +30,8 @@ impl Tally {
     }
 
     /// Reports an anomaly that the operations prove by themselves.
-    pub fn fact(&mut self, anomaly: &'static str, level: Level, ops: Vec<OpId>, reason: String) {
-        self.report(anomaly, level, ops, reason, Refutation::Fact);
+    pub fn direct_violation(&mut self, anomaly: &'static str, level: Level, ops: Vec<OpId>, reason: String) {
+        self.report(anomaly, level, ops, reason, Refutation::Direct);
     }
 
     /// Reports an anomaly that was counted.

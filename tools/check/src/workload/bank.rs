@@ -64,24 +64,24 @@ impl Bank {
         let mut findings = Findings::new(KIND);
         let _held = budget.hold(history.ops.len() as u64 * 80)?;
         let reads = parse(history, budget)?;
-        findings.fact("reads", &reads.len());
+        findings.statistic("reads", &reads.len());
         let Some(expected) = self.expected(&reads).filter(|_| !reads.is_empty()) else {
             findings.doubt(Cause::NoMethod, "no read succeeded");
             return Ok(findings.report(""));
         };
-        findings.fact("total", &expected.total);
+        findings.statistic("total", &expected.total);
         let mut counts = Counts::default();
         for read in &reads {
             budget.step(read.balances.len() as u64)?;
             self.read(history, read, &expected, &mut counts, &mut findings);
         }
         let totals = reads.iter().map(|read| read.total);
-        findings.fact("wrong totals", &counts.wrong);
-        findings.fact("unexpected accounts", &counts.unexpected);
-        findings.fact("nil balances", &counts.nil);
-        findings.fact("negative balances", &counts.negative);
-        findings.fact("lowest total", &totals.clone().min().unwrap_or_default());
-        findings.fact("highest total", &totals.max().unwrap_or_default());
+        findings.statistic("wrong totals", &counts.wrong);
+        findings.statistic("unexpected accounts", &counts.unexpected);
+        findings.statistic("nil balances", &counts.nil);
+        findings.statistic("negative balances", &counts.negative);
+        findings.statistic("lowest total", &totals.clone().min().unwrap_or_default());
+        findings.statistic("highest total", &totals.max().unwrap_or_default());
         Ok(findings.report("each read has the same total"))
     }
 

@@ -64,8 +64,8 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     let mut findings = Findings::new(KIND);
     let _held = budget.hold(history.ops.len() as u64 * 100)?;
     let (adds, reads) = parse(history, budget)?;
-    findings.fact("additions", &adds.len());
-    findings.fact("reads", &reads.len());
+    findings.statistic("additions", &adds.len());
+    findings.statistic("reads", &reads.len());
     if reads.is_empty() {
         findings.doubt(Cause::NoMethod, "no read succeeded");
     }
@@ -105,8 +105,8 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
             format!("the counter must have been {bound} {least_or_most}, in [{low}, {high}], but {read}")
         });
     }
-    findings.fact("reads out of bounds", &wrong);
-    findings.fact("widest bounds", &widest);
+    findings.statistic("reads out of bounds", &wrong);
+    findings.statistic("widest bounds", &widest);
     Ok(findings.report("each read lies within its bounds"))
 }
 

@@ -4,7 +4,7 @@ use super::{Stop, Workload};
 use crate::history::{Op, OpId, Value};
 use crate::level::Level;
 use crate::limits::Exhausted;
-use crate::model::{BadOperation, Misfit};
+use crate::model::{BadOperation, UnsupportedOp};
 use crate::verdict::{Cause, Finding, Refutation, Report, Unknown, Verdict, Violation, Witness};
 use std::fmt;
 
@@ -14,14 +14,14 @@ const MAX_FINDINGS: usize = 20;
 pub(super) struct Findings {
     kind: Workload,
     findings: Vec<Finding>,
-    facts: Vec<(String, String)>,
+    statistics: Vec<(String, String)>,
     /// Why the verdict is unknown if there is no violation.
     doubt: Option<(Cause, String)>,
 }
 
 impl Findings {
     pub fn new(kind: Workload) -> Self {
-        Findings { kind, findings: Vec::new(), facts: Vec::new(), doubt: None }
+        Findings { kind, findings: Vec::new(), statistics: Vec::new(), doubt: None }
     }
 
     /// Whether further violations would not be reported.
@@ -48,12 +48,12 @@ impl Findings {
         let mut ops = ops.to_vec();
         ops.sort_unstable();
         ops.dedup();
-        let violation = Violation { anomaly, ops, reason: reason(), refutation: Refutation::Fact };
+        let violation = Violation { anomaly, ops, reason: reason(), refutation: Refutation::Direct };
         self.findings.push(Finding { violation, rules_out: rules_out.to_vec() });
     }
 
-    pub fn fact(&mut self, name: &str, figure: &dyn fmt::Display) {
-        self.facts.push((name.to_owned(), figure.to_string()));
+    pub fn statistic(&mut self, name: &str, figure: &dyn fmt::Display) {
+        self.statistics.push((name.to_owned(), figure.to_string()));
     }
 
     /// Makes the verdict unknown unless there is a violation. The first reason is kept.
@@ -70,7 +70,7 @@ impl Findings {
             (None, None) => Verdict::Holds(Witness::Argument(argument)),
         };
         let levels = vec![(Level::Invariant, verdict)];
-        Report { model: self.kind.name(), levels, findings: self.findings, facts: self.facts }
+        Report { model: self.kind.name(), levels, findings: self.findings, statistics: self.statistics }
     }
 }
 
@@ -91,8 +91,8 @@ fn given_up(kind: Workload, exhausted: Exhausted) -> Report {
 
 /// The error for an operation that the workload does not support.
 pub(super) fn unknown_function(kind: Workload, id: OpId, op: &Op, known: &'static str) -> BadOperation {
-    let misfit = Misfit::UnknownFunction { model: kind.name(), f: op.f.to_string(), known };
-    BadOperation { op: id, misfit }
+    let unsupported = UnsupportedOp::UnknownFunction { model: kind.name(), f: op.f.to_string(), known };
+    BadOperation { op: id, unsupported }
 }
 
 /// The error for an invalid value in an operation.
@@ -104,5 +104,5 @@ pub(super) fn wrong_value(
     given: &Value,
 ) -> BadOperation {
     let (f, given) = (op.f.to_string(), given.to_string());
-    BadOperation { op: id, misfit: Misfit::WrongValue { model: kind.name(), f, wanted, given } }
+    BadOperation { op: id, unsupported: UnsupportedOp::WrongValue { model: kind.name(), f, wanted, given } }
 }

@@ -91,10 +91,10 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     if reads == 0 {
         findings.doubt(Cause::NoMethod, "no read succeeded");
     }
-    findings.fact("reads", &reads);
-    findings.fact("reads that saw nothing", &early);
-    findings.fact("reads that saw everything", &late);
-    findings.fact("forks", &forks);
+    findings.statistic("reads", &reads);
+    findings.statistic("reads that saw nothing", &early);
+    findings.statistic("reads that saw everything", &late);
+    findings.statistic("forks", &forks);
     Ok(findings.report("reads of the same keys form a chain"))
 }
 

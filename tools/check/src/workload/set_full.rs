@@ -90,7 +90,7 @@ impl SetFull {
         let mut held = budget.hold(history.ops.len() as u64 * 120)?;
         let mut parsed = parse(history, budget)?;
         held.grow(parsed.reads.iter().map(|read| 4 * read.elements.len() as u64).sum())?;
-        findings.fact("attempted", &parsed.attempts);
+        findings.statistic("attempted", &parsed.attempts);
         report_impossible(history, &parsed, budget, &mut findings)?;
         if history.order == Order::Sessions {
             findings.doubt(Cause::NoRealTime, "");
@@ -144,16 +144,16 @@ impl SetFull {
         if stable == 0 {
             findings.doubt(Cause::NoMethod, "no element that was added was read");
         }
-        findings.fact("reads", &parsed.reads.len());
-        findings.fact("stable", &stable);
-        findings.fact("lost", &lost);
-        findings.fact("never read", &never);
-        findings.fact("stale", &stale);
+        findings.statistic("reads", &parsed.reads.len());
+        findings.statistic("stable", &stable);
+        findings.statistic("lost", &lost);
+        findings.statistic("never read", &never);
+        findings.statistic("stale", &stale);
         let unit = if history.ops.iter().any(|op| op.time.is_some()) { "ns" } else { "ranks" };
         for (name, mut latencies) in [("stable after", stable_after), ("lost after", lost_after)] {
             if !latencies.is_empty() {
                 latencies.sort_unstable();
-                findings.fact(&format!("{name} ({unit})"), &quantiles(&latencies));
+                findings.statistic(&format!("{name} ({unit})"), &quantiles(&latencies));
             }
         }
     }
@@ -210,8 +210,8 @@ fn report_impossible(
             }
         }
     }
-    findings.fact("duplicated", &duplicated);
-    findings.fact("unexpected", &unexpected);
+    findings.statistic("duplicated", &duplicated);
+    findings.statistic("unexpected", &unexpected);
     Ok(())
 }
 

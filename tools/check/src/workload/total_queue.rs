@@ -108,14 +108,14 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     if taken == 0 && missing == 0 {
         findings.doubt(Cause::NoMethod, "nothing was dequeued");
     }
-    findings.fact("enqueues attempted", &parsed.attempts);
-    findings.fact("enqueues acknowledged", &acknowledged);
-    findings.fact("dequeued", &taken);
-    findings.fact("lost", &missing);
-    findings.fact("not dequeued", &left);
-    findings.fact("unexpected", &unexpected);
-    findings.fact("duplicated", &duplicated);
-    findings.fact("recovered", &recovered);
+    findings.statistic("enqueues attempted", &parsed.attempts);
+    findings.statistic("enqueues acknowledged", &acknowledged);
+    findings.statistic("dequeued", &taken);
+    findings.statistic("lost", &missing);
+    findings.statistic("not dequeued", &left);
+    findings.statistic("unexpected", &unexpected);
+    findings.statistic("duplicated", &duplicated);
+    findings.statistic("recovered", &recovered);
     Ok(findings.report("exactly the enqueued values were dequeued"))
 }
 

@@ -57,12 +57,12 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     if given == 0 {
         findings.doubt(Cause::NoMethod, "no id was generated");
     }
-    findings.fact("attempted", &history.ops.len());
-    findings.fact("given", &given);
-    findings.fact("duplicates", &duplicates);
+    findings.statistic("attempted", &history.ops.len());
+    findings.statistic("given", &given);
+    findings.statistic("duplicates", &duplicates);
     if let Some((low, high)) = range {
-        findings.fact("smallest", &low);
-        findings.fact("largest", &high);
+        findings.statistic("smallest", &low);
+        findings.statistic("largest", &high);
     }
     Ok(findings.report("no two results are equal"))
 }

@@ -16,7 +16,7 @@ use quorate_check::limits::Budget;
 use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
 use quorate_check::txn;
-use quorate_check::verdict::{Answer, Refutation, Report, Verdict, Violation, Witness};
+use quorate_check::verdict::{Refutation, Report, Verdict, VerdictKind, Violation, Witness};
 use quorate_types::Rng;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,23 +24,23 @@ use std::fmt::Write as _;
 /// A verdict that the history violates a level, with the whole history as its only proof.
 fn violated(history: &History) -> Verdict {
     let ops = history.iter().map(|(id, _)| id).collect();
-    let (anomaly, reason, refutation) = ("", String::new(), Refutation::Fact);
+    let (anomaly, reason, refutation) = ("", String::new(), Refutation::Direct);
     Verdict::Violated(Box::new(Violation { anomaly, ops, reason, refutation }))
 }
 
-/// The correct answer according to the verifier's search, if it supports the level.
-fn expected(check: &Check) -> Option<Answer> {
+/// The correct verdict according to the verifier's search, if it supports the level.
+fn expected(check: &Check) -> Option<VerdictKind> {
     match check {
-        Check::Confirmed => Some(Answer::Violated),
-        Check::Flawed(Flaw::OrderExists) => Some(Answer::Holds),
+        Check::Confirmed => Some(VerdictKind::Violated),
+        Check::Flawed(Flaw::OrderExists) => Some(VerdictKind::Holds),
         _ => None,
     }
 }
 
-/// How often each level had each answer.
-type Tally = BTreeMap<(Level, Answer), u32>;
+/// How often each level had each verdict.
+type Tally = BTreeMap<(Level, VerdictKind), u32>;
 
-/// Compares all answers, and lets the verifier check all proofs.
+/// Compares all verdicts, and lets the verifier check all proofs.
 fn compare(
     history: &History,
     subject: Subject,
@@ -52,7 +52,7 @@ fn compare(
     let claim = violated(history);
     for (level, verdict) in &report.levels {
         let Some(expected) = expected(&search(*level, &claim)) else { continue };
-        assert_eq!(verdict.answer(), expected, "{level} of {shown}\n{verdict:#?}");
+        assert_eq!(verdict.kind(), expected, "{level} of {shown}\n{verdict:#?}");
         *tally.entry((*level, expected)).or_default() += 1;
     }
     for (level, check) in confirm(history, subject, &report, &Unlimited).unwrap() {

@@ -20,7 +20,7 @@ use quorate_check::limits::{Budget, Exhausted, InTurn, Limits};
 use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
 use quorate_check::txn;
-use quorate_check::verdict::{Answer, Cause, Report, Verdict};
+use quorate_check::verdict::{Cause, Report, Verdict, VerdictKind};
 
 fn seeds(count: u64) -> std::ops::Range<u64> {
     match std::env::var("JUDGE_SEED") {
@@ -37,8 +37,8 @@ fn judge(history: &History, subject: Subject) -> Report {
     judge::judge(history, subject, settings).unwrap()
 }
 
-fn answers(report: &Report) -> Vec<(Level, Answer)> {
-    report.levels.iter().map(|(level, verdict)| (*level, verdict.answer())).collect()
+fn verdict_kinds(report: &Report) -> Vec<(Level, VerdictKind)> {
+    report.levels.iter().map(|(level, verdict)| (*level, verdict.kind())).collect()
 }
 
 /// Checks that no proof is wrong, and that all violations can be explained.
@@ -90,7 +90,7 @@ fn mutated_histories_get_verdicts_with_proofs() {
             let mut history = generate::objects(&options);
             generate::mutate(&mut history, &mut Rng::new(seed));
             let report = judge(&history, Subject::Objects(kind));
-            violated += usize::from(report.levels[0].1.answer() == Answer::Violated);
+            violated += usize::from(report.levels[0].1.kind() == VerdictKind::Violated);
             confirm(&history, Subject::Objects(kind), &report, seed);
         }
     }
@@ -119,10 +119,10 @@ fn faults_violate_the_level_that_forbids_them() {
                 let options = Transactions { fault: Some((fault, 1)), ..Transactions::new(kind, seed) };
                 let history = generate::transactions(&options);
                 let report = judge(&history, Subject::Txns(kind));
-                let answer = |level| report.verdict(level).unwrap().answer();
-                assert_eq!(answer(breaks), Answer::Violated, "{fault:?} in {kind:?}, seed {seed}");
+                let verdict_kind = |level| report.verdict(level).unwrap().kind();
+                assert_eq!(verdict_kind(breaks), VerdictKind::Violated, "{fault:?} in {kind:?}, seed {seed}");
                 if let Some(keeps) = keeps {
-                    assert_eq!(answer(keeps), Answer::Holds, "{fault:?} in {kind:?}, seed {seed}");
+                    assert_eq!(verdict_kind(keeps), VerdictKind::Holds, "{fault:?} in {kind:?}, seed {seed}");
                 }
                 confirm(&history, Subject::Txns(kind), &report, seed);
             }
@@ -164,8 +164,8 @@ fn names_do_not_matter() {
         generate::mutate(&mut history, &mut Rng::new(seed));
         let subject = Subject::Objects(Kind::Register);
         assert_eq!(
-            answers(&judge(&history, subject)),
-            answers(&judge(&renamed(&history), subject)),
+            verdict_kinds(&judge(&history, subject)),
+            verdict_kinds(&judge(&renamed(&history), subject)),
             "seed {seed}"
         );
     }
@@ -181,7 +181,7 @@ fn a_history_is_linearizable_if_and_only_if_each_key_is() {
         let subject = Subject::Objects(Kind::Register);
         let settings = Settings { level: Some(Level::Linearizable), allowance: &Unlimited, runner: &InTurn };
         let linearizable =
-            |history: &History| judge::judge(history, subject, settings).unwrap().levels[0].1.answer();
+            |history: &History| judge::judge(history, subject, settings).unwrap().levels[0].1.kind();
         let mut keys: Vec<&Value> = history.ops.iter().map(|op| &op.key).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -204,7 +204,7 @@ impl judge::Allowance for Few {
 }
 
 #[test]
-fn limits_cause_unknown_answers_but_no_wrong_ones() {
+fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
     let mut unknown = 0;
     for seed in seeds(20) {
         let options = Objects { ops: 60, domain: 2, ..Objects::new(Kind::Queue, seed) };
@@ -222,7 +222,7 @@ fn limits_cause_unknown_answers_but_no_wrong_ones() {
                     assert_eq!(why.cause, Cause::Exhausted(Exhausted::Steps));
                     unknown += 1;
                 }
-                verdict => assert_eq!(verdict.answer(), free.levels[0].1.answer(), "seed {seed}"),
+                verdict => assert_eq!(verdict.kind(), free.levels[0].1.kind(), "seed {seed}"),
             }
         }
     }

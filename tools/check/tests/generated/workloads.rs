@@ -5,7 +5,7 @@ use quorate_check::history::{Builder, History, Invoke, OpId, Order, Outcome, Ret
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
 use quorate_check::txn;
-use quorate_check::verdict::{Answer, Report, Verdict};
+use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use quorate_check::workload::{self, Bank, SetFull, Workload};
 
 /// A client's operation with its call and return times.
@@ -51,25 +51,25 @@ fn judge(kind: Workload, history: &History) -> Report {
     workload::check(kind, history, &Budget::unlimited()).expect("the workload has all operations")
 }
 
-fn answer(report: &Report) -> Answer {
-    report.levels[0].1.answer()
+fn verdict_kind(report: &Report) -> VerdictKind {
+    report.levels[0].1.kind()
 }
 
 fn anomalies(report: &Report) -> Vec<&'static str> {
     report.findings.iter().map(|finding| finding.violation.anomaly).collect()
 }
 
-/// Checks the answer and the anomalies, and that each violation's operations violate the invariant by themselves.
-fn check(kind: Workload, history: &History, expect: Answer, names: &[&str]) {
+/// Checks the verdict and the anomalies, and that each violation's operations violate the invariant by themselves.
+fn check(kind: Workload, history: &History, expect: VerdictKind, names: &[&str]) {
     let report = judge(kind, history);
-    assert_eq!((answer(&report), &*anomalies(&report)), (expect, names), "{report:?}");
+    assert_eq!((verdict_kind(&report), &*anomalies(&report)), (expect, names), "{report:?}");
     confirm(kind, history, &report);
 }
 
 fn confirm(kind: Workload, history: &History, report: &Report) {
     for finding in &report.findings {
         let alone = judge(kind, &history.restrict(&finding.violation.ops));
-        assert_eq!(answer(&alone), Answer::Violated, "{kind}: {finding:?}");
+        assert_eq!(verdict_kind(&alone), VerdictKind::Violated, "{kind}: {finding:?}");
     }
     assert_eq!(
         report.findings.is_empty(),
@@ -91,10 +91,10 @@ const NIL: Value = Value::Nil;
 fn ids_are_unique() {
     let given = |id| ("generate", NIL, id, Done);
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::UniqueIds, &in_turn(ops), expect, names);
-    check(&[given(int(1)), given(int(2))], Answer::Holds, &[]);
-    check(&[given(int(1)), given(int(2)), given(int(1))], Answer::Violated, &["duplicate id"]);
-    check(&[given(int(1)), ("generate", NIL, NIL, Info)], Answer::Holds, &[]);
-    check(&[("generate", NIL, NIL, Fail)], Answer::Unknown, &[]);
+    check(&[given(int(1)), given(int(2))], VerdictKind::Holds, &[]);
+    check(&[given(int(1)), given(int(2)), given(int(1))], VerdictKind::Violated, &["duplicate id"]);
+    check(&[given(int(1)), ("generate", NIL, NIL, Info)], VerdictKind::Holds, &[]);
+    check(&[("generate", NIL, NIL, Fail)], VerdictKind::Unknown, &[]);
 }
 
 #[test]
@@ -103,17 +103,17 @@ fn a_counter_stays_within_its_bounds() {
     let read = |value| ("read", NIL, int(value), Done);
     let check =
         |ops: &[_], expect, names: &[&str]| check(Workload::CounterBounds, &in_turn(ops), expect, names);
-    check(&[add(2, Done), add(3, Info), read(2), read(5)], Answer::Holds, &[]);
-    check(&[add(2, Done), add(3, Done), read(4)], Answer::Violated, &["read too low"]);
-    check(&[add(2, Done), add(3, Fail), read(5)], Answer::Violated, &["read too high"]);
+    check(&[add(2, Done), add(3, Info), read(2), read(5)], VerdictKind::Holds, &[]);
+    check(&[add(2, Done), add(3, Done), read(4)], VerdictKind::Violated, &["read too low"]);
+    check(&[add(2, Done), add(3, Fail), read(5)], VerdictKind::Violated, &["read too high"]);
     check(
         &[add(-2, Done), add(5, Info), add(-1, Info), read(4), read(-3)],
-        Answer::Violated,
+        VerdictKind::Violated,
         &["read too high"],
     );
-    check(&[add(-2, Done), add(5, Info), add(-1, Info), read(3), read(-3)], Answer::Holds, &[]);
-    check(&[read(1), add(1, Done)], Answer::Violated, &["read too high"]);
-    check(&[add(1, Done)], Answer::Unknown, &[]);
+    check(&[add(-2, Done), add(5, Info), add(-1, Info), read(3), read(-3)], VerdictKind::Holds, &[]);
+    check(&[read(1), add(1, Done)], VerdictKind::Violated, &["read too high"]);
+    check(&[add(1, Done)], VerdictKind::Unknown, &[]);
 }
 
 #[test]
@@ -122,11 +122,15 @@ fn a_bank_keeps_its_total() {
     let read = |pairs: &[(i64, Value)]| ("read", NIL, balances(pairs), Done);
     let good = || read(&[(0, int(4)), (1, int(6))]);
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::Bank, &in_turn(ops), expect, names);
-    check(&[good(), ("transfer", NIL, NIL, Info), read(&[(0, int(1)), (1, int(9))])], Answer::Holds, &[]);
-    check(&[read(&[(0, int(1)), (1, int(10))]), good(), good()], Answer::Violated, &["wrong total"]);
-    check(&[good(), read(&[(0, int(-1)), (1, int(11))])], Answer::Violated, &["negative balance"]);
-    check(&[good(), read(&[(0, int(10)), (1, NIL)])], Answer::Violated, &["nil balance"]);
-    check(&[("transfer", NIL, NIL, Done)], Answer::Unknown, &[]);
+    check(
+        &[good(), ("transfer", NIL, NIL, Info), read(&[(0, int(1)), (1, int(9))])],
+        VerdictKind::Holds,
+        &[],
+    );
+    check(&[read(&[(0, int(1)), (1, int(10))]), good(), good()], VerdictKind::Violated, &["wrong total"]);
+    check(&[good(), read(&[(0, int(-1)), (1, int(11))])], VerdictKind::Violated, &["negative balance"]);
+    check(&[good(), read(&[(0, int(10)), (1, NIL)])], VerdictKind::Violated, &["nil balance"]);
+    check(&[("transfer", NIL, NIL, Done)], VerdictKind::Unknown, &[]);
 
     let history = in_turn(&[good(), read(&[(0, int(-1)), (2, int(11))])]);
     let judge = |bank: &Bank| {
@@ -145,21 +149,21 @@ fn enqueued_values_are_dequeued() {
     let take = |value| ("dequeue", NIL, value, Done);
     let drain = |values: &[i64]| ("drain", NIL, ints(values), Done);
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::TotalQueue, &in_turn(ops), expect, names);
-    check(&[put(1, Done), put(2, Info), take(int(2)), drain(&[1])], Answer::Holds, &[]);
-    check(&[put(1, Done), put(2, Done), drain(&[1])], Answer::Violated, &["lost value"]);
-    check(&[put(1, Done), take(NIL)], Answer::Violated, &["lost value"]);
-    check(&[put(1, Done), take(int(3))], Answer::Violated, &["unexpected value"]);
-    check(&[put(1, Fail), take(int(1))], Answer::Violated, &["unexpected value"]);
+    check(&[put(1, Done), put(2, Info), take(int(2)), drain(&[1])], VerdictKind::Holds, &[]);
+    check(&[put(1, Done), put(2, Done), drain(&[1])], VerdictKind::Violated, &["lost value"]);
+    check(&[put(1, Done), take(NIL)], VerdictKind::Violated, &["lost value"]);
+    check(&[put(1, Done), take(int(3))], VerdictKind::Violated, &["unexpected value"]);
+    check(&[put(1, Fail), take(int(1))], VerdictKind::Violated, &["unexpected value"]);
     // The queue was never found empty, or only before.
-    check(&[put(1, Done), put(2, Done), take(int(1))], Answer::Unknown, &[]);
-    check(&[drain(&[]), put(1, Done), put(2, Done), take(int(1))], Answer::Unknown, &[]);
+    check(&[put(1, Done), put(2, Done), take(int(1))], VerdictKind::Unknown, &[]);
+    check(&[drain(&[]), put(1, Done), put(2, Done), take(int(1))], VerdictKind::Unknown, &[]);
     // A dequeue with unknown outcome may have removed one value, but not two.
     let doubt = || ("dequeue", NIL, NIL, Info);
-    check(&[put(1, Done), doubt(), drain(&[])], Answer::Unknown, &[]);
-    check(&[put(1, Done), put(2, Done), doubt(), drain(&[])], Answer::Violated, &["lost value"]);
+    check(&[put(1, Done), doubt(), drain(&[])], VerdictKind::Unknown, &[]);
+    check(&[put(1, Done), put(2, Done), doubt(), drain(&[])], VerdictKind::Violated, &["lost value"]);
     let twice = judge(Workload::TotalQueue, &in_turn(&[put(1, Done), take(int(1)), take(int(1))]));
-    assert_eq!(answer(&twice), Answer::Holds);
-    assert!(twice.facts.contains(&("duplicated".to_owned(), "1".to_owned())));
+    assert_eq!(verdict_kind(&twice), VerdictKind::Holds);
+    assert!(twice.statistics.contains(&("duplicated".to_owned(), "1".to_owned())));
 }
 
 #[test]
@@ -167,18 +171,18 @@ fn an_element_that_was_added_stays() {
     let add = |value, outcome| ("add", int(value), NIL, outcome);
     let read = |values: &[i64]| ("read", NIL, ints(values), Done);
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::SetFull, &in_turn(ops), expect, names);
-    check(&[read(&[]), add(1, Done), read(&[1]), add(2, Done), read(&[2, 1])], Answer::Holds, &[]);
-    check(&[add(1, Done), read(&[])], Answer::Violated, &["lost element"]);
-    check(&[add(1, Info), read(&[1]), read(&[])], Answer::Violated, &["lost element"]);
-    check(&[add(1, Info), read(&[])], Answer::Unknown, &[]);
-    check(&[add(1, Done), read(&[1, 1])], Answer::Violated, &["duplicate element"]);
-    check(&[add(1, Done), add(2, Fail), read(&[1, 2])], Answer::Violated, &["unexpected element"]);
-    check(&[read(&[7])], Answer::Violated, &["unexpected element"]);
+    check(&[read(&[]), add(1, Done), read(&[1]), add(2, Done), read(&[2, 1])], VerdictKind::Holds, &[]);
+    check(&[add(1, Done), read(&[])], VerdictKind::Violated, &["lost element"]);
+    check(&[add(1, Info), read(&[1]), read(&[])], VerdictKind::Violated, &["lost element"]);
+    check(&[add(1, Info), read(&[])], VerdictKind::Unknown, &[]);
+    check(&[add(1, Done), read(&[1, 1])], VerdictKind::Violated, &["duplicate element"]);
+    check(&[add(1, Done), add(2, Fail), read(&[1, 2])], VerdictKind::Violated, &["unexpected element"]);
+    check(&[read(&[7])], VerdictKind::Violated, &["unexpected element"]);
     // Temporarily missing elements are stale, which only linearizable sets forbid.
     let stale = in_turn(&[add(1, Done), read(&[]), read(&[1])]);
     let report = judge(Workload::SetFull, &stale);
-    assert_eq!(answer(&report), Answer::Holds);
-    assert!(report.facts.contains(&("stale".to_owned(), "1".to_owned())), "{report:?}");
+    assert_eq!(verdict_kind(&report), VerdictKind::Holds);
+    assert!(report.statistics.contains(&("stale".to_owned(), "1".to_owned())), "{report:?}");
     let strict = SetFull { linearizable: true }.check(&stale, &Budget::unlimited()).expect("adds and reads");
     assert_eq!(anomalies(&strict), ["stale read"]);
     // Either of two concurrent reads may have been first.
@@ -187,7 +191,7 @@ fn an_element_that_was_added_stays() {
         Operation("1", "read", NIL, ints(&[1]), Done, 10, 20),
         Operation("2", "read", NIL, ints(&[]), Done, 12, 14),
     ];
-    assert_eq!(answer(&judge(Workload::SetFull, &history(&operations))), Answer::Holds);
+    assert_eq!(verdict_kind(&judge(Workload::SetFull, &history(&operations))), VerdictKind::Holds);
 }
 
 fn write(key: i64) -> (&'static str, Value, Value, Outcome) {
@@ -209,10 +213,10 @@ fn long_forks_are_found() {
     let check = |ops: &[_], expect, names: &[&str]| check(Workload::LongFork, &in_turn(ops), expect, names);
     let (only_x, only_y) = (read(&[(0, int(1)), (1, NIL)]), read(&[(0, NIL), (1, int(1))]));
     let both = read(&[(1, int(1)), (0, int(1))]);
-    check(&[write(0), write(1), only_x.clone(), both], Answer::Holds, &[]);
-    check(&[write(0), write(1), only_x.clone(), only_y], Answer::Violated, &["long fork"]);
-    check(&[write(1), only_x], Answer::Violated, &["garbage read"]);
-    check(&[write(0), write(0)], Answer::Unknown, &[]);
+    check(&[write(0), write(1), only_x.clone(), both], VerdictKind::Holds, &[]);
+    check(&[write(0), write(1), only_x.clone(), only_y], VerdictKind::Violated, &["long fork"]);
+    check(&[write(1), only_x], VerdictKind::Violated, &["garbage read"]);
+    check(&[write(0), write(0)], VerdictKind::Unknown, &[]);
 
     let options = Transactions {
         fault: Some((Fault::LongFork, 1)),
@@ -305,7 +309,11 @@ fn set_full_counts_what_the_definition_says() {
         }
         let report = judge(Workload::SetFull, &history);
         for (name, expect) in [("lost", lost), ("stable", stable), ("stale", stale), ("never read", never)] {
-            let figure = report.facts.iter().find(|(fact, _)| fact == name).map(|(_, figure)| figure.clone());
+            let figure = report
+                .statistics
+                .iter()
+                .find(|(direct_violation, _)| direct_violation == name)
+                .map(|(_, figure)| figure.clone());
             assert_eq!(figure, Some(expect.to_string()), "{name}, seed {seed}");
         }
         confirm(Workload::SetFull, &history, &report);
@@ -331,7 +339,7 @@ fn forks_are_found_as_by_comparing_all_pairs() {
         let forks = reads.iter().any(|a| reads.iter().any(|b| !below(a, b) && !below(b, a)));
         let history = in_turn(&ops);
         let report = judge(Workload::LongFork, &history);
-        assert_eq!(answer(&report) == Answer::Violated, forks, "seed {seed}");
+        assert_eq!(verdict_kind(&report) == VerdictKind::Violated, forks, "seed {seed}");
         confirm(Workload::LongFork, &history, &report);
     }
 }
@@ -363,8 +371,9 @@ fn queue_figures_are_those_of_multisets() {
         }
         let report = judge(Workload::TotalQueue, &history);
         let figure = |name: &str| {
-            let fact = report.facts.iter().find(|(fact, _)| fact == name);
-            fact.and_then(|(_, figure)| figure.parse::<usize>().ok()).unwrap_or(usize::MAX)
+            let direct_violation =
+                report.statistics.iter().find(|(direct_violation, _)| direct_violation == name);
+            direct_violation.and_then(|(_, figure)| figure.parse::<usize>().ok()).unwrap_or(usize::MAX)
         };
         let figures = [figure("unexpected"), figure("duplicated"), figure("recovered")];
         assert_eq!(figures, [unexpected, duplicated, recovered], "seed {seed}");
@@ -374,9 +383,9 @@ fn queue_figures_are_those_of_multisets() {
 }
 
 #[test]
-fn a_limit_makes_the_answer_unknown() {
+fn a_limit_makes_the_verdict_unknown() {
     let history = in_turn(&[("generate", NIL, int(1), Done), ("generate", NIL, int(1), Done)]);
     let report = workload::check(Workload::UniqueIds, &history, &Budget::of_steps(1)).expect("ids only");
-    assert_eq!(answer(&report), Answer::Unknown);
+    assert_eq!(verdict_kind(&report), VerdictKind::Unknown);
     assert!(workload::check(Workload::Bank, &history, &Budget::unlimited()).is_err());
 }

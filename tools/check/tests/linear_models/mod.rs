@@ -1,7 +1,7 @@
 //! Simple objects, and generated histories of them.
 
 use quorate_check::history::{Lines, Op, OpId, Outcome, Point, ProcessId, SessionId, Value};
-use quorate_check::model::{Access, Item, Misfit, Model, Register};
+use quorate_check::model::{Access, Item, Model, Register, UnsupportedOp};
 use quorate_types::Rng;
 use std::collections::VecDeque;
 
@@ -191,7 +191,7 @@ impl Model for Few {
 
     const NAME: &'static str = "few";
 
-    fn parse(&mut self, op: &Op) -> Result<Self::Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp> {
         self.inner.parse(op)
     }
     fn object(&self, call: &Self::Call) -> Option<u32> {
@@ -224,7 +224,7 @@ macro_rules! one_object {
     ($name:literal) => {
         const NAME: &'static str = $name;
 
-        fn parse(&mut self, _: &Op) -> Result<Self::Call, Misfit> {
+        fn parse(&mut self, _: &Op) -> Result<Self::Call, UnsupportedOp> {
             unreachable!("calls are made up")
         }
         fn object(&self, _: &Self::Call) -> Option<u32> {

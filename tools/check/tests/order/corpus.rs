@@ -66,9 +66,9 @@ fn check<M: Model>(model: M, name: &str, text: &str) {
         if !ORDER_LEVELS.contains(&level) {
             continue;
         }
-        let (answer, anomaly) = words.split_once(" (").unwrap_or((words, ""));
+        let (verdict_kind, anomaly) = words.split_once(" (").unwrap_or((words, ""));
         let verdict = decide(level, &calls, &history, &Budget::unlimited());
-        assert_eq!(verdict.answer().to_string(), answer, "{name}, {level}: {verdict:?}");
+        assert_eq!(verdict.kind().to_string(), verdict_kind, "{name}, {level}: {verdict:?}");
         if let Verdict::Violated(violation) = &verdict
             && !anomaly.is_empty()
         {
@@ -76,7 +76,11 @@ fn check<M: Model>(model: M, name: &str, text: &str) {
         }
         let is_causal = matches!(level, Level::Causal | Level::CausalMemory | Level::CausalConvergence);
         if crossing <= 8 || (!is_causal && lines.len() < 7 && level != Level::WritesFollowReads) {
-            assert_eq!(tiny.holds(level), answer == "holds", "{name}, {level}: the definition disagrees");
+            assert_eq!(
+                tiny.holds(level),
+                verdict_kind == "holds",
+                "{name}, {level}: the definition disagrees"
+            );
         }
     }
 }

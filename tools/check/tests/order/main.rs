@@ -12,7 +12,7 @@ use quorate_check::level::Level;
 use quorate_check::limits::Budget;
 use quorate_check::model::{Calls, Kind, Model, Queue, Register, Stack};
 use quorate_check::order::{ORDER_LEVELS, decide};
-use quorate_check::verdict::{Answer, Refutation, Verdict, Witness};
+use quorate_check::verdict::{Refutation, Verdict, VerdictKind, Witness};
 use quorate_types::Rng;
 use reference::Tiny;
 use std::collections::BTreeMap;
@@ -90,33 +90,39 @@ fn totals(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
     lines
 }
 
-/// Checks all levels, compares them with the definitions, and counts the answers.
+/// Checks all levels, compares them with the definitions, and counts the verdicts.
 fn compare<M: Model>(
     model: M,
     lines: &[Line],
     shape: &[usize],
     relations: &[Vec<u32>],
-    tally: &mut BTreeMap<(Level, Answer), u32>,
-) -> BTreeMap<Level, Answer> {
+    tally: &mut BTreeMap<(Level, VerdictKind), u32>,
+) -> BTreeMap<Level, VerdictKind> {
     let history = history(lines);
     let calls = Calls::parse(model, &history).unwrap();
     let tiny = Tiny::new(&calls, session_order(shape), relations);
-    let mut answers = BTreeMap::new();
+    let mut verdict_kinds = BTreeMap::new();
     for level in ORDER_LEVELS {
         let verdict = decide(level, &calls, &history, &Budget::unlimited());
-        let expect = if tiny.holds(level) { Answer::Holds } else { Answer::Violated };
-        assert_eq!(verdict.answer(), expect, "{level}: {verdict:?}\n{}", shown(&history));
+        let expect = if tiny.holds(level) { VerdictKind::Holds } else { VerdictKind::Violated };
+        assert_eq!(verdict.kind(), expect, "{level}: {verdict:?}\n{}", shown(&history));
         witness(&calls, level, &verdict, &history);
         core(&calls, &history, level, &verdict);
         *tally.entry((level, expect)).or_default() += 1;
-        answers.insert(level, expect);
+        verdict_kinds.insert(level, expect);
     }
-    for (stronger, _) in answers.iter().filter(|(_, answer)| **answer == Answer::Holds) {
+    for (stronger, _) in verdict_kinds.iter().filter(|(_, verdict_kind)| **verdict_kind == VerdictKind::Holds)
+    {
         for weaker in stronger.implies() {
-            assert_eq!(answers[weaker], Answer::Holds, "{stronger} implies {weaker}\n{}", shown(&history));
+            assert_eq!(
+                verdict_kinds[weaker],
+                VerdictKind::Holds,
+                "{stronger} implies {weaker}\n{}",
+                shown(&history)
+            );
         }
     }
-    answers
+    verdict_kinds
 }
 
 fn shown(history: &History) -> String {
@@ -164,7 +170,7 @@ fn core(calls: &Calls, history: &History, level: Level, verdict: &Verdict) {
     }
     let part = history.restrict(&violation.ops);
     let again = decide(level, &calls.model.parse(&part).unwrap(), &part, &Budget::unlimited());
-    assert_eq!(again.answer(), Answer::Violated, "{level}: {violation:?}\n{}", shown(history));
+    assert_eq!(again.kind(), VerdictKind::Violated, "{level}: {violation:?}\n{}", shown(history));
 }
 
 fn many<M: Model>(
@@ -172,7 +178,7 @@ fn many<M: Model>(
     count: u64,
     shapes: &[&[usize]],
     draw: impl Fn(&mut Rng, &[usize]) -> Vec<Line>,
-) -> BTreeMap<(Level, Answer), u32> {
+) -> BTreeMap<(Level, VerdictKind), u32> {
     let relations: Vec<_> =
         shapes.iter().map(|shape| reference::partial_orders(&session_order(shape))).collect();
     let mut tally = BTreeMap::new();
@@ -192,10 +198,10 @@ fn many<M: Model>(
 fn unique_registers_agree_with_the_definitions() {
     let tally = many(&Register::default(), 2000, &SHAPES, registers);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, Answer::Holds)] > 50, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Holds)] > 50, "{tally:?}");
         // Single reads reveal little about the order of writes; the tests with sets cover this level.
         if level != Level::MonotonicWrites {
-            assert!(tally[&(level, Answer::Violated)] > 20, "{tally:?}");
+            assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
         }
     }
 }
@@ -204,8 +210,8 @@ fn unique_registers_agree_with_the_definitions() {
 fn counters_agree_with_the_definitions() {
     let tally = many(&Totals, 300, &SHAPES[..2], totals);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, Answer::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, Answer::Violated)] > 20, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }
 
@@ -232,15 +238,15 @@ fn elements(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
 fn sets_agree_with_the_definitions() {
     let tally = many(&Elements, 800, &SHAPES, elements);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, Answer::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, Answer::Violated)] > 20, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }
 
-fn answers(lines: &[Line]) -> Vec<Answer> {
+fn verdict_kinds(lines: &[Line]) -> Vec<VerdictKind> {
     let history = history(lines);
     let calls = Kind::Register.parse(&history).unwrap();
-    let decide = |level| decide(level, &calls, &history, &Budget::unlimited()).answer();
+    let decide = |level| decide(level, &calls, &history, &Budget::unlimited()).kind();
     ORDER_LEVELS.into_iter().map(decide).collect()
 }
 
@@ -250,7 +256,7 @@ fn names_and_the_order_of_sessions_do_not_matter() {
         let mut rng = Rng::new(seed);
         let shape = SHAPES[rng.below(SHAPES.len() as u64) as usize];
         let lines = registers(&mut rng, shape);
-        let expect = answers(&lines);
+        let expect = verdict_kinds(&lines);
         let mut renamed = lines.clone();
         for line in &mut renamed {
             line.0 = 7 - line.0;
@@ -260,7 +266,7 @@ fn names_and_the_order_of_sessions_do_not_matter() {
                     value.as_int().map_or(Value::Nil, |number| Value::text(&format!("v{}", 50 - number)));
             }
         }
-        assert_eq!(answers(&renamed), expect, "seed {seed}");
+        assert_eq!(verdict_kinds(&renamed), expect, "seed {seed}");
         // Interleaving the sessions differently does not change the history for these levels.
         let mut merged = Vec::new();
         let mut left: Vec<Vec<Line>> = (0..8)
@@ -270,7 +276,7 @@ fn names_and_the_order_of_sessions_do_not_matter() {
             let at = rng.below(8) as usize;
             merged.extend(left[at].pop());
         }
-        assert_eq!(answers(&merged), expect, "seed {seed}");
+        assert_eq!(verdict_kinds(&merged), expect, "seed {seed}");
     }
 }
 
@@ -280,7 +286,7 @@ fn a_small_budget_gives_no_verdict() {
     let calls = Kind::Register.parse(&history).unwrap();
     for level in ORDER_LEVELS {
         let verdict = decide(level, &calls, &history, &Budget::of_steps(2));
-        assert_eq!(verdict.answer(), Answer::Unknown, "{level}");
+        assert_eq!(verdict.kind(), VerdictKind::Unknown, "{level}");
     }
 }
 
@@ -328,7 +334,7 @@ fn replicas(rng: &mut Rng, count: usize) -> Vec<Line> {
 
 #[test]
 fn graphs_agree_with_searches_on_longer_histories() {
-    let mut tally: BTreeMap<(Level, Answer), u32> = BTreeMap::new();
+    let mut tally: BTreeMap<(Level, VerdictKind), u32> = BTreeMap::new();
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let history = history(&replicas(&mut rng, 20));
@@ -337,23 +343,23 @@ fn graphs_agree_with_searches_on_longer_histories() {
         let mut held = Vec::new();
         for level in ORDER_LEVELS {
             let verdict = decide(level, &calls, &history, &Budget::unlimited());
-            *tally.entry((level, verdict.answer())).or_default() += 1;
+            *tally.entry((level, verdict.kind())).or_default() += 1;
             witness(&calls, level, &verdict, &history);
             core(&calls, &history, level, &verdict);
             if matches!(level, Level::Sequential | Level::Pram) {
                 let searched = decide(level, &silent, &history, &Budget::unlimited());
-                assert_eq!(searched.answer(), verdict.answer(), "seed {seed}, {level}\n{}", shown(&history));
+                assert_eq!(searched.kind(), verdict.kind(), "seed {seed}, {level}\n{}", shown(&history));
                 witness(&silent, level, &searched, &history);
             }
-            held.extend((verdict.answer() == Answer::Holds).then_some(level));
+            held.extend((verdict.kind() == VerdictKind::Holds).then_some(level));
         }
         for weaker in held.iter().flat_map(|stronger| stronger.implies()) {
             assert!(held.contains(weaker), "seed {seed}, {weaker}\n{}", shown(&history));
         }
     }
     for level in [Level::Sequential, Level::CausalMemory, Level::CausalConvergence, Level::Pram] {
-        for answer in [Answer::Holds, Answer::Violated] {
-            assert!(tally.get(&(level, answer)).is_some_and(|count| *count > 20), "{tally:?}");
+        for verdict_kind in [VerdictKind::Holds, VerdictKind::Violated] {
+            assert!(tally.get(&(level, verdict_kind)).is_some_and(|count| *count > 20), "{tally:?}");
         }
     }
 }
@@ -379,8 +385,8 @@ fn compare_and_set(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
 fn compare_and_set_agrees_with_the_definitions() {
     let tally = many(&Register::default(), 300, &SHAPES, compare_and_set);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, Answer::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, Answer::Violated)] > 5, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert!(tally[&(level, VerdictKind::Violated)] > 5, "{tally:?}");
     }
 }
 
@@ -410,7 +416,7 @@ fn queues_and_stacks_agree_with_the_definitions() {
     let queues = many(&Queue::default(), 300, &SHAPES[..2], draw(["enqueue", "dequeue"]));
     let stacks = many(&Stack::default(), 300, &SHAPES[..2], draw(["push", "pop"]));
     for (level, tally) in ORDER_LEVELS.iter().flat_map(|level| [(level, &queues), (level, &stacks)]) {
-        assert!(tally[&(*level, Answer::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(*level, Answer::Violated)] > 20, "{tally:?}");
+        assert!(tally[&(*level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert!(tally[&(*level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Models that the library does not contain.
 
 use quorate_check::history::Op;
-use quorate_check::model::{Access, Misfit, Model, Register};
+use quorate_check::model::{Access, Model, Register, UnsupportedOp};
 
 /// A counter whose reads return the total, and whose additions may do so.
 #[derive(Clone)]
@@ -13,7 +13,7 @@ impl Model for Totals {
 
     const NAME: &'static str = "totals";
 
-    fn parse(&mut self, op: &Op) -> Result<Self::Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp> {
         Ok((op.input.as_int().unwrap_or(0), op.output.as_int()))
     }
 
@@ -45,7 +45,7 @@ impl Model for Elements {
 
     const NAME: &'static str = "elements";
 
-    fn parse(&mut self, op: &Op) -> Result<Self::Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp> {
         let added = op.input.as_int().map(|element| element as u32);
         let seen = op.output.elements().unwrap_or_default();
         Ok((added, seen.iter().fold(0, |set, element| set | 1 << element.as_int().unwrap())))
@@ -91,7 +91,7 @@ impl Model for Silent {
 
     const NAME: &'static str = "silent";
 
-    fn parse(&mut self, op: &Op) -> Result<Self::Call, Misfit> {
+    fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp> {
         self.0.parse(op)
     }
 

@@ -1,4 +1,4 @@
-use super::{How, Plan, Summary, run};
+use super::{FailureKind, Plan, Summary, run};
 use crate::outcome::{Counts, Outcome};
 use crate::trace::{Actor, Event, EventKind, Trace};
 use crate::violation::{Invariant, Violation};
@@ -73,7 +73,7 @@ fn runs_that_are_not_deterministic_are_reported() {
         if is_second { outcome(seed) } else { broken(seed) }
     };
     let summary = run(&plan(2, 1, 1), &job, &|| false, &|_: &_| {});
-    assert!(matches!(summary.failures[0].how, How::NotDeterministic { found: [Some(_), None], .. }));
+    assert!(matches!(summary.failures[0].how, FailureKind::NotDeterministic { found: [Some(_), None], .. }));
     let runs = AtomicU64::new(0);
     let job = |seed: u64| {
         let again = runs.fetch_add(1, Ordering::Relaxed);
@@ -81,7 +81,7 @@ fn runs_that_are_not_deterministic_are_reported() {
     };
     let summary = run(&plan(2, 1, 1), &job, &|| false, &|_: &_| {});
     let how = &summary.failures[0].how;
-    assert!(matches!(how, How::NotDeterministic { found: [Some(_), Some(_)], .. }), "{how}");
+    assert!(matches!(how, FailureKind::NotDeterministic { found: [Some(_), Some(_)], .. }), "{how}");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_panic_fails_only_its_seed() {
     };
     let summary = run(&plan(6, 2, 9), &job, &|| false, &|_: &_| {});
     assert_eq!((summary.seeds_run, seeds(&summary)), (5, vec![3]));
-    assert_eq!(summary.failures[0].how, How::Panicked { description: "seed 3 is bad".to_owned() });
+    assert_eq!(summary.failures[0].how, FailureKind::Panicked { description: "seed 3 is bad".to_owned() });
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! shards have one. Cross-shard transactions that are prepared at that moment are then resolved from the saved
 //! decisions.
 
-use super::state::{End, Knowledge, Next, Request, Why};
+use super::state::{ClientMemory, End, Next, Request, Why};
 use quorate_node::ShardMap;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::{BarrierRequest, Command, Dataset, Request as RedisRequest, Response, UnixMs};
@@ -38,7 +38,7 @@ pub(super) struct Backup {
 
 impl Backup {
     /// Begins a backup for some of the calls that only read several shards. `reads` are their commands.
-    pub(super) fn instead_of(reads: &[Command], knows: &Knowledge) -> Option<(Backup, Next)> {
+    pub(super) fn instead_of(reads: &[Command], knows: &ClientMemory) -> Option<(Backup, Next)> {
         let count = knows.shards.filter(|_| knows.position.0 % BACKUP_ONE_OF == 1)?;
         let reads = reads.to_vec();
         let backup = knows.position.0;

@@ -8,7 +8,7 @@ use super::command;
 use super::command::{SeenList, Unreadable};
 use super::redis;
 use super::request::Response;
-use super::state::{End, Knowledge, Next, Request, Why, mops, value_of};
+use super::state::{ClientMemory, End, Next, Request, Why, mops, value_of};
 use crate::scenario::{ApiCall, Keyspace};
 use crate::trace::CallOutcome;
 use quorate_check::history::Value;
@@ -40,7 +40,7 @@ pub(super) enum Step {
 }
 
 /// The first request of a call. Watch calls use streams instead of requests.
-pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
+pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     if knows.keyspace != Keyspace::Default && call.changed_member().is_none() {
         let (step, next) = redis::begin(call, knows);
         return (Step::Redis(step), next);
@@ -60,13 +60,13 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         ApiCall::Watch { .. } | ApiCall::WatchProgress => unreachable!("watch calls use a stream"),
         ApiCall::PutFor { .. }
         | ApiCall::Count { .. }
-        | ApiCall::Burst { .. }
+        | ApiCall::PipelineIncrements { .. }
         | ApiCall::Push { .. }
         | ApiCall::Pop { .. }
         | ApiCall::AwaitPop { .. }
         | ApiCall::Score { .. }
-        | ApiCall::Gain { .. }
-        | ApiCall::Retire { .. }
+        | ApiCall::IncrementScore { .. }
+        | ApiCall::RemovePlayer { .. }
         | ApiCall::Rank { .. }
         | ApiCall::Top { .. }
         | ApiCall::Transfer { .. }
@@ -100,7 +100,12 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
 
 impl Step {
     /// Handles the response to a request of `call`.
-    pub(super) fn on_response(&mut self, call: &ApiCall, response: Response, knows: &mut Knowledge) -> Next {
+    pub(super) fn on_response(
+        &mut self,
+        call: &ApiCall,
+        response: Response,
+        knows: &mut ClientMemory,
+    ) -> Next {
         match response {
             Response::Written(reply) => {
                 knows.learn(reply.revision);
@@ -135,7 +140,7 @@ impl Step {
         call: &ApiCall,
         may_be_done: bool,
         why: Why,
-        knows: &mut Knowledge,
+        knows: &mut ClientMemory,
     ) -> End {
         match (self, call) {
             (Step::Read, _) => End::failed(why),
@@ -190,7 +195,7 @@ impl Step {
         call: &ApiCall,
         outcome: &Outcome,
         revision: Revision,
-        knows: &mut Knowledge,
+        knows: &mut ClientMemory,
     ) -> Next {
         let held = matches!(outcome, Outcome::Txn(response) if response.succeeded);
         let end = match (&*self, call) {

@@ -39,7 +39,9 @@ pub fn describe_call(call: &ApiCall) -> String {
             format!("write {value} to register {key} with a time to live of {ttl_ms} ms")
         }
         ApiCall::Count { counter } => format!("read counter {counter}"),
-        ApiCall::Burst { counter, times } => format!("increment counter {counter} {times} times"),
+        ApiCall::PipelineIncrements { counter, times } => {
+            format!("increment counter {counter} {times} times")
+        }
         ApiCall::Push { queue, element } => format!("append {element} to queue {queue}"),
         ApiCall::Pop { queue } => format!("remove the first element of queue {queue}"),
         ApiCall::AwaitPop { queue, wait_ms, leave_ms } => {
@@ -50,10 +52,10 @@ pub fn describe_call(call: &ApiCall) -> String {
         ApiCall::Score { ranking, player, score } => {
             format!("set the score of player {player} to {score} in ranking {ranking}")
         }
-        ApiCall::Gain { ranking, player, by } => {
+        ApiCall::IncrementScore { ranking, player, by } => {
             format!("add {by} to the score of player {player} in ranking {ranking}")
         }
-        ApiCall::Retire { ranking, player } => format!("remove player {player} from ranking {ranking}"),
+        ApiCall::RemovePlayer { ranking, player } => format!("remove player {player} from ranking {ranking}"),
         ApiCall::Rank { ranking, player } => format!("read the rank of player {player} in ranking {ranking}"),
         ApiCall::Top { ranking, count } => format!("list the best {count} players of ranking {ranking}"),
         ApiCall::Transfer { from, to, amount } => format!("move {amount} from account {from} to {to}"),

@@ -48,7 +48,7 @@ pub(super) struct Attempted {
 
 /// What to do after an attempt.
 #[derive(Debug)]
-pub(super) enum Then {
+pub(super) enum NextAction {
     /// Send this immediately.
     Send(Envelope),
     /// Send [`Attempted::again`] after a delay.
@@ -95,7 +95,12 @@ impl Attempted {
     }
 
     /// Handles the result of an attempt. `elsewhere` means that it went to a different node than the first attempt.
-    pub(super) fn on_response(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> Then {
+    pub(super) fn on_response(
+        &mut self,
+        response: Response,
+        elsewhere: bool,
+        numbers: &mut Numbers,
+    ) -> NextAction {
         if self.is_sent() {
             self.on_sent(response, elsewhere, numbers)
         } else {
@@ -103,30 +108,30 @@ impl Attempted {
         }
     }
 
-    fn on_opened(&mut self, response: &Response, numbers: &mut Numbers) -> Then {
+    fn on_opened(&mut self, response: &Response, numbers: &mut Numbers) -> NextAction {
         if let Response::Written(reply) = response
             && let Ok(Outcome::SessionOpened { id }) = reply.outcome
         {
             *numbers = Numbers { session: Some(id), ..Numbers::default() };
-            return Then::Send(self.again(numbers));
+            return NextAction::Send(self.again(numbers));
         }
         // The cluster eventually removes a session that was opened for an abandoned request.
         if self.opens < OPENS_MAX {
-            Then::Wait
+            NextAction::Wait
         } else {
-            Then::Unsent(Why::Message("the client could not open a session"))
+            NextAction::Unsent(Why::Message("the client could not open a session"))
         }
     }
 
-    fn on_sent(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> Then {
+    fn on_sent(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> NextAction {
         let why = match &response {
             Response::Written(reply) => match reply.outcome {
                 Ok(Outcome::DoneBefore) => {
-                    return Then::InDoubt(Why::Message("the response is no longer stored"));
+                    return NextAction::InDoubt(Why::Message("the response is no longer stored"));
                 }
                 Ok(_) => {
                     self.note_response(elsewhere);
-                    return Then::Ended(response);
+                    return NextAction::Ended(response);
                 }
                 Err(refusal) => return self.on_refused(response, refusal, numbers),
             },
@@ -141,13 +146,13 @@ impl Attempted {
             Response::Readable(_) | Response::Redis(_) => unreachable!("writes never have this response"),
         };
         match self.is_in_doubt {
-            false => Then::Ended(response),
-            true if self.sends < SENDS_MAX => Then::Wait,
-            true => Then::InDoubt(why),
+            false => NextAction::Ended(response),
+            true if self.sends < SENDS_MAX => NextAction::Wait,
+            true => NextAction::InDoubt(why),
         }
     }
 
-    fn on_refused(&mut self, response: Response, refusal: Refusal, numbers: &mut Numbers) -> Then {
+    fn on_refused(&mut self, response: Response, refusal: Refusal, numbers: &mut Numbers) -> NextAction {
         let is_gone = refusal == Refusal::SessionNotFound;
         if is_gone {
             numbers.session = None;
@@ -156,14 +161,14 @@ impl Attempted {
             if is_gone {
                 coverage_points::SESSION_LOST_IN_DOUBT.reach();
             }
-            return Then::InDoubt(Why::Refused(refusal));
+            return NextAction::InDoubt(Why::Refused(refusal));
         }
         if !is_gone || self.opens >= OPENS_MAX {
-            return Then::Ended(response);
+            return NextAction::Ended(response);
         }
         coverage_points::SESSION_LOST.reach();
         self.number = None;
-        Then::Send(self.again(numbers))
+        NextAction::Send(self.again(numbers))
     }
 
     fn note_response(&self, elsewhere: bool) {
@@ -178,7 +183,7 @@ impl Attempted {
 
 #[cfg(test)]
 mod tests {
-    use super::{Attempted, Numbers, Then};
+    use super::{Attempted, NextAction, Numbers};
     use crate::client::Response;
     use quorate_kv::{Command, Envelope, Outcome, Refusal};
     use quorate_node::WriteResult;
@@ -202,9 +207,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn check_sent(then: &Then, expect: [u64; 3]) {
+    fn check_sent(then: &NextAction, expect: [u64; 3]) {
         match then {
-            Then::Send(envelope) => assert_eq!(numbers_of(envelope), expect),
+            NextAction::Send(envelope) => assert_eq!(numbers_of(envelope), expect),
             other => panic!("{other:?}"),
         }
     }
@@ -220,12 +225,15 @@ mod tests {
         let mut numbers = Numbers::default();
         let (mut first, open) = begin(&mut numbers, true);
         assert_eq!(open, [0; 3]);
-        assert!(matches!(first.on_response(Response::Gone { sent: true }, false, &mut numbers), Then::Wait));
+        assert!(matches!(
+            first.on_response(Response::Gone { sent: true }, false, &mut numbers),
+            NextAction::Wait
+        ));
         assert_eq!(numbers_of(&first.again(&mut numbers)), [0; 3]);
         check_sent(&first.on_response(opened(9), false, &mut numbers), [9, 1, 0]);
         assert!(matches!(
             first.on_response(response(Ok(Outcome::Done)), false, &mut numbers),
-            Then::Ended(_)
+            NextAction::Ended(_)
         ));
         assert_eq!(begin(&mut numbers, false).1, [9, 2, 0]);
         assert_eq!(begin(&mut numbers, true).1, [9, 3, 2]);
@@ -242,16 +250,22 @@ mod tests {
     #[test]
     fn a_write_with_an_unknown_result_is_repeated_with_its_number() {
         let (mut numbers, mut write) = sent();
-        assert!(matches!(write.on_response(Response::Gone { sent: true }, false, &mut numbers), Then::Wait));
+        assert!(matches!(
+            write.on_response(Response::Gone { sent: true }, false, &mut numbers),
+            NextAction::Wait
+        ));
         assert_eq!(numbers_of(&write.again(&mut numbers)), [9, 1, 0]);
         let down = Response::Gone { sent: false };
         assert!(
-            matches!(write.on_response(down, true, &mut numbers), Then::Wait),
+            matches!(write.on_response(down, true, &mut numbers), NextAction::Wait),
             "the result is still unknown"
         );
         assert_eq!(numbers_of(&write.again(&mut numbers)), [9, 1, 0]);
         let reply = response(Ok(Outcome::Done));
-        assert!(matches!(write.on_response(reply, true, &mut numbers), Then::Ended(Response::Written(_))));
+        assert!(matches!(
+            write.on_response(reply, true, &mut numbers),
+            NextAction::Ended(Response::Written(_))
+        ));
     }
 
     #[test]
@@ -262,7 +276,7 @@ mod tests {
             response(Err(Refusal::LeaseNotFound)),
         ] {
             let (mut numbers, mut write) = sent();
-            assert!(matches!(write.on_response(response, false, &mut numbers), Then::Ended(_)));
+            assert!(matches!(write.on_response(response, false, &mut numbers), NextAction::Ended(_)));
         }
     }
 
@@ -271,15 +285,15 @@ mod tests {
         for refusal in [Refusal::LeaseNotFound, Refusal::SessionNotFound] {
             let (mut numbers, mut write) = sent();
             let timed_out = Response::Failed(RequestFailure::TimedOut);
-            assert!(matches!(write.on_response(timed_out, false, &mut numbers), Then::Wait));
+            assert!(matches!(write.on_response(timed_out, false, &mut numbers), NextAction::Wait));
             assert!(matches!(
                 write.on_response(response(Err(refusal)), false, &mut numbers),
-                Then::InDoubt(_)
+                NextAction::InDoubt(_)
             ));
         }
         let (mut numbers, mut write) = sent();
         let not_kept = response(Ok(Outcome::DoneBefore));
-        assert!(matches!(write.on_response(not_kept, false, &mut numbers), Then::InDoubt(_)));
+        assert!(matches!(write.on_response(not_kept, false, &mut numbers), NextAction::InDoubt(_)));
     }
 
     #[test]
@@ -295,16 +309,16 @@ mod tests {
         let (mut numbers, mut write) = sent();
         let gone = || Response::Gone { sent: true };
         for _ in 1..super::SENDS_MAX {
-            assert!(matches!(write.on_response(gone(), false, &mut numbers), Then::Wait));
+            assert!(matches!(write.on_response(gone(), false, &mut numbers), NextAction::Wait));
             write.again(&mut numbers);
         }
-        assert!(matches!(write.on_response(gone(), false, &mut numbers), Then::InDoubt(_)));
+        assert!(matches!(write.on_response(gone(), false, &mut numbers), NextAction::InDoubt(_)));
         let mut numbers = Numbers::default();
         let mut write = begin(&mut numbers, true).0;
         for _ in 1..super::OPENS_MAX {
-            assert!(matches!(write.on_response(gone(), false, &mut numbers), Then::Wait));
+            assert!(matches!(write.on_response(gone(), false, &mut numbers), NextAction::Wait));
             write.again(&mut numbers);
         }
-        assert!(matches!(write.on_response(gone(), false, &mut numbers), Then::Unsent(_)));
+        assert!(matches!(write.on_response(gone(), false, &mut numbers), NextAction::Unsent(_)));
     }
 }

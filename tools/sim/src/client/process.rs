@@ -2,11 +2,11 @@
 
 use super::call::{self, Step};
 use super::descriptions::describe_call;
-use super::numbered::{self, Attempted, Numbers, Then};
+use super::numbered::{self, Attempted, NextAction, Numbers};
 use super::recording::Recorder;
 use super::request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
-use super::state::{End, Knowledge, Next, Request, Why};
-use super::watching::{News, Watching};
+use super::state::{ClientMemory, End, Next, Request, Why};
+use super::watching::{WatchUpdate, Watching};
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};
 use quorate_check::history::Value;
@@ -140,7 +140,7 @@ pub(super) struct Process {
     /// Operations that have not started, in order.
     queue: VecDeque<usize>,
     running: Option<Running>,
-    knows: Knowledge,
+    knows: ClientMemory,
     watching: Option<Watching>,
     /// The session, if the client numbers its writes.
     numbers: Option<Numbers>,
@@ -167,7 +167,7 @@ impl Process {
             client,
             queue: VecDeque::new(),
             running: None,
-            knows: Knowledge::new(client, scenario),
+            knows: ClientMemory::new(client, scenario),
             watching: None,
             numbers: scenario.numbered.contains(&client).then(Numbers::default),
             impatient_one_of: match scenario.settings.sessions_max {
@@ -412,18 +412,18 @@ impl Process {
         let is_lost = attempted.is_sent() && lot.chance(1, RESPONSE_LOST_ONE_OF);
         let response = if is_lost { Response::Gone { sent: true } } else { response };
         let (may_be_done, why) = match attempted.on_response(response, running.node != *first, numbers) {
-            Then::Send(envelope) => return self.send(Request::Write(envelope), turn),
-            Then::Wait => {
+            NextAction::Send(envelope) => return self.send(Request::Write(envelope), turn),
+            NextAction::Wait => {
                 let wait = Duration::from_millis(lot.between(AGAIN_MIN_MS, AGAIN_MAX_MS));
                 running.again_at = Some(turn.now + wait);
                 return;
             }
-            Then::Ended(response) => {
+            NextAction::Ended(response) => {
                 running.attempted = None;
                 return self.on_ended(response, turn);
             }
-            Then::Unsent(why) => (false, why),
-            Then::InDoubt(why) => (true, why),
+            NextAction::Unsent(why) => (false, why),
+            NextAction::InDoubt(why) => (true, why),
         };
         let Waits::Response(step) = &running.waits else { unreachable!("watch calls use a stream") };
         let end = step.on_not_done(call, may_be_done, why, &mut self.knows);
@@ -437,7 +437,7 @@ impl Process {
         if let Some(revision) = revision {
             self.knows.learn(revision);
         }
-        if news == News::Refused
+        if news == WatchUpdate::Refused
             && let Some(refused) = self.watching.take()
         {
             refused.close(turn.out);
@@ -445,14 +445,14 @@ impl Process {
         let Some(Running { waits: Waits::Stream(_), operation, .. }) = &self.running else { return };
         let is_watch = matches!(turn.operations[*operation].call, ApiCall::Watch { .. });
         match news {
-            News::Created if is_watch => self.end(&End::done(Value::Nil), turn),
-            News::Progress if !is_watch => {
+            WatchUpdate::Created if is_watch => self.end(&End::done(Value::Nil), turn),
+            WatchUpdate::Progress if !is_watch => {
                 let revision = revision.map_or(0, |revision| revision.0);
                 self.end(&End::done(Value::Int(revision)), turn);
             }
-            News::Refused => self.end(&End::failed(Why::Message("the watch was refused")), turn),
-            News::Gone => self.end(&End::failed(Why::Message("the watch stream was closed")), turn),
-            News::Created | News::Progress | News::Other => {}
+            WatchUpdate::Refused => self.end(&End::failed(Why::Message("the watch was refused")), turn),
+            WatchUpdate::Gone => self.end(&End::failed(Why::Message("the watch stream was closed")), turn),
+            WatchUpdate::Created | WatchUpdate::Progress | WatchUpdate::Other => {}
         }
     }
 }

@@ -243,7 +243,7 @@ impl Recorder {
                 return;
             }
             ApiCall::Increment { counter } => (HistoryKind::Counters, "add-and-get", *counter, Value::Nil),
-            ApiCall::Burst { counter, times } => {
+            ApiCall::PipelineIncrements { counter, times } => {
                 (HistoryKind::Counters, "add-and-get", *counter, number(*times))
             }
             ApiCall::Count { counter } => (HistoryKind::Counters, "read", *counter, Value::Nil),
@@ -254,10 +254,10 @@ impl Recorder {
             ApiCall::Score { ranking, player, score } => {
                 (Rankings, "add", *ranking, Value::list([number(*player), number(*score)]))
             }
-            ApiCall::Gain { ranking, player, by } => {
+            ApiCall::IncrementScore { ranking, player, by } => {
                 (Rankings, "incr", *ranking, Value::list([number(*player), number(*by)]))
             }
-            ApiCall::Retire { ranking, player } => (Rankings, "remove", *ranking, number(*player)),
+            ApiCall::RemovePlayer { ranking, player } => (Rankings, "remove", *ranking, number(*player)),
             ApiCall::Rank { ranking, player } => (Rankings, "rank", *ranking, number(*player)),
             ApiCall::Top { ranking, count } => (Rankings, "top", *ranking, number(*count)),
             ApiCall::Lock { lock, .. } => {
@@ -311,13 +311,13 @@ impl Recorder {
                 return;
             }
             ApiCall::Transact { .. } => &mut self.lists,
-            ApiCall::Increment { .. } | ApiCall::Burst { .. } | ApiCall::Count { .. } => {
+            ApiCall::Increment { .. } | ApiCall::PipelineIncrements { .. } | ApiCall::Count { .. } => {
                 return self.counters.ret(&process, ret, position);
             }
             ApiCall::Push { .. } | ApiCall::Pop { .. } | ApiCall::AwaitPop { .. } => &mut self.queues,
             ApiCall::Score { .. }
-            | ApiCall::Gain { .. }
-            | ApiCall::Retire { .. }
+            | ApiCall::IncrementScore { .. }
+            | ApiCall::RemovePlayer { .. }
             | ApiCall::Rank { .. }
             | ApiCall::Top { .. } => return self.rankings.ret(&process, ret, position),
             ApiCall::Lock { .. } | ApiCall::Unlock { .. } => &mut self.locks,

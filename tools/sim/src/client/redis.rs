@@ -9,7 +9,7 @@ mod lists;
 use super::backup::Backup;
 use super::command::{self, SeenList};
 use super::replies::{delivered, is_crossing, standing, value};
-use super::state::{End, Knowledge, Next, Request, Why, mops, number};
+use super::state::{ClientMemory, End, Next, Request, Why, mops, number};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_node::{Optimistic, Progress, RedisResponse, ShardMap};
@@ -159,7 +159,9 @@ fn limited(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
         ApiCall::Increment { counter: LIMITED } => Some(vec![throttle(1)]),
         ApiCall::Count { counter: LIMITED } => Some(vec![throttle(0)]),
-        ApiCall::Burst { counter: LIMITED, times } => Some((0..*times).map(|_| throttle(1)).collect()),
+        ApiCall::PipelineIncrements { counter: LIMITED, times } => {
+            Some((0..*times).map(|_| throttle(1)).collect())
+        }
         _ => None,
     }
 }
@@ -201,7 +203,7 @@ fn reads(call: &ApiCall) -> Option<Vec<Command>> {
 }
 
 /// The first request of a call.
-pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
+pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     let one = |command| (Step::Only, send(RedisRequest::Commands(vec![command])));
     let filled = |value: u64| command::filled(value, knows.value_bytes);
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
@@ -235,7 +237,9 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
         }
         ApiCall::Increment { counter } => one(parse(&["INCR", &format!("counter/{counter}")])),
         ApiCall::Count { counter } => one(parse(&["GET", &format!("counter/{counter}")])),
-        ApiCall::Burst { counter, times } => (Step::Only, send(increments(*counter, *times, knows.keyspace))),
+        ApiCall::PipelineIncrements { counter, times } => {
+            (Step::Only, send(increments(*counter, *times, knows.keyspace)))
+        }
         ApiCall::Push { queue: STREAMED, .. }
         | ApiCall::Pop { queue: STREAMED }
         | ApiCall::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
@@ -249,11 +253,11 @@ pub(super) fn begin(call: &ApiCall, knows: &Knowledge) -> (Step, Next) {
             let rest = [score.to_string(), player.to_string()];
             together(ranked(*ranking, "ZADD", "LB.ADD", &[&rest[0], &rest[1]], true))
         }
-        ApiCall::Gain { ranking, player, by } => {
+        ApiCall::IncrementScore { ranking, player, by } => {
             let rest = [by.to_string(), player.to_string()];
             together(ranked(*ranking, "ZINCRBY", "ZINCRBY", &[&rest[0], &rest[1]], true))
         }
-        ApiCall::Retire { ranking, player } => {
+        ApiCall::RemovePlayer { ranking, player } => {
             together(ranked(*ranking, "ZREM", "ZREM", &[&player.to_string()], false))
         }
         ApiCall::Rank { ranking, player } => {
@@ -329,7 +333,7 @@ impl Step {
         &mut self,
         call: &ApiCall,
         response: RedisResponse,
-        knows: &mut Knowledge,
+        knows: &mut ClientMemory,
     ) -> Next {
         knows.position = knows.position.max(response.seen);
         let mut body = response.body;
@@ -350,7 +354,7 @@ impl Step {
         self.continue_call(call, body, knows)
     }
 
-    fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &Knowledge) -> Next {
+    fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &ClientMemory) -> Next {
         match (&mut *self, call, body) {
             (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
                 Next::End(End::failed(Why::Message("the keys are in several shards")))
@@ -415,7 +419,7 @@ impl Step {
 }
 
 /// The result of a transfer.
-fn transferred(replies: &[Reply], knows: &Knowledge) -> End {
+fn transferred(replies: &[Reply], knows: &ClientMemory) -> End {
     match replies {
         [Reply::Array(all)] if let [Reply::Integer(left), Reply::Integer(_)] = all[..] => {
             assert!(left >= -CREDIT || knows.is_cache, "a transfer leaves {left}");
@@ -455,16 +459,16 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
         // The consumer group may already exist.
         (ApiCall::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),
         (ApiCall::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
-        (ApiCall::Burst { .. }, [Reply::Array(all)]) => end(call, all),
-        (ApiCall::Burst { times, .. }, all) => {
+        (ApiCall::PipelineIncrements { .. }, [Reply::Array(all)]) => end(call, all),
+        (ApiCall::PipelineIncrements { times, .. }, all) => {
             let follow = all.iter().zip(&all[1..]).all(|(one, next)| count(one) + 1 == count(next));
             assert!(follow && all.len() as u64 == *times, "a pipeline got the replies {all:?}");
             End::done(Value::Int(all.last().map_or(0, count)))
         }
         (
             ApiCall::Score { .. }
-            | ApiCall::Gain { .. }
-            | ApiCall::Retire { .. }
+            | ApiCall::IncrementScore { .. }
+            | ApiCall::RemovePlayer { .. }
             | ApiCall::Rank { .. }
             | ApiCall::Top { .. },
             [.., reply],

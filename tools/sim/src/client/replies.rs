@@ -43,8 +43,10 @@ pub(super) fn standing(call: &ApiCall, reply: &Reply) -> Value {
         }
         // The reply contains the score, but not whether the player is new.
         (ApiCall::Score { .. }, Reply::Array(_)) => Value::Nil,
-        (ApiCall::Score { .. } | ApiCall::Retire { .. }, Reply::Integer(count)) => Value::Bool(*count > 0),
-        (ApiCall::Gain { .. }, score) => whole(score),
+        (ApiCall::Score { .. } | ApiCall::RemovePlayer { .. }, Reply::Integer(count)) => {
+            Value::Bool(*count > 0)
+        }
+        (ApiCall::IncrementScore { .. }, score) => whole(score),
         (ApiCall::Rank { .. }, Reply::Integer(ahead)) => Value::Int(*ahead),
         (ApiCall::Rank { .. }, Reply::Array(items)) => match items[0] {
             Reply::Integer(rank) => Value::Int(rank - 1),

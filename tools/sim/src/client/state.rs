@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The state that a client keeps between calls.
 #[derive(Default, Debug)]
-pub(super) struct Knowledge {
+pub(super) struct ClientMemory {
     /// The newest known revision.
     pub(super) revision: i64,
     /// The token of each lock that the client may hold.
@@ -28,13 +28,13 @@ pub(super) struct Knowledge {
     pub(super) shards: Option<usize>,
 }
 
-impl Knowledge {
+impl ClientMemory {
     pub(super) fn new(client: u64, scenario: &Scenario) -> Self {
         let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
         let shards = redis.and_then(|redis| redis.shards).map(usize::from);
-        Knowledge { value_bytes, keyspace, is_cache, shards, ..Knowledge::default() }
+        ClientMemory { value_bytes, keyspace, is_cache, shards, ..ClientMemory::default() }
     }
 
     pub(super) fn learn(&mut self, revision: Revision) {

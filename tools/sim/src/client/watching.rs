@@ -31,7 +31,7 @@ pub(super) struct Watching {
 
 /// What a watch call waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum News {
+pub(super) enum WatchUpdate {
     Created,
     Refused,
     /// The response to [`WatchRequest::Progress`].
@@ -97,10 +97,10 @@ impl Watching {
         self.request_stream(out);
     }
 
-    fn lose(&mut self, now: Time) -> News {
+    fn lose(&mut self, now: Time) -> WatchUpdate {
         let wait_ms = Rng::new(self.lot ^ self.tries).between(REOPEN_MS.0, REOPEN_MS.1);
         self.reopen_at = Some(now + Duration::from_millis(wait_ms));
-        News::Gone
+        WatchUpdate::Gone
     }
 
     fn have(&mut self, revision: Revision) {
@@ -113,31 +113,31 @@ impl Watching {
         now: Time,
         response: StreamEvent,
         out: &mut Vec<ClientRequest>,
-    ) -> (News, Option<Revision>) {
+    ) -> (WatchUpdate, Option<Revision>) {
         let StreamEvent::Message(message) = response else { return (self.lose(now), None) };
         match message {
             WatchMessage::Created { revision, .. } => {
                 if self.next == 0 {
                     self.have(revision);
                 }
-                (News::Created, Some(revision))
+                (WatchUpdate::Created, Some(revision))
             }
-            WatchMessage::Refused { revision, .. } => (News::Refused, Some(revision)),
+            WatchMessage::Refused { revision, .. } => (WatchUpdate::Refused, Some(revision)),
             WatchMessage::Events { revision, fragment, events, .. } => {
                 // If more fragments of a message follow, the events of its last revision may be incomplete.
                 let last = events.iter().last().map_or(revision, |event| event.kv.mod_revision);
                 self.have(if fragment { Revision(last.0 - 1) } else { revision });
-                (News::Other, Some(revision))
+                (WatchUpdate::Other, Some(revision))
             }
             WatchMessage::Compacted { compact_revision, .. } => {
                 self.next = self.next.max(compact_revision.0);
                 self.request_watcher(out);
-                (News::Other, Some(compact_revision))
+                (WatchUpdate::Other, Some(compact_revision))
             }
-            WatchMessage::Canceled { revision, .. } => (News::Other, Some(revision)),
+            WatchMessage::Canceled { revision, .. } => (WatchUpdate::Other, Some(revision)),
             WatchMessage::Progress { revision, .. } => {
                 self.have(revision);
-                (News::Progress, Some(revision))
+                (WatchUpdate::Progress, Some(revision))
             }
             WatchMessage::Ended { .. } => (self.lose(now), None),
         }

@@ -6,9 +6,9 @@ quorate_types::named! {
     /// A class of faults. Each seed draws a subset, because faults can hide one another.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum FaultClass (name, named) {
-        /// Links are cut in both directions, or at random.
+        /// Links are blocked in both directions, or at random.
         Partition = "partition",
-        /// Links are cut in one direction.
+        /// Links are blocked in one direction.
         OneWay = "one-way",
         /// Messages are delayed and then arrive together, from random links or from one node after another (swizzle).
         Clog = "clog",
@@ -39,9 +39,9 @@ impl FaultClass {
     #[must_use]
     pub fn of(kind: &FaultKind) -> FaultClass {
         match kind {
-            FaultKind::Cut { shape: Shape::OneWay, .. }
+            FaultKind::Partition { shape: Shape::OneWay, .. }
             | FaultKind::Isolate { direction: Direction::In | Direction::Out, .. } => FaultClass::OneWay,
-            FaultKind::Cut { .. } | FaultKind::Isolate { direction: Direction::Both, .. } => {
+            FaultKind::Partition { .. } | FaultKind::Isolate { direction: Direction::Both, .. } => {
                 FaultClass::Partition
             }
             FaultKind::Clog { .. } => FaultClass::Clog,

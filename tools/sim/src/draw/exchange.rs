@@ -24,7 +24,7 @@ const GATHERED_OF_TEN: u64 = 6;
 const AFTER_US: [(u64, Range); 2] = [(3, (0, 100_000)), (1, (100_000, 500_000))];
 /// Of 10 of these that affect one node, this many affect a leader that is changing the members.
 const IN_STEP_OF_TEN: u64 = 5;
-/// Of 10 of these that cut links, this many separate old members from new ones.
+/// Of 10 of these that block links, this many separate old members from new ones.
 const PARTED_OF_TEN: u64 = 7;
 /// The seed of this module's random stream.
 const OWN: u64 = 0x6578_6368_616e_6765;
@@ -94,7 +94,7 @@ impl Exchange {
 
     fn aim(&mut self, kind: &mut FaultKind) {
         let rng = &mut self.rng;
-        if let FaultKind::Cut { shape, links } = kind {
+        if let FaultKind::Partition { shape, links } = kind {
             if rng.chance(PARTED_OF_TEN, 10) {
                 // Initial members have the lower ids.
                 let hosts: Vec<u64> = (1..=self.nodes + self.new_members).collect();

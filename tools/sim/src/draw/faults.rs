@@ -12,8 +12,8 @@ use quorate_types::Rng;
 
 /// Of 10 faults that affect one node, this many affect the leader.
 const LEADER_OF_TEN: u64 = 4;
-/// Of 10 partitions, this many isolate one node, often the leader. The others have a shape. The same holds for cuts in
-/// one direction.
+/// Of 10 partitions, this many isolate one node, often the leader. The others have a shape. The same holds for
+/// partitions in one direction.
 const ISOLATED_OF_TEN: u64 = 4;
 
 #[derive(Clone, Copy)]
@@ -46,12 +46,13 @@ const SLOW_SYNC_US: [(u64, Range); 3] =
     [(1, (1_000, 20_000)), (2, (20_000, 150_000)), (1, (150_000, 900_000))];
 
 #[derive(Clone, Copy)]
-enum Harm {
+enum DiskDamage {
     Flip,
     Latent,
     Misdirected,
 }
-const HARMS: [(u64, Harm); 3] = [(1, Harm::Flip), (1, Harm::Latent), (1, Harm::Misdirected)];
+const HARMS: [(u64, DiskDamage); 3] =
+    [(1, DiskDamage::Flip), (1, DiskDamage::Latent), (1, DiskDamage::Misdirected)];
 /// Limits the positions of disk damage, so that scenario files can represent them.
 const PLACES: u64 = 1 << 32;
 const WIPED: [(u64, Wiped); 3] = [(1, Wiped::All), (1, Wiped::Log), (2, Wiped::Tables)];
@@ -140,7 +141,7 @@ fn partition(rng: &mut Rng, ids: &[u64]) -> FaultKind {
         return FaultKind::Isolate { target: target(rng, ids), direction: Direction::Both };
     }
     let shape = partitions::shape(rng, ids.len());
-    FaultKind::Cut { shape, links: partitions::links(rng, shape, ids) }
+    FaultKind::Partition { shape, links: partitions::links(rng, shape, ids) }
 }
 
 fn one_way(rng: &mut Rng, ids: &[u64]) -> FaultKind {
@@ -148,7 +149,7 @@ fn one_way(rng: &mut Rng, ids: &[u64]) -> FaultKind {
         let direction = one(rng, &[Direction::In, Direction::Out]);
         return FaultKind::Isolate { target: target(rng, ids), direction };
     }
-    FaultKind::Cut { shape: Shape::OneWay, links: partitions::links(rng, Shape::OneWay, ids) }
+    FaultKind::Partition { shape: Shape::OneWay, links: partitions::links(rng, Shape::OneWay, ids) }
 }
 
 fn clogs(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
@@ -165,8 +166,8 @@ fn swizzle(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
     let (clogged, freed) = partitions::swizzle(rng, ids);
     let step_us = within(rng, SWIZZLE_STEP_US);
     let all_clogged_us = occurrence.at_us + step_us * (clogged.len() as u64 - 1);
-    let fault = |(place, node): (usize, &u64)| {
-        let at_us = occurrence.at_us + step_us * place as u64;
+    let fault = |(position, node): (usize, &u64)| {
+        let at_us = occurrence.at_us + step_us * position as u64;
         let turn = freed.iter().position(|other| other == node).expect("every clogged node is freed") as u64;
         let end_us = all_clogged_us + occurrence.for_us + step_us * turn;
         let kind = FaultKind::Clog { links: partitions::around(*node, ids) };
@@ -219,9 +220,9 @@ fn damage(rng: &mut Rng, expendable: &[u64]) -> FaultKind {
     let target = Target::Node(one(rng, expendable));
     let place = rng.below(PLACES);
     match weighted(rng, &HARMS) {
-        Harm::Flip => FaultKind::FlipBit { target, place },
-        Harm::Latent => FaultKind::LatentSectorError { target, place },
-        Harm::Misdirected => FaultKind::MisdirectedWrite { target, place },
+        DiskDamage::Flip => FaultKind::FlipBit { target, place },
+        DiskDamage::Latent => FaultKind::LatentSectorError { target, place },
+        DiskDamage::Misdirected => FaultKind::MisdirectedWrite { target, place },
     }
 }
 

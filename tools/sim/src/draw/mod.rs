@@ -238,7 +238,7 @@ fn change_members(
     (faults, membership::without_votes(seed, options.learners, nodes, new_members, faulty_us, operations))
 }
 
-/// The links that a partition of this shape cuts between `ids`, sorted and never empty. The link (a, b) means that
+/// The links that a partition of this shape blocks between `ids`, sorted and never empty. The link (a, b) means that
 /// messages from `a` to `b` are lost.
 ///
 /// # Panics

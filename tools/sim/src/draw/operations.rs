@@ -28,13 +28,13 @@ enum Step {
     Compact,
     PutFor,
     Count,
-    Burst,
+    PipelineIncrements,
     Push,
     Pop,
     AwaitPop,
     Score,
-    Gain,
-    Retire,
+    IncrementScore,
+    RemovePlayer,
     Rank,
     Top,
     Transfer,
@@ -77,7 +77,7 @@ const UNLOCKED_OF_TEN: u64 = 8;
 const HELD_US: [(u64, Range); 2] = [(3, (1_000, 300_000)), (1, (300_000, 2_500_000))];
 const WATCH_BACK: [(u64, Range); 3] = [(3, (0, 0)), (3, (1, 10)), (2, (10, 200))];
 const EXPIRES_AFTER_MS: [(u64, Range); 2] = [(2, (1, 200)), (1, (200, 3_000))];
-const BURST: Range = (2, 12);
+const PIPELINE: Range = (2, 12);
 const QUEUES: u64 = 2;
 const RANKINGS: u64 = 2;
 const PLAYERS: u64 = 5;
@@ -107,11 +107,15 @@ fn steps(workload: Workload) -> &'static [(u64, Step)] {
         Workload::Compaction => &[(1, Step::Compact), (5, Step::Put), (1, Step::GetLocal)],
         Workload::Deletes => &[(2, Step::Delete), (4, Step::Put), (3, Step::Get)],
         Workload::Expiry => &[(3, Step::PutFor), (1, Step::Put), (5, Step::Get)],
-        Workload::Pipelines => &[(2, Step::Burst), (1, Step::Increment), (2, Step::Count)],
+        Workload::Pipelines => &[(2, Step::PipelineIncrements), (1, Step::Increment), (2, Step::Count)],
         Workload::Queues => &[(5, Step::Push), (2, Step::Pop), (3, Step::AwaitPop)],
-        Workload::Rankings => {
-            &[(4, Step::Score), (2, Step::Gain), (1, Step::Retire), (3, Step::Rank), (2, Step::Top)]
-        }
+        Workload::Rankings => &[
+            (4, Step::Score),
+            (2, Step::IncrementScore),
+            (1, Step::RemovePlayer),
+            (3, Step::Rank),
+            (2, Step::Top),
+        ],
         Workload::Transfers => &[(18, Step::Transfer), (12, Step::Balances), (1, Step::ClearAccounts)],
     }
 }
@@ -260,7 +264,10 @@ impl Script {
                 ApiCall::PutFor { key, value: self.value_for(key), ttl_ms: banded(rng, &EXPIRES_AFTER_MS) }
             }
             Step::Count => ApiCall::Count { counter: rng.between(1, COUNTERS) },
-            Step::Burst => ApiCall::Burst { counter: rng.between(1, COUNTERS), times: within(rng, BURST) },
+            Step::PipelineIncrements => ApiCall::PipelineIncrements {
+                counter: rng.between(1, COUNTERS),
+                times: within(rng, PIPELINE),
+            },
             Step::Push => {
                 self.elements += 1;
                 ApiCall::Push { queue: rng.between(1, QUEUES), element: self.elements }
@@ -275,13 +282,13 @@ impl Script {
                 let (ranking, player) = one_of_rankings(rng);
                 ApiCall::Score { ranking, player, score: rng.between(1, SCORES) }
             }
-            Step::Gain => {
+            Step::IncrementScore => {
                 let (ranking, player) = one_of_rankings(rng);
-                ApiCall::Gain { ranking, player, by: rng.between(1, SCORES) }
+                ApiCall::IncrementScore { ranking, player, by: rng.between(1, SCORES) }
             }
-            Step::Retire => {
+            Step::RemovePlayer => {
                 let (ranking, player) = one_of_rankings(rng);
-                ApiCall::Retire { ranking, player }
+                ApiCall::RemovePlayer { ranking, player }
             }
             Step::Rank => {
                 let (ranking, player) = one_of_rankings(rng);

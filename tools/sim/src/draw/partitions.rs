@@ -1,6 +1,6 @@
 //! The links that a partition cuts. The shapes are those of Jepsen's nemesis, for any number of nodes.
 //!
-//! If a link (a, b) is cut, messages from `a` to `b` are lost. A node *sees* itself and all nodes whose messages it
+//! If a link (a, b) is blocked, messages from `a` to `b` are lost. A node *sees* itself and all nodes whose messages it
 //! receives.
 
 use super::choice::{one, shuffled, some};
@@ -16,7 +16,7 @@ const SHAPES: [(Shape, usize); 6] = [
     (Shape::Bridge, 3),
     (Shape::Random, 2),
 ];
-/// A random partition cuts 1 of this many links.
+/// A random partition blocks 1 of this many links.
 const RANDOM_ONE_OF: u64 = 3;
 
 /// A random shape for this number of nodes. Never [`Shape::OneWay`], which has its own fault class.
@@ -26,7 +26,7 @@ pub fn shape(rng: &mut Rng, nodes: usize) -> Shape {
     one(rng, &fitting)
 }
 
-/// The links that this shape cuts between `ids`, sorted and never empty.
+/// The links that this shape blocks between `ids`, sorted and never empty.
 ///
 /// # Panics
 /// If there are too few ids for the shape: fewer than 2, or fewer than 3 for a ring or a bridge.
@@ -84,12 +84,12 @@ fn between(a: &[u64], b: &[u64]) -> Vec<Link> {
 }
 
 /// Each node sees the minimal majority around it in the ring. If this majority is even, it contains one more node
-/// before than after the center, and some links are cut in one direction only.
+/// before than after the center, and some links are blocked in one direction only.
 fn ring(ids: &[u64]) -> Vec<Link> {
     let majority = ids.len() / 2 + 1;
     let mut links = Vec::new();
-    for (place, to) in ids.iter().enumerate() {
-        let first = place + ids.len() - majority / 2;
+    for (position, to) in ids.iter().enumerate() {
+        let first = position + ids.len() - majority / 2;
         let unseen = (majority..ids.len()).map(|step| ids[(first + step) % ids.len()]);
         links.extend(unseen.map(|from| (from, *to)));
     }

@@ -90,7 +90,7 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
                     within(rng, DOWN_US),
                     FaultKind::Crash { target, after_effects: rng.below(6), power: true },
                 ),
-                _ => (within(rng, (0, 2_000 * election_ms)), cut(rng, scenario.nodes)),
+                _ => (within(rng, (0, 2_000 * election_ms)), partition(rng, scenario.nodes)),
             };
             scenario.faults.push(Fault { at_us: rng.below(1_000 * scenario.faulty_ms), for_us, kind });
         }
@@ -98,8 +98,8 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
     scenario.faults.sort_by_key(|fault| fault.at_us);
 }
 
-/// Isolates the leader or another node, or cuts the link between two nodes that both still reach the others.
-fn cut(rng: &mut Rng, nodes: u64) -> FaultKind {
+/// Isolates the leader or another node, or blocks the link between two nodes that both still reach the others.
+fn partition(rng: &mut Rng, nodes: u64) -> FaultKind {
     let one = rng.between(1, nodes);
     match rng.below(3) {
         0 => return FaultKind::Isolate { target: Target::Leader, direction: Direction::Both },
@@ -107,7 +107,7 @@ fn cut(rng: &mut Rng, nodes: u64) -> FaultKind {
         _ => {}
     }
     let other = one % nodes + 1;
-    FaultKind::Cut { shape: Shape::Bridge, links: vec![(one, other), (other, one)] }
+    FaultKind::Partition { shape: Shape::Bridge, links: vec![(one, other), (other, one)] }
 }
 
 /// Makes fewer than a third of the members Byzantine, unless `requested` overrides this. The others are healed in the

@@ -11,7 +11,7 @@ const MAX_LINKS: usize = 12;
 #[must_use]
 pub fn describe_fault(kind: &FaultKind) -> String {
     match kind {
-        FaultKind::Cut { shape, links } => {
+        FaultKind::Partition { shape, links } => {
             format!("{} everything ({})", losing(links), describe_shape(*shape))
         }
         FaultKind::Isolate { target, direction } => {
@@ -174,15 +174,15 @@ mod tests {
         let leader = Target::Leader;
         let cases = [
             (
-                FaultKind::Cut { shape: Shape::Halves, links: vec![(1, 2), (2, 1)] },
+                FaultKind::Partition { shape: Shape::Halves, links: vec![(1, 2), (2, 1)] },
                 "links 1→2, 2→1 lose everything (halves)",
             ),
             (
-                FaultKind::Cut { shape: Shape::OneWay, links: vec![(1, 2)] },
+                FaultKind::Partition { shape: Shape::OneWay, links: vec![(1, 2)] },
                 "link 1→2 loses everything (one way)",
             ),
             (
-                FaultKind::Cut { shape: Shape::Random, links: (1..=14).map(|to| (9, to)).collect() },
+                FaultKind::Partition { shape: Shape::Random, links: (1..=14).map(|to| (9, to)).collect() },
                 "links 9→1, 9→2, 9→3, 9→4, 9→5, 9→6, 9→7, 9→8, 9→9, 9→10, 9→11, 9→12 and 2 more lose everything (random links)",
             ),
             (

@@ -19,7 +19,7 @@ const MAX_CHANGES: usize = 14;
 
 /// How important an event is for explaining a violation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Weight {
+pub enum Importance {
     /// A change of the cluster, relevant at any time before the violation.
     Change,
     /// A less important change of the cluster.
@@ -32,7 +32,7 @@ pub enum Weight {
     Nothing,
 }
 
-pub fn weight(what: &EventKind) -> Weight {
+pub fn weight(what: &EventKind) -> Importance {
     match what {
         EventKind::Became { role: Role::Leader, .. }
         | EventKind::Installed { .. }
@@ -40,15 +40,15 @@ pub fn weight(what: &EventKind) -> Weight {
         | EventKind::Refused { .. }
         | EventKind::FaultBegan { .. }
         | EventKind::FaultEnded { .. }
-        | EventKind::Note { .. } => Weight::Change,
-        EventKind::Became { .. } | EventKind::Started { .. } => Weight::SmallChange,
-        EventKind::Returned { .. } => Weight::Call,
+        | EventKind::Note { .. } => Importance::Change,
+        EventKind::Became { .. } | EventKind::Started { .. } => Importance::SmallChange,
+        EventKind::Returned { .. } => Importance::Call,
         EventKind::Sent { .. }
         | EventKind::Delivered { .. }
         | EventKind::Lost { .. }
         | EventKind::Persisted { .. }
-        | EventKind::Applied { .. } => Weight::Bulk,
-        EventKind::Invoked { .. } => Weight::Nothing,
+        | EventKind::Applied { .. } => Importance::Bulk,
+        EventKind::Invoked { .. } => Importance::Nothing,
     }
 }
 
@@ -65,29 +65,29 @@ pub fn sent_at(events: &[Event]) -> BTreeMap<u64, usize> {
 
 /// The positions of the relevant events, in order. `events` end with the violation.
 pub fn picked(events: &[Event], sent: &BTreeMap<u64, usize>) -> BTreeSet<usize> {
-    let last = |most: usize, wanted: Weight| {
+    let last = |most: usize, wanted: Importance| {
         let all = events.iter().enumerate().rev().filter(move |(_, event)| weight(&event.what) == wanted);
         all.map(|(at, _)| at).take(most).collect::<Vec<usize>>()
     };
-    let mut picked: BTreeSet<usize> = last(MAX_CHANGES, Weight::Change).into_iter().collect();
+    let mut picked: BTreeSet<usize> = last(MAX_CHANGES, Importance::Change).into_iter().collect();
     let capacity = MAX_CHANGES - picked.len();
-    picked.extend(last(capacity, Weight::SmallChange));
-    picked.extend(last(MAX_CALLS, Weight::Call));
+    picked.extend(last(capacity, Importance::SmallChange));
+    picked.extend(last(MAX_CALLS, Importance::Call));
     picked.extend(recent(events, sent));
     picked
 }
 
-/// The last frequent events. Omits heartbeats and messages to cut links if there are enough others.
+/// The last frequent events. Omits heartbeats and messages to blocked links if there are enough others.
 fn recent(events: &[Event], sent: &BTreeMap<u64, usize>) -> Vec<usize> {
-    let cut: BTreeSet<u64> = events
+    let blocked: BTreeSet<u64> = events
         .iter()
         .filter_map(|event| match event.what {
-            EventKind::Lost { message, why: "cut" } => Some(message),
+            EventKind::Lost { message, why: "partition" } => Some(message),
             _ => None,
         })
         .collect();
-    let is_cut = |event: &Event| match event.what {
-        EventKind::Sent { message, .. } | EventKind::Lost { message, .. } => cut.contains(&message),
+    let is_blocked = |event: &Event| match event.what {
+        EventKind::Sent { message, .. } | EventKind::Lost { message, .. } => blocked.contains(&message),
         _ => false,
     };
     let is_heartbeat = |event: &Event| {
@@ -99,10 +99,11 @@ fn recent(events: &[Event], sent: &BTreeMap<u64, usize>) -> Vec<usize> {
         _ => false,
     }
     };
-    let bulk = || events.iter().enumerate().rev().filter(|(_, event)| weight(&event.what) == Weight::Bulk);
+    let bulk =
+        || events.iter().enumerate().rev().filter(|(_, event)| weight(&event.what) == Importance::Bulk);
     let relevant: Vec<usize> = bulk()
         .take(RECENT_WINDOW)
-        .filter(|(_, event)| !is_heartbeat(event) && !is_cut(event))
+        .filter(|(_, event)| !is_heartbeat(event) && !is_blocked(event))
         .map(|(at, _)| at)
         .take(MAX_RECENT)
         .collect();

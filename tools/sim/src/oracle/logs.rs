@@ -29,7 +29,7 @@ struct Seen {
 }
 
 /// The last known state of a node's log in memory.
-struct Mirror {
+struct LogCopy {
     terms: Terms,
     commit: LogIndex,
     /// The term in which the node was leader after its last step.
@@ -46,7 +46,7 @@ struct Committed {
 pub(super) struct Logs {
     base: LogIndex,
     seen: BTreeMap<(LogIndex, Term), Seen>,
-    mirrors: BTreeMap<NodeId, Mirror>,
+    mirrors: BTreeMap<NodeId, LogCopy>,
     /// Starts with the entry after `base`.
     committed: Vec<Committed>,
 }
@@ -60,7 +60,7 @@ impl Logs {
     pub(super) fn on_started(&mut self, node: NodeId, raft: &Raft) -> Check {
         let start = raft.first_index().previous();
         let terms = Terms::after(start, raft.term_at(start).unwrap_or_default());
-        self.mirrors.insert(node, Mirror { terms, commit: start, led: None });
+        self.mirrors.insert(node, LogCopy { terms, commit: start, led: None });
         self.follow(node, raft)?;
         self.follow_commit(node, raft)
     }
@@ -78,7 +78,7 @@ impl Logs {
 
     /// Updates the mirror of a log with the changes at its end.
     fn follow(&mut self, node: NodeId, raft: &Raft) -> Check<Option<LogIndex>> {
-        let Some(Mirror { terms, .. }) = self.mirrors.get_mut(&node) else { return Ok(None) };
+        let Some(LogCopy { terms, .. }) = self.mirrors.get_mut(&node) else { return Ok(None) };
         let (known, last) = (terms.last(), raft.last_index());
         if known == last && terms.at(last) == raft.term_at(last) {
             return Ok(None);
@@ -183,7 +183,7 @@ impl Logs {
 
     /// Compares a whole log with its mirror.
     pub(super) fn check_whole(&self, node: NodeId, raft: &Raft) -> Check {
-        let Some(Mirror { terms, .. }) = self.mirrors.get(&node) else { return Ok(()) };
+        let Some(LogCopy { terms, .. }) = self.mirrors.get(&node) else { return Ok(()) };
         let start = raft.first_index().previous();
         for (index, term) in terms.iter().filter(|(index, _)| *index >= start) {
             let found = raft.term_at(index);

@@ -11,7 +11,7 @@ use crate::client::RequestId;
 use crate::violation::Invariant;
 use quorate_kv::Envelope;
 use quorate_node::WriteResult;
-use quorate_types::{LogIndex, NodeId, RequestFailure, Time, UNANSWERED};
+use quorate_types::{LogIndex, NO_WAITER, NodeId, RequestFailure, Time};
 use std::collections::BTreeMap;
 
 /// The result of a request for its client.
@@ -58,7 +58,7 @@ impl Requests {
     /// A node is the first to apply this entry.
     pub(super) fn on_placed(&mut self, index: LogIndex, envelope: &Envelope) -> Check {
         let request = envelope.id.sequence;
-        if request == UNANSWERED {
+        if request == NO_WAITER {
             return Ok(());
         }
         let Some(open) = self.open.get(&request) else {
@@ -77,7 +77,7 @@ impl Requests {
             );
             return broken(Invariant::ExactlyOnce, description);
         }
-        let as_sent = Envelope { cluster_time_ns: 0, ..envelope.clone() };
+        let as_sent = Envelope { log_time_ns: 0, ..envelope.clone() };
         if as_sent != open.envelope {
             let description = format!(
                 "Request {request} was sent as {:?}, but entry {index} contains {as_sent:?}.",

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub type Reply = u64;
 
 /// A violated invariant, with a description.
-pub type Wrong = (Invariant, String);
+pub type Violated = (Invariant, String);
 
 #[derive(Default)]
 pub struct Agreed {
@@ -51,7 +51,7 @@ impl Agreed {
         position: Position,
         value: Value,
         operations: &[Operation],
-    ) -> Result<(), Wrong> {
+    ) -> Result<(), Violated> {
         if let Some(chosen) = self.values.get(position as usize - 1) {
             if *chosen == value {
                 return Ok(());
@@ -98,7 +98,7 @@ impl Agreed {
         incarnation: u64,
         number: u64,
         keeps: impl Fn(Position, Value) -> bool,
-    ) -> Result<(), Wrong> {
+    ) -> Result<(), Violated> {
         let (other, other_incarnation) = *self.leaders.entry(number).or_insert((id, incarnation));
         if (other, other_incarnation) != (id, incarnation) {
             let description = format!("node {id} leads with number {number}, as node {other} did before");

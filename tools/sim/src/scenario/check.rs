@@ -17,14 +17,14 @@ pub(super) const MAX_RUN_MS: u64 = 24 * 3_600_000;
 pub(super) const MAX_DRIFT_PPM: u64 = 500_000;
 pub(super) const PER_MILLE: u64 = 1_000;
 /// A pipeline is one message.
-const MAX_BURST: u64 = 1_000;
+const MAX_PIPELINE: u64 = 1_000;
 /// Maximum time for which clients wait, so that a run can end.
 const MAX_WAIT_MS: u64 = 6_000;
 
 /// A mistake in a scenario.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flaw {
-    pub place: FlawLocation,
+    pub location: FlawLocation,
     pub what: Mistake,
 }
 
@@ -192,7 +192,7 @@ impl Scenario {
     fn validate_faults(&self) -> Result<(), Flaw> {
         let mut before_us = 0;
         for (position, fault) in self.faults.iter().enumerate() {
-            let wrong = |what| Flaw { place: FlawLocation::Fault(position), what };
+            let wrong = |what| Flaw { location: FlawLocation::Fault(position), what };
             self.timely(fault.at_us, &mut before_us).map_err(wrong)?;
             bounded(fault.for_us, 0, MAX_RUN_MS * 1_000).map_err(wrong)?;
             self.validate_fault(fault).map_err(wrong)?;
@@ -224,7 +224,7 @@ impl Scenario {
                 back_ms = back_ms.saturating_add(by_ms.min(&0).unsigned_abs());
                 if back_ms > clock.offset_ms {
                     return Err(Flaw {
-                        place: FlawLocation::Fault(position),
+                        location: FlawLocation::Fault(position),
                         what: Mistake::BelowZero(node),
                     });
                 }
@@ -238,7 +238,7 @@ impl Scenario {
             self.known(node)?;
         }
         match &fault.kind {
-            FaultKind::Cut { links, .. } | FaultKind::Clog { links } => self.validate_links(links),
+            FaultKind::Partition { links, .. } | FaultKind::Clog { links } => self.validate_links(links),
             FaultKind::Degrade { loss_per_mille, duplicate_per_mille, .. } => {
                 bounded(*loss_per_mille, 0, PER_MILLE)?;
                 bounded(*duplicate_per_mille, 0, PER_MILLE)
@@ -277,7 +277,7 @@ impl Scenario {
         let mut before_us = 0;
         let mut used: BTreeMap<Keyspace, _> = BTreeMap::new();
         for (position, operation) in self.operations.iter().enumerate() {
-            let wrong = |what| Flaw { place: FlawLocation::Operation(position), what };
+            let wrong = |what| Flaw { location: FlawLocation::Operation(position), what };
             self.timely(operation.at_us, &mut before_us).map_err(wrong)?;
             self.known(operation.node).map_err(wrong)?;
             bounded(operation.client, 1, u64::MAX).map_err(wrong)?;
@@ -342,8 +342,8 @@ fn validate_call(operation: &Operation, used: &mut BTreeSet<(&'static str, u64)>
             use_up("value", *value)
         }
         ApiCall::Push { element, .. } => use_up("element of a queue", *element),
-        ApiCall::Top { count, .. } => bounded(*count, 1, MAX_BURST),
-        ApiCall::Burst { times, .. } => bounded(*times, 1, MAX_BURST),
+        ApiCall::Top { count, .. } => bounded(*count, 1, MAX_PIPELINE),
+        ApiCall::PipelineIncrements { times, .. } => bounded(*times, 1, MAX_PIPELINE),
         ApiCall::AwaitPop { wait_ms, leave_ms, .. } => {
             bounded(*wait_ms, 0, MAX_RUN_MS)?;
             bounded(*leave_ms, 1, MAX_WAIT_MS)
@@ -368,7 +368,7 @@ fn bounded(found: u64, least: u64, most: u64) -> Result<(), Mistake> {
 }
 
 pub(super) fn field(name: &'static str, what: Mistake) -> Flaw {
-    Flaw { place: FlawLocation::Field(name), what }
+    Flaw { location: FlawLocation::Field(name), what }
 }
 
 impl FaultKind {
@@ -402,7 +402,7 @@ impl FaultKind {
     /// [`FaultKind::target`], mutable.
     pub fn target_mut(&mut self) -> Option<&mut Target> {
         match self {
-            FaultKind::Cut { .. }
+            FaultKind::Partition { .. }
             | FaultKind::Clog { .. }
             | FaultKind::Degrade { .. }
             | FaultKind::Transfer { .. } => None,
@@ -437,6 +437,6 @@ impl fmt::Display for FlawLocation {
 
 impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.what)
+        write!(f, "{}: {}", self.location, self.what)
     }
 }

@@ -19,7 +19,7 @@ pub type Link = (u64, u64);
 #[serde(tag = "fault", rename_all = "kebab-case")]
 pub enum FaultKind {
     /// Messages on these links are lost.
-    Cut {
+    Partition {
         /// How the links were chosen.
         shape: Shape,
         links: Vec<Link>,
@@ -151,7 +151,7 @@ impl FaultKind {
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            FaultKind::Cut { .. } => "cut",
+            FaultKind::Partition { .. } => "partition",
             FaultKind::Isolate { .. } => "isolate",
             FaultKind::Clog { .. } => "clog",
             FaultKind::Degrade { .. } => "degrade",
@@ -175,9 +175,9 @@ impl FaultKind {
 
     /// The links that the fault cuts, if it affects `node`, among these nodes.
     #[must_use]
-    pub fn cut_links(&self, node: Option<u64>, all: &[u64]) -> Vec<Link> {
+    pub fn blocked_links(&self, node: Option<u64>, all: &[u64]) -> Vec<Link> {
         match (self, node) {
-            (FaultKind::Cut { links, .. }, _) => links.clone(),
+            (FaultKind::Partition { links, .. }, _) => links.clone(),
             (FaultKind::Isolate { direction, .. }, Some(id)) => {
                 let others = all.iter().filter(|other| **other != id);
                 let (out, back) = match direction {
@@ -186,7 +186,7 @@ impl FaultKind {
                     Direction::Out => (true, false),
                 };
                 let both = others.flat_map(|other| [((id, *other), out), ((*other, id), back)]);
-                both.filter(|(_, is_cut)| *is_cut).map(|(link, _)| link).collect()
+                both.filter(|(_, is_blocked)| *is_blocked).map(|(link, _)| link).collect()
             }
             _ => Vec::new(),
         }

@@ -42,11 +42,11 @@ pub enum BadScenario {
     #[error("this is not a scenario: {0}")]
     Unreadable(#[from] toml::de::Error),
     /// A fault or an operation has an unknown field.
-    #[error("line {line}: the {place} has no field `{name}`; correct its name, or remove it")]
+    #[error("line {line}: the {location} has no field `{name}`; correct its name, or remove it")]
     UnknownField {
         /// The line in the text, from 1.
         line: usize,
-        place: FlawLocation,
+        location: FlawLocation,
         name: String,
     },
     /// The scenario can be parsed but is not valid.
@@ -133,8 +133,8 @@ impl Scenario {
     pub fn from_toml(text: &str) -> Result<Scenario, BadScenario> {
         let found = toml::from_str::<Head>(text)?.format;
         if found != u64::from(FORMAT) {
-            let place = FlawLocation::Field("format");
-            let flaw = Flaw { place, what: Mistake::Format(found) };
+            let location = FlawLocation::Field("format");
+            let flaw = Flaw { location, what: Mistake::Format(found) };
             return Err(BadScenario::Flawed { line: line_of_field(text, "format"), flaw });
         }
         let mut scenario: Scenario = toml::from_str(text)?;
@@ -153,7 +153,7 @@ impl Scenario {
         }
         match scenario.validate() {
             Ok(()) => Ok(scenario),
-            Err(flaw) => Err(BadScenario::Flawed { line: written.line(text, flaw.place), flaw }),
+            Err(flaw) => Err(BadScenario::Flawed { line: written.line(text, flaw.location), flaw }),
         }
     }
 
@@ -199,11 +199,11 @@ impl Settings {
 }
 
 impl Written {
-    fn line(&self, text: &str, place: FlawLocation) -> Option<usize> {
+    fn line(&self, text: &str, location: FlawLocation) -> Option<usize> {
         let line = |elements: &[Spanned<toml::Table>], position: usize| {
             elements.get(position).map(|element| line_at(text, element.span()))
         };
-        match place {
+        match location {
             FlawLocation::Fault(position) => line(&self.faults, position),
             FlawLocation::Operation(position) => line(&self.operations, position),
             FlawLocation::Field(name) => line_of_field(text, name),
@@ -231,7 +231,7 @@ fn list<T: Serialize>(elements: &[T]) -> String {
 /// written fields with the parsed ones.
 fn refuse_unknown<T: Serialize>(
     text: &str,
-    place: FlawLocation,
+    location: FlawLocation,
     written: &Spanned<toml::Table>,
     understood: &T,
 ) -> Result<(), BadScenario> {
@@ -241,7 +241,7 @@ fn refuse_unknown<T: Serialize>(
         None => Ok(()),
         Some(name) => {
             let line = line_at(text, written.span());
-            Err(BadScenario::UnknownField { line, place, name: name.clone() })
+            Err(BadScenario::UnknownField { line, location, name: name.clone() })
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use super::check::{Flaw, Mistake, field, within};
 use quorate_node::declaration::{
-    DEFAULT_KEYSPACE, Durability, Level, MAX_SHARDS, REDIS_KEYSPACE, WRITE_COPIES,
+    DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Durability, Level, MAX_LEADERLESS_SHARDS, REDIS_KEYSPACE,
 };
 use serde::{Deserialize, Serialize};
 
 /// More copies than any cluster has nodes.
-const MAX_COPIES: u64 = 16;
+const MAX_REPLICAS: u64 = 16;
 
 quorate_types::named! {
     /// The keyspaces are independent: clients of one see no data of another.
@@ -79,15 +79,15 @@ impl LeaderlessSettings {
         if self.level.has_leader() {
             return Err(field("leaderless", Mistake::HasLeader(self.level)));
         }
-        within("writes", self.writes.into(), 1, MAX_COPIES)?;
+        within("writes", self.writes.into(), 1, MAX_REPLICAS)?;
         let is_eventual = self.level == Level::Eventual;
-        within("reads", self.reads.into(), 1, if is_eventual { MAX_COPIES } else { 1 })?;
-        let copies = self.writes.max(self.reads).max(WRITE_COPIES);
+        within("reads", self.reads.into(), 1, if is_eventual { MAX_REPLICAS } else { 1 })?;
+        let quorum = self.writes.max(self.reads).max(DEFAULT_WRITE_QUORUM);
         match self.replicas {
             Some(replicas) => {
-                let most = if is_eventual { MAX_COPIES } else { 0 };
-                within("replicas", replicas.into(), copies.into(), most)?;
-                within("shards", self.shards.into(), 1, MAX_SHARDS.into())
+                let most = if is_eventual { MAX_REPLICAS } else { 0 };
+                within("replicas", replicas.into(), quorum.into(), most)?;
+                within("shards", self.shards.into(), 1, MAX_LEADERLESS_SHARDS.into())
             }
             None => within("shards", self.shards.into(), 1, 1),
         }

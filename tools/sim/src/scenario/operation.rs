@@ -60,7 +60,7 @@ pub enum ApiCall {
     Count { counter: u64 },
     /// Increments a counter `times` times in one pipeline. In a causal keyspace, some increments are transactions. Only
     /// with Redis data.
-    Burst { counter: u64, times: u64 },
+    PipelineIncrements { counter: u64, times: u64 },
     /// Appends an element to a queue. Elements are unique in a scenario. Only with Redis data.
     Push { queue: u64, element: u64 },
     /// Removes the first element of a queue, if there is one. Only with Redis data.
@@ -72,9 +72,9 @@ pub enum ApiCall {
     /// leaderboard.
     Score { ranking: u64, player: u64, score: u64 },
     /// Adds to the score of a player.
-    Gain { ranking: u64, player: u64, by: u64 },
+    IncrementScore { ranking: u64, player: u64, by: u64 },
     /// Removes a player.
-    Retire { ranking: u64, player: u64 },
+    RemovePlayer { ranking: u64, player: u64 },
     /// Returns how many players are ahead of this one.
     Rank { ranking: u64, player: u64 },
     /// Lists the best players.
@@ -113,10 +113,10 @@ impl ApiCall {
             | ApiCall::RemoveMember { .. } => by.has_leader(),
             ApiCall::PutFor { .. }
             | ApiCall::Count { .. }
-            | ApiCall::Burst { .. }
+            | ApiCall::PipelineIncrements { .. }
             | ApiCall::Score { .. }
-            | ApiCall::Gain { .. }
-            | ApiCall::Retire { .. }
+            | ApiCall::IncrementScore { .. }
+            | ApiCall::RemovePlayer { .. }
             | ApiCall::Rank { .. }
             | ApiCall::Top { .. } => by != Keyspace::Default,
             ApiCall::Push { .. }

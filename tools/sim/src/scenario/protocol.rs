@@ -35,14 +35,14 @@ impl Scenario {
             return Err(field("protocol", Mistake::NotInProtocol));
         }
         if let Some(position) = self.faults.iter().position(|fault| fault.kind.needs_product()) {
-            return Err(Flaw { place: FlawLocation::Fault(position), what: Mistake::NotInProtocol });
+            return Err(Flaw { location: FlawLocation::Fault(position), what: Mistake::NotInProtocol });
         }
         let is_of_register = |call: &ApiCall| {
             matches!(call, ApiCall::Get { .. } | ApiCall::Put { .. } | ApiCall::CompareAndSet { .. })
         };
         match self.operations.iter().position(|operation| !is_of_register(&operation.call)) {
             Some(position) => {
-                Err(Flaw { place: FlawLocation::Operation(position), what: Mistake::NotInProtocol })
+                Err(Flaw { location: FlawLocation::Operation(position), what: Mistake::NotInProtocol })
             }
             None => Ok(()),
         }

@@ -2,7 +2,7 @@
 
 use super::check::{Flaw, MAX_NODES, MAX_RUN_MS, Mistake, field, within};
 use super::cluster::one_for_each;
-use quorate_node::declaration::{Durability, Level, MAX_GROUPS};
+use quorate_node::declaration::{Durability, Level, MAX_RAFT_SHARDS};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl RedisSettings {
             let most = if self.level == Level::Sequential { MAX_RUN_MS } else { 0 };
             within("max_staleness_ms", ms.into(), 1, most)?;
         }
-        let most = if self.level == Level::Linearizable { MAX_GROUPS } else { 0 };
+        let most = if self.level == Level::Linearizable { MAX_RAFT_SHARDS } else { 0 };
         within("shards", self.shards.unwrap_or(most.min(1)).into(), most.min(1).into(), most.into())?;
         let (fewest, most) = if self.shards.is_some() { (3, MAX_NODES) } else { (0, 0) };
         within("replicas", self.replicas.map_or(fewest, u64::from), fewest, most)?;

@@ -125,7 +125,9 @@ fn first_keys(scenario: &Scenario) -> Scenario {
                 reads.iter_mut().for_each(|list| *list = lists.number(*list));
                 appends.iter_mut().for_each(|(list, _)| *list = lists.number(*list));
             }
-            ApiCall::Increment { counter } | ApiCall::Burst { counter, .. } | ApiCall::Count { counter } => {
+            ApiCall::Increment { counter }
+            | ApiCall::PipelineIncrements { counter, .. }
+            | ApiCall::Count { counter } => {
                 *counter = counters.number(*counter);
             }
             ApiCall::Push { queue, .. } | ApiCall::Pop { queue } | ApiCall::AwaitPop { queue, .. } => {
@@ -133,8 +135,8 @@ fn first_keys(scenario: &Scenario) -> Scenario {
             }
             // The number of a ranking determines its type, so it does not change.
             ApiCall::Score { player, .. }
-            | ApiCall::Gain { player, .. }
-            | ApiCall::Retire { player, .. }
+            | ApiCall::IncrementScore { player, .. }
+            | ApiCall::RemovePlayer { player, .. }
             | ApiCall::Rank { player, .. } => *player = players.number(*player),
             ApiCall::Lock { lock, .. } | ApiCall::Unlock { lock } => *lock = locks.number(*lock),
             _ => {}

@@ -54,12 +54,12 @@ fn fewer_links(search: &mut Search<'_>, position: usize) {
     let mut at = 0;
     loop {
         let mut kind = search.best().faults[position].kind.clone();
-        let (FaultKind::Cut { links, .. } | FaultKind::Clog { links }) = &mut kind else { return };
+        let (FaultKind::Partition { links, .. } | FaultKind::Clog { links }) = &mut kind else { return };
         if links.len() < 2 || at >= links.len() {
             return;
         }
         links.remove(at);
-        if let FaultKind::Cut { shape, .. } = &mut kind {
+        if let FaultKind::Partition { shape, .. } = &mut kind {
             // The remaining links no longer have the original shape.
             *shape = Shape::Random;
         }

@@ -34,11 +34,11 @@ pub fn shrink(
     run: Run<'_>,
     options: &Options,
     on_run: &mut dyn FnMut(&Progress),
-) -> Result<Shrunk, NotBroken> {
+) -> Result<Shrunk, NotViolated> {
     let found = run(&scenario);
     let violation = match found {
         Some(violation) if violation.invariant == invariant => violation,
-        found => return Err(NotBroken { invariant, found }),
+        found => return Err(NotViolated { invariant, found }),
     };
     let mut search = Search::new(scenario, violation, run, options, on_run);
     loop {
@@ -60,7 +60,7 @@ type Pass = fn(&mut Search<'_>);
 
 /// The passes, the most effective first.
 const PASSES: [(&str, Pass); 9] = [
-    ("shortening the run", times::cut),
+    ("shortening the run", times::end_earlier),
     ("removing faults", lists::fewer_faults),
     ("removing clients and calls", lists::fewer_operations),
     ("removing nodes", nodes::fewer),
@@ -74,7 +74,7 @@ const PASSES: [(&str, Pass); 9] = [
 /// The scenario does not violate the invariant, so there is nothing to minimize.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the scenario does not violate the guarantee that {guarantee}{}", other(.found.as_ref()), guarantee = .invariant.guarantee())]
-pub struct NotBroken {
+pub struct NotViolated {
     pub invariant: Invariant,
     /// The violation that was found instead.
     pub found: Option<Violation>,

@@ -9,7 +9,7 @@ use crate::scenario::{Fault, FaultKind, Scenario, Target};
 
 /// What happens to the faults and the calls of a removed node.
 #[derive(Clone, Copy)]
-enum Inheritance {
+enum Reassignment {
     /// Its faults are removed. Its clients use another node.
     Clients,
     /// Another node gets both.
@@ -44,19 +44,19 @@ fn remove_one(search: &mut Search<'_>) -> bool {
 
 /// Removes nodes. `gone` is in descending order, because each removal renumbers the higher ids.
 fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
-    let inheritance = [Inheritance::Clients, Inheritance::Both, Inheritance::Leader, Inheritance::Nobody];
+    let inheritance = [Reassignment::Clients, Reassignment::Both, Reassignment::Leader, Reassignment::Nobody];
     let smaller = |scenario: &Scenario, inheritance| {
         gone.iter().fold(scenario.clone(), |scenario, node| without(&scenario, *node, inheritance))
     };
     let has_changed = |smaller: &Scenario| has_too_many_liars(smaller) && !has_too_many_liars(search.best());
-    if has_changed(&smaller(search.best(), Inheritance::Both)) {
+    if has_changed(&smaller(search.best(), Reassignment::Both)) {
         return false;
     }
     if inheritance.into_iter().any(|inheritance| search.attempt(smaller(search.best(), inheritance))) {
         return true;
     }
     (0..NOISES).any(|noise| {
-        let candidate = smaller(search.best(), Inheritance::Both);
+        let candidate = smaller(search.best(), Reassignment::Both);
         search.attempt(Scenario { noise, ..candidate })
     })
 }
@@ -66,7 +66,7 @@ fn has_too_many_liars(scenario: &Scenario) -> bool {
     3 * scenario.liars.len() as u64 >= scenario.nodes
 }
 
-fn without(scenario: &Scenario, gone: u64, inheritance: Inheritance) -> Scenario {
+fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenario {
     let mut smaller = scenario.clone();
     let changes = scenario.new_members > 0;
     *(if gone > scenario.nodes { &mut smaller.new_members } else { &mut smaller.nodes }) -= 1;
@@ -94,7 +94,7 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Inheritance) -> Scenario
     }
     let faults = smaller.faults.into_iter();
     smaller.faults = faults.filter_map(|fault| inherited(fault, gone, heir, inheritance)).collect();
-    if matches!(inheritance, Inheritance::Nobody) {
+    if matches!(inheritance, Reassignment::Nobody) {
         smaller.operations.retain(|operation| operation.node != gone);
     }
     let still_changes = smaller.new_members > 0;
@@ -111,19 +111,19 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Inheritance) -> Scenario
 }
 
 /// Adapts a fault to the removal of a node. `None` if the fault is removed as well.
-fn inherited(mut fault: Fault, gone: u64, heir: u64, inheritance: Inheritance) -> Option<Fault> {
+fn inherited(mut fault: Fault, gone: u64, heir: u64, inheritance: Reassignment) -> Option<Fault> {
     let renumbered = |node: u64| if node > gone { node - 1 } else { node };
     if let Some(Target::Node(node)) = fault.kind.target() {
         let target = match inheritance {
             _ if node != gone => Target::Node(renumbered(node)),
-            Inheritance::Clients | Inheritance::Nobody => return None,
-            Inheritance::Both => Target::Node(heir),
-            Inheritance::Leader => Target::Leader,
+            Reassignment::Clients | Reassignment::Nobody => return None,
+            Reassignment::Both => Target::Node(heir),
+            Reassignment::Leader => Target::Leader,
         };
         fault.kind.target_mut().into_iter().for_each(|old| *old = target);
     }
     match &mut fault.kind {
-        FaultKind::Cut { links, .. } | FaultKind::Clog { links } => {
+        FaultKind::Partition { links, .. } | FaultKind::Clog { links } => {
             links.retain(|(from, to)| *from != gone && *to != gone);
             links.iter_mut().for_each(|(from, to)| (*from, *to) = (renumbered(*from), renumbered(*to)));
             if links.is_empty() {
@@ -132,7 +132,7 @@ fn inherited(mut fault: Fault, gone: u64, heir: u64, inheritance: Inheritance) -
         }
         FaultKind::Transfer { to } => match inheritance {
             _ if *to != gone => *to = renumbered(*to),
-            Inheritance::Both => *to = heir,
+            Reassignment::Both => *to = heir,
             _ => return None,
         },
         _ => {}

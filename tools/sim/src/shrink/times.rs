@@ -17,10 +17,10 @@ const MAX_MOMENTS: usize = 60;
 const SHORT_GAP_US: u64 = 2 * MS_US;
 
 /// Ends the phase with faults earlier, first immediately after the violation. Later faults and calls are removed.
-pub(super) fn cut(search: &mut Search<'_>) {
+pub(super) fn end_earlier(search: &mut Search<'_>) {
     let end_ms = search.violation().at.since(Time(0)).as_millis() as u64 + 1;
     if end_ms < search.best().faulty_ms {
-        search.attempt_with(|scenario| cut_at(scenario, end_ms));
+        search.attempt_with(|scenario| end_at(scenario, end_ms));
     }
     let last_us = moments(search.best()).last().copied().unwrap_or_default();
     if last_us.div_ceil(MS_US) < search.best().faulty_ms {
@@ -29,11 +29,11 @@ pub(super) fn cut(search: &mut Search<'_>) {
     // This terminates, because each success reduces the duration.
     while FRACTIONS.iter().any(|numerator| {
         let shorter_ms = search.best().faulty_ms * numerator / PARTS;
-        shorter_ms < search.best().faulty_ms && search.attempt_with(|scenario| cut_at(scenario, shorter_ms))
+        shorter_ms < search.best().faulty_ms && search.attempt_with(|scenario| end_at(scenario, shorter_ms))
     }) {}
 }
 
-fn cut_at(scenario: &mut Scenario, ms: u64) {
+fn end_at(scenario: &mut Scenario, ms: u64) {
     scenario.faulty_ms = ms;
     scenario.faults.retain(|fault| fault.at_us <= ms * MS_US);
     scenario.operations.retain(|operation| operation.at_us <= ms * MS_US);

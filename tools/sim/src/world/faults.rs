@@ -68,7 +68,7 @@ impl World {
         let actor = node.map_or(Actor::World, Actor::Node);
         self.env.timeline.record(actor, EventKind::FaultBegan { fault, description });
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
-        let links = planned.kind.cut_links(node.map(|id| id.0), &all);
+        let links = planned.kind.blocked_links(node.map(|id| id.0), &all);
         let incarnation = node.map_or(0, |id| self.hosts[&id].starts());
         self.faults.active.insert(fault, Active { target: node, incarnation, links: links.clone() });
         if planned.for_us > 0 {
@@ -78,7 +78,7 @@ impl World {
             Some(id) => self.begin_node_fault(fault, &planned.kind, id, 1000 * planned.for_us),
             None => self.begin_cluster_fault(fault, &planned.kind),
         }
-        self.network.cut(&links);
+        self.network.partition(&links);
     }
 
     fn begin_cluster_fault(&mut self, fault: usize, kind: &FaultKind) {
@@ -153,7 +153,7 @@ impl World {
             FaultKind::ClockDrift { ppm, .. } => self.hosts[&id].set_drift(Some(*ppm), &mut self.env),
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
             FaultKind::Isolate { .. }
-            | FaultKind::Cut { .. }
+            | FaultKind::Partition { .. }
             | FaultKind::Clog { .. }
             | FaultKind::Degrade { .. }
             | FaultKind::Transfer { .. } => {}

@@ -413,7 +413,7 @@ impl Host {
             members,
             bootstrap: self.new_directory(members),
             declarations: &env.keyspaces.declarations,
-            start: u32::try_from(self.incarnation).expect("runs are short"),
+            min_incarnation: u32::try_from(self.incarnation).expect("runs are short"),
             raft: settings.raft_config(self.id),
             leaderless: settings.leaderless_config(self.id),
             hub: HubOptions {

@@ -46,8 +46,8 @@ impl World {
         let is_reached = |other: &NodeId| {
             self.hosts.is_up(*other)
                 && !self.hosts.is_paused(*other)
-                && !self.network.is_cut((id.0, other.0))
-                && !self.network.is_cut((other.0, id.0))
+                && !self.network.is_blocked((id.0, other.0))
+                && !self.network.is_blocked((other.0, id.0))
         };
         let reached: Vec<NodeId> = bootstrap.unconfirmed().iter().copied().filter(is_reached).collect();
         let is_known = reached.into_iter().any(|other| {

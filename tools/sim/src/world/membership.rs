@@ -111,8 +111,8 @@ impl World {
         let notifies = |to: &NodeId| {
             *to != id
                 && !self.hosts.is_paused(*to)
-                && !self.network.is_cut((id.0, to.0))
-                && !self.network.is_cut((to.0, id.0))
+                && !self.network.is_blocked((id.0, to.0))
+                && !self.network.is_blocked((to.0, id.0))
                 && known(*to).is_some_and(|to| to.access(id, bootstrap_id) == Err(AccessRefusal::Removed))
         };
         self.hosts.ids().iter().any(notifies)

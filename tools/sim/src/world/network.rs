@@ -1,4 +1,4 @@
-//! The network between nodes. Links can be cut, clogged, slow or lossy.
+//! The network between nodes. Links can be blocked, clogged, slow or lossy.
 //!
 //! Several faults can affect the same link, so each link counts them. It works again when the last one ends.
 
@@ -30,7 +30,7 @@ pub struct Degraded {
 pub struct Network<E> {
     settings: NetworkSettings,
     noise: Noise,
-    cuts: BTreeMap<Link, u64>,
+    blocked: BTreeMap<Link, u64>,
     clogs: BTreeMap<Link, u64>,
     degraded: BTreeMap<usize, Degraded>,
     sent: BTreeMap<Link, u64>,
@@ -45,7 +45,7 @@ impl<E> Network<E> {
         Network {
             settings,
             noise,
-            cuts: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             clogs: BTreeMap::new(),
             degraded: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -53,14 +53,14 @@ impl<E> Network<E> {
         }
     }
 
-    /// Starts a fault that cuts these links.
-    pub fn cut(&mut self, links: &[Link]) {
-        links.iter().for_each(|link| *self.cuts.entry(*link).or_default() += 1);
+    /// Starts a fault that blocks these links.
+    pub fn partition(&mut self, links: &[Link]) {
+        links.iter().for_each(|link| *self.blocked.entry(*link).or_default() += 1);
     }
 
-    /// Ends a fault that cuts these links.
+    /// Ends a fault that blocks these links.
     pub fn reconnect(&mut self, links: &[Link]) {
-        links.iter().for_each(|link| release(&mut self.cuts, *link));
+        links.iter().for_each(|link| release(&mut self.blocked, *link));
     }
 
     /// Starts a fault that clogs these links.
@@ -89,13 +89,13 @@ impl<E> Network<E> {
     }
 
     #[must_use]
-    pub fn is_cut(&self, link: Link) -> bool {
-        self.cuts.contains_key(&link)
+    pub fn is_blocked(&self, link: Link) -> bool {
+        self.blocked.contains_key(&link)
     }
 
     #[must_use]
     pub fn is_partitioned(&self) -> bool {
-        !self.cuts.is_empty()
+        !self.blocked.is_empty()
     }
 
     pub fn degrade(&mut self, fault: usize, by: Degraded) {
@@ -106,16 +106,16 @@ impl<E> Network<E> {
         self.degraded.remove(&fault);
     }
 
-    /// Ends all faults between the nodes of `core`, and cuts all links between them and the other nodes. Otherwise a
+    /// Ends all faults between the nodes of `core`, and blocks all links between them and the other nodes. Otherwise a
     /// leader that reaches only some of the core could block the others forever, which Raft permits.
     pub fn heal(&mut self, core: &[u64], all: &[u64]) {
         let is_outside = |link: &Link| !core.contains(&link.0) && !core.contains(&link.1);
-        self.cuts.retain(|link, _| is_outside(link));
+        self.blocked.retain(|link, _| is_outside(link));
         self.clogs.retain(|link, _| is_outside(link));
         self.degraded.clear();
         for from in all {
             for to in all.iter().filter(|to| core.contains(to) != core.contains(from)) {
-                self.cuts.insert((*from, *to), 1);
+                self.blocked.insert((*from, *to), 1);
             }
         }
         self.settings.loss_per_mille = 0;
@@ -127,8 +127,8 @@ impl<E> Network<E> {
     pub fn fate(&mut self, link: Link) -> Fate {
         let count = self.sent.entry(link).or_default();
         *count += 1;
-        if self.cuts.contains_key(&link) {
-            return Fate::Lost("cut");
+        if self.blocked.contains_key(&link) {
+            return Fate::Lost("partition");
         }
         let mut rng = self.noise.of(Topic::Message, link.0 << 8 | link.1, *count);
         let worse = self.degraded.values();
@@ -198,15 +198,15 @@ mod tests {
     #[test]
     fn a_link_works_after_its_last_fault_has_ended() {
         let mut network = network();
-        network.cut(&[(1, 2)]);
-        network.cut(&[(1, 2), (2, 1)]);
+        network.partition(&[(1, 2)]);
+        network.partition(&[(1, 2), (2, 1)]);
         network.reconnect(&[(1, 2)]);
-        assert_eq!(network.fate((1, 2)), Fate::Lost("cut"));
+        assert_eq!(network.fate((1, 2)), Fate::Lost("partition"));
         network.reconnect(&[(1, 2)]);
         assert_eq!(delays(&mut network, (1, 2)).len(), 1);
-        assert_eq!(network.fate((2, 1)), Fate::Lost("cut"));
+        assert_eq!(network.fate((2, 1)), Fate::Lost("partition"));
         network.heal(&[1], &[1, 2]);
-        assert_eq!(network.fate((2, 1)), Fate::Lost("cut"), "only the core is healed");
+        assert_eq!(network.fate((2, 1)), Fate::Lost("partition"), "only the core is healed");
         network.heal(&[1, 2], &[1, 2]);
         assert!(!network.is_partitioned());
     }

@@ -49,5 +49,5 @@ pub fn can_serve(keyspace: Keyspace, group: GroupId, healed: &[NodeId], env: &En
     let nodes = placement.replicas.next.keys();
     let working = nodes.clone().filter(|node| healed.contains(node)).count();
     let needed = env.keyspaces.needed(keyspace).min(nodes.len());
-    working >= if placement.copies.is_some() { nodes.len() } else { needed }
+    working >= if placement.replication_factor.is_some() { nodes.len() } else { needed }
 }

@@ -184,7 +184,7 @@ fn elsewhere(command: &Command) -> Command {
 
 fn apply(kv: &mut Kv, now: Time, envelope: Envelope) -> (WriteResult, quorate_kv::Committed) {
     let index = LogIndex(kv.applied().0.0 + 1);
-    let envelope = Envelope { cluster_time_ns: now.0, ..envelope };
+    let envelope = Envelope { log_time_ns: now.0, ..envelope };
     let applied = kv.apply(index, Term(1), Some(&envelope)).expect("tables in memory never fail");
     let committed = kv.commit().expect("tables in memory never fail");
     let (outcome, revision) = (applied.outcome, applied.revision);

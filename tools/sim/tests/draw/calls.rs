@@ -20,9 +20,9 @@ fn calls_of(workload: Workload, keyspace: Keyspace) -> BTreeSet<&'static str> {
         Workload::Compaction => &["compact", "put", "get-local", "get-recent"],
         Workload::Deletes => &["delete", "put", "get"],
         Workload::Expiry => &["put-for", "put", "get"],
-        Workload::Pipelines => &["burst", "increment", "count"],
+        Workload::Pipelines => &["pipeline-increments", "increment", "count"],
         Workload::Queues => &["push", "pop", "await-pop"],
-        Workload::Rankings => &["score", "gain", "retire", "rank", "top"],
+        Workload::Rankings => &["score", "increment-score", "remove-player", "rank", "top"],
         Workload::Transfers => &["transfer", "balances", "clear-accounts"],
     };
     let is_possible = |call: &&str| keyspace == Keyspace::Default || *call != "get-local";
@@ -176,7 +176,7 @@ fn most_members_are_replaced_at_once_during_faults() {
         all += scenario.faults.len();
         for fault in &scenario.faults {
             in_step += usize::from(fault.kind.target() == Some(Target::ChangingLeader));
-            parted += usize::from(matches!(fault.kind, FaultKind::Cut { shape: Shape::Halves, .. }));
+            parted += usize::from(matches!(fault.kind, FaultKind::Partition { shape: Shape::Halves, .. }));
         }
         let others = |scenario: &Scenario| {
             let others =

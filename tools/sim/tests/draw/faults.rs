@@ -112,9 +112,9 @@ fn clocks_comply_with_lease_reads_and_never_go_below_zero() {
 }
 
 /// The nodes that each node sees, including itself, and whether all links are cut in both directions.
-fn seen(ids: &[u64], cut: &[Link]) -> (Vec<BTreeSet<u64>>, bool) {
-    let hears = |to: &u64| ids.iter().copied().filter(|from| !cut.contains(&(*from, *to))).collect();
-    (ids.iter().map(hears).collect(), cut.iter().all(|(a, b)| cut.contains(&(*b, *a))))
+fn seen(ids: &[u64], blocked: &[Link]) -> (Vec<BTreeSet<u64>>, bool) {
+    let is_active = |to: &u64| ids.iter().copied().filter(|from| !blocked.contains(&(*from, *to))).collect();
+    (ids.iter().map(is_active).collect(), blocked.iter().all(|(a, b)| blocked.contains(&(*b, *a))))
 }
 
 /// Draws the shape many times for each number of nodes, starting with `least`.
@@ -122,11 +122,18 @@ fn check_shape(shape: Shape, least: u64, holds: impl Fn(&[u64], &[Link], &[BTree
     for nodes in least..=9 {
         let ids: Vec<u64> = (1..=nodes).collect();
         for seed in 0..20 {
-            let cut = partition_links(&mut Rng::new(seed), shape, &ids);
-            assert!(!cut.is_empty() && cut.is_sorted() && cut.iter().all(|(a, b)| a != b), "{cut:?}");
-            assert_eq!(cut.iter().collect::<BTreeSet<_>>().len(), cut.len(), "no link twice: {cut:?}");
-            let (seen, both_ways) = seen(&ids, &cut);
-            assert!(holds(&ids, &cut, &seen, both_ways), "{shape:?} of {nodes}: {cut:?}");
+            let blocked = partition_links(&mut Rng::new(seed), shape, &ids);
+            assert!(
+                !blocked.is_empty() && blocked.is_sorted() && blocked.iter().all(|(a, b)| a != b),
+                "{blocked:?}"
+            );
+            assert_eq!(
+                blocked.iter().collect::<BTreeSet<_>>().len(),
+                blocked.len(),
+                "no link twice: {blocked:?}"
+            );
+            let (seen, both_ways) = seen(&ids, &blocked);
+            assert!(holds(&ids, &blocked, &seen, both_ways), "{shape:?} of {nodes}: {blocked:?}");
         }
     }
 }
@@ -160,13 +167,13 @@ fn partitions_match_their_names() {
             seen.iter().filter(|seen| seen.len() < ids.len()).map(without).collect();
         both_ways && sides.len() == 2 && sides.iter().map(BTreeSet::len).sum::<usize>() == ids.len() - 1
     });
-    check_shape(Shape::OneWay, 2, |ids, cut, _, _| {
+    check_shape(Shape::OneWay, 2, |ids, blocked, _, _| {
         // The nodes are either senders or receivers, and all links between them are cut.
-        let unheard: BTreeSet<u64> = cut.iter().map(|(from, _)| *from).collect();
-        let deaf: BTreeSet<u64> = cut.iter().map(|(_, to)| *to).collect();
+        let unheard: BTreeSet<u64> = blocked.iter().map(|(from, _)| *from).collect();
+        let deaf: BTreeSet<u64> = blocked.iter().map(|(_, to)| *to).collect();
         unheard.is_disjoint(&deaf)
             && unheard.len() + deaf.len() == ids.len()
-            && cut.len() == unheard.len() * deaf.len()
+            && blocked.len() == unheard.len() * deaf.len()
     });
-    check_shape(Shape::Random, 2, |_, cut, _, _| !cut.is_empty());
+    check_shape(Shape::Random, 2, |_, blocked, _, _| !blocked.is_empty());
 }

@@ -29,7 +29,7 @@ fn classes(scenario: &Scenario) -> BTreeSet<FaultClass> {
 
 fn links(kind: &FaultKind) -> &[Link] {
     match kind {
-        FaultKind::Cut { links, .. } | FaultKind::Clog { links } => links,
+        FaultKind::Partition { links, .. } | FaultKind::Clog { links } => links,
         _ => &[],
     }
 }
@@ -123,7 +123,7 @@ fn faults_and_operations_are_sorted_and_refer_to_existing_nodes() {
             }
             let exist = |(a, b): &Link| nodes.contains(a) && nodes.contains(b) && a != b;
             assert!(links(kind).iter().all(exist), "{}: {kind:?}", scenario.note);
-            let is_list = matches!(kind, FaultKind::Cut { .. } | FaultKind::Clog { .. });
+            let is_list = matches!(kind, FaultKind::Partition { .. } | FaultKind::Clog { .. });
             assert_eq!(links(kind).is_empty(), !is_list, "{}: {kind:?}", scenario.note);
         }
     }

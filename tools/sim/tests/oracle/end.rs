@@ -25,7 +25,8 @@ fn lead(oracle: &mut Oracle) -> (Node, Kv) {
                         kv.apply(entry.index, entry.term, None).expect("memory");
                     }
                     let (index, term) = last;
-                    let applied = Input::Applied { group, index, term, answered: vec![], clock_offset_ns: 0 };
+                    let applied =
+                        Input::Applied { group, index, term, responded: vec![], clock_offset_ns: 0 };
                     inputs.push(applied);
                     oracle.on_published(Time(S), ONE, &kv.commit().expect("memory").view);
                 }

@@ -38,7 +38,7 @@ pub const WINDOW: u64 = 256;
 pub const KEPT_LEN_MAX_BYTES: u64 = 256 << 10;
 /// A response that costs more is not built for a session. The cost of a pair is above its encoded size.
 pub(crate) const KEPT_COST_MAX_BYTES: u64 = 4 * KEPT_LEN_MAX_BYTES;
-/// The time of the last use is updated at most once per this much cluster time, because idle times are measured in
+/// The time of the last use is updated at most once per this much log time, because idle times are measured in
 /// hours.
 const USE_GRAIN_NS: u64 = 60 * 1_000_000_000;
 
@@ -92,7 +92,7 @@ impl SessionIndex {
         }
         let id = SessionId(store.meta.applied.0);
         let owner = user.to_owned();
-        let session = Session { used_ns: store.meta.cluster_time_ns, owner, ..Session::default() };
+        let session = Session { used_ns: store.meta.log_time_ns, owner, ..Session::default() };
         self.set(&mut store.rows, id, None, Some(&session));
         Ok(Outcome::SessionOpened { id })
     }
@@ -114,8 +114,8 @@ impl SessionIndex {
         let acknowledged = before.acknowledged.max(write.acknowledged);
         let mut session = Session { acknowledged, ..before.clone() };
         session.kept_len_bytes -= drop_responses(store, write.session, acknowledged)?;
-        if store.meta.cluster_time_ns - session.used_ns >= USE_GRAIN_NS {
-            session.used_ns = store.meta.cluster_time_ns;
+        if store.meta.log_time_ns - session.used_ns >= USE_GRAIN_NS {
+            session.used_ns = store.meta.log_time_ns;
         }
         let mut kept = response::encode(outcome, store.meta.revision);
         if session.kept_len_bytes + kept.len() as u64 > KEPT_LEN_MAX_BYTES {

@@ -62,14 +62,14 @@ impl Matcher {
         group
     }
 
-    /// Removes the watcher at `place`. Returns the watcher that has moved there, if there is one.
+    /// Removes the watcher at `position`. Returns the watcher that has moved there, if there is one.
     #[must_use]
-    pub(super) fn remove(&mut self, place: WatcherPosition) -> Option<WatcherSlot> {
-        let group = &mut self.groups[place.group];
-        group.members.swap_remove(place.member);
-        let moved = group.members.get(place.member).copied();
+    pub(super) fn remove(&mut self, position: WatcherPosition) -> Option<WatcherSlot> {
+        let group = &mut self.groups[position.group];
+        group.members.swap_remove(position.member);
+        let moved = group.members.get(position.member).copied();
         if group.members.is_empty() {
-            let range = self.groups.remove(place.group).range;
+            let range = self.groups.remove(position.group).range;
             if range.is_one_key() {
                 self.keys.remove(&range.key);
             } else {

@@ -64,7 +64,7 @@ fn a_write_needs_no_more_than_was_measured_and_gets_no_more_than_was_reserved() 
     for command in commands {
         let mut kv = filled(2);
         let (cost, before) = (kv.view().cost(&command, Cost::ANY).unwrap(), kv.state_hash());
-        let within = |reserved| Envelope { reserved: Some(reserved), ..command.clone().into() };
+        let within = |budget| Envelope { budget: Some(budget), ..command.clone().into() };
         let half = Cost {
             response_len_bytes: cost.response_len_bytes / 2,
             written_len_bytes: cost.written_len_bytes / 2,
@@ -72,7 +72,7 @@ fn a_write_needs_no_more_than_was_measured_and_gets_no_more_than_was_reserved() 
         };
         for less in [half, Cost { steps: cost.steps - 1, ..cost }] {
             assert_eq!(Envelope::decode(within(less).encode()).unwrap(), within(less));
-            assert_eq!(apply(&mut kv, within(less)), Err(Refusal::NotReserved));
+            assert_eq!(apply(&mut kv, within(less)), Err(Refusal::NeedsLargerBudget));
             assert_eq!(kv.state_hash(), before);
         }
         assert!(apply(&mut kv, within(cost)).is_ok());

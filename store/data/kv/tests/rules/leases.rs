@@ -1,4 +1,4 @@
-//! Leases, the cluster time, and repeated entries.
+//! Leases, the log time, and repeated entries.
 
 use super::*;
 

@@ -14,10 +14,10 @@ pub fn empty() -> Kv {
     Kv::open(Box::new(MemoryTables::new())).unwrap()
 }
 
-/// Applies the next entry at a given cluster time.
-pub fn apply_at(kv: &mut Kv, cluster_time_ns: u64, envelope: impl Into<Envelope>) -> Applied {
+/// Applies the next entry at a given log time.
+pub fn apply_at(kv: &mut Kv, log_time_ns: u64, envelope: impl Into<Envelope>) -> Applied {
     let (index, term) = kv.applied();
-    kv.apply(index.next(), term, Some(&Envelope { cluster_time_ns, ..envelope.into() })).unwrap()
+    kv.apply(index.next(), term, Some(&Envelope { log_time_ns, ..envelope.into() })).unwrap()
 }
 
 pub fn apply(kv: &mut Kv, envelope: impl Into<Envelope>) -> Result<Outcome, Refusal> {

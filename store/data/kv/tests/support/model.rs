@@ -27,7 +27,7 @@ pub struct Model {
     pub compacted: i64,
     pub leases: BTreeMap<LeaseId, ModelLease>,
     pub alarms: BTreeMap<Alarm, RaisedBy>,
-    pub cluster_time_ns: u64,
+    pub log_time_ns: u64,
 }
 
 impl Default for Model {
@@ -38,7 +38,7 @@ impl Default for Model {
             compacted: 0,
             leases: BTreeMap::new(),
             alarms: BTreeMap::new(),
-            cluster_time_ns: 0,
+            log_time_ns: 0,
         }
     }
 }
@@ -58,8 +58,8 @@ impl Model {
         self.states.last().unwrap()
     }
 
-    pub fn apply(&mut self, cluster_time_ns: u64, term: u64, command: &Command) -> Result<Outcome, Refusal> {
-        self.cluster_time_ns = self.cluster_time_ns.max(cluster_time_ns);
+    pub fn apply(&mut self, log_time_ns: u64, term: u64, command: &Command) -> Result<Outcome, Refusal> {
+        self.log_time_ns = self.log_time_ns.max(log_time_ns);
         quorate_kv::validate(command)?;
         self.admit(command)?;
         match command {
@@ -79,7 +79,7 @@ impl Model {
                     return Err(Refusal::LeaseExists);
                 }
                 let ttl_s = (*ttl_s).max(2);
-                let expiry_ns = self.cluster_time_ns + ttl_s as u64 * 1_000_000_000;
+                let expiry_ns = self.log_time_ns + ttl_s as u64 * 1_000_000_000;
                 self.leases.insert(*id, ModelLease { ttl_s, expiry_ns, renewal: 0 });
                 Ok(Outcome::LeaseGranted { id: *id, ttl_s })
             }
@@ -91,7 +91,7 @@ impl Model {
                 Ok(Outcome::LeaseRevoked)
             }
             Command::LeaseRenew { ids } => {
-                let now = self.cluster_time_ns;
+                let now = self.log_time_ns;
                 let renew = |lease: &mut ModelLease| {
                     lease.expiry_ns = now + lease.ttl_s as u64 * 1_000_000_000;
                     lease.renewal += 1;

@@ -15,12 +15,12 @@ use crate::tree::Item;
 use std::hint::black_box;
 
 /// Number of operations that advance together: about as many reads as a core can have in flight.
-pub(super) const TOGETHER: usize = 16;
+pub(super) const BATCH_LEN: usize = 16;
 
-/// Intermediate results for up to [`TOGETHER`] members.
+/// Intermediate results for up to [`BATCH_LEN`] members.
 pub(super) struct Stage {
-    hashes: [u64; TOGETHER],
-    slots: [Option<Slot>; TOGETHER],
+    hashes: [u64; BATCH_LEN],
+    slots: [Option<Slot>; BATCH_LEN],
     len: usize,
 }
 
@@ -34,7 +34,7 @@ impl Stage {
 impl Ranking {
     /// Computes hashes, and finds candidates: the first slot in the bucket with a matching tag.
     pub(super) fn stage<'m>(&self, members: impl ExactSizeIterator<Item = &'m [u8]>) -> Stage {
-        let mut stage = Stage { hashes: [0; TOGETHER], slots: [None; TOGETHER], len: members.len() };
+        let mut stage = Stage { hashes: [0; BATCH_LEN], slots: [None; BATCH_LEN], len: members.len() };
         for (hash, member) in stage.hashes.iter_mut().zip(members) {
             *hash = self.hash(member);
         }
@@ -57,8 +57,8 @@ impl Ranking {
     }
 
     /// Reads the paths through the tree to the current scores of these members, and to their next ones.
-    fn read_ways(&self, stage: &Stage, next: impl Fn(usize, Option<Score>) -> Option<Score>) {
-        let (mut keys, mut count) = ([0; TOGETHER * 2], 0);
+    fn prefetch_paths(&self, stage: &Stage, next: impl Fn(usize, Option<Score>) -> Option<Score>) {
+        let (mut keys, mut count) = ([0; BATCH_LEN * 2], 0);
         for (at, slot) in stage.slots[..stage.len].iter().enumerate() {
             let old = slot.map(|slot| self.slab.score(slot));
             for score in [old, next(at, old)].into_iter().flatten() {
@@ -66,15 +66,15 @@ impl Ranking {
                 count += 1;
             }
         }
-        black_box(self.tree.read_ahead(&keys[..count], &mut [0; TOGETHER * 2][..count]));
+        black_box(self.tree.read_ahead(&keys[..count], &mut [0; BATCH_LEN * 2][..count]));
     }
 
     /// Reads what later lookups or changes of these members will need, to have it in the cache; the only effect is
     /// speed. `next` returns the new score of a member from its index and current score, if it will get one.
     pub fn read_ahead(&self, members: &[&[u8]], next: impl Fn(usize, Option<Score>) -> Option<Score>) {
-        for (start, members) in (0..).step_by(TOGETHER).zip(members.chunks(TOGETHER)) {
+        for (start, members) in (0..).step_by(BATCH_LEN).zip(members.chunks(BATCH_LEN)) {
             let stage = self.stage(members.iter().copied());
-            self.read_ways(&stage, |at, old| next(start + at, old));
+            self.prefetch_paths(&stage, |at, old| next(start + at, old));
         }
     }
 
@@ -84,9 +84,9 @@ impl Ranking {
     /// Like [`Ranking::insert`]; the items before were inserted.
     pub fn insert_batch(&mut self, items: &[(&[u8], Score)], old: &mut Vec<Option<Score>>) {
         old.reserve(items.len());
-        for items in items.chunks(TOGETHER) {
+        for items in items.chunks(BATCH_LEN) {
             let stage = self.stage(items.iter().map(|(member, _)| *member));
-            self.read_ways(&stage, |at, _| Some(items[at].1));
+            self.prefetch_paths(&stage, |at, _| Some(items[at].1));
             for (at, (member, score)) in items.iter().enumerate() {
                 let found = self.find(stage.hashes[at], member);
                 old.push(self.set(stage.hashes[at], found, member, *score));
@@ -97,18 +97,18 @@ impl Ranking {
     /// Adds the result of [`Ranking::rank`] for each of `members` to `out`.
     pub fn ranks(&self, members: &[&[u8]], out: &mut Vec<Option<usize>>) {
         out.reserve(members.len());
-        for members in members.chunks(TOGETHER) {
+        for members in members.chunks(BATCH_LEN) {
             let mut stage = self.stage(members.iter().copied());
             self.resolve(&mut stage, members);
             let none = (Item { key: 0, member: &[][..] }, Slot(0));
-            let (mut there, mut count) = ([none; TOGETHER], 0);
+            let (mut there, mut count) = ([none; BATCH_LEN], 0);
             for (slot, member) in stage.slots.iter().zip(members) {
                 if let Some(slot) = *slot {
                     there[count] = (Item { key: self.slab.score(slot).key(), member }, slot);
                     count += 1;
                 }
             }
-            let (mut ranks, mut nodes) = ([0; TOGETHER], [0; TOGETHER]);
+            let (mut ranks, mut nodes) = ([0; BATCH_LEN], [0; BATCH_LEN]);
             self.tree.ranks(&self.slab, &there[..count], &mut ranks[..count], &mut nodes[..count]);
             let mut found = ranks.iter().copied();
             out.extend(stage.slots[..stage.len].iter().map(|slot| slot.and_then(|_| found.next())));
@@ -118,7 +118,7 @@ impl Ranking {
     /// Adds the result of [`Ranking::score`] for each of `members` to `out`.
     pub fn scores(&self, members: &[&[u8]], out: &mut Vec<Option<Score>>) {
         out.reserve(members.len());
-        for members in members.chunks(TOGETHER) {
+        for members in members.chunks(BATCH_LEN) {
             let mut stage = self.stage(members.iter().copied());
             self.resolve(&mut stage, members);
             out.extend(stage.slots[..stage.len].iter().map(|slot| slot.map(|slot| self.slab.score(slot))));

@@ -4,7 +4,7 @@
 //! first only collect the members. Once all are there, sort them and build the tree from the lowest one up.
 
 use super::Ranking;
-use super::batch::TOGETHER;
+use super::batch::BATCH_LEN;
 use crate::score::Score;
 use crate::slab::Slot;
 
@@ -16,7 +16,7 @@ impl Ranking {
     /// If the ranking has ordered members, or is full, like [`Ranking::insert`].
     pub fn gather(&mut self, items: &[(&[u8], Score)], mut each: impl FnMut(&[u8], Score)) {
         assert!(self.is_empty(), "members are gathered before there is an order");
-        for items in items.chunks(TOGETHER) {
+        for items in items.chunks(BATCH_LEN) {
             let stage = self.stage(items.iter().map(|(member, _)| *member));
             for (hash, (member, score)) in stage.hashes().iter().zip(items) {
                 if self.find(*hash, member).is_none() {

@@ -101,7 +101,7 @@ impl Keys {
     }
 
     #[inline]
-    fn place(&self, key: u64) -> Relation {
+    fn relation_of(&self, key: u64) -> Relation {
         match (key >> self.shift).checked_sub(self.base) {
             None => Relation::Below,
             Some(above) => u32::try_from(above).map_or(Relation::Above, Relation::At),
@@ -134,7 +134,7 @@ impl Keys {
     /// The number of members before `item`; with `or_equal`, including itself.
     #[inline]
     pub fn count_before(&self, slab: &Slab, item: Item<'_>, or_equal: bool) -> usize {
-        let digest = match self.place(item.key) {
+        let digest = match self.relation_of(item.key) {
             Relation::Below => return 0,
             Relation::Above => return self.len(),
             Relation::At(digest) => digest,
@@ -158,7 +158,7 @@ impl Keys {
 
     /// Whether `item` comes before the member at a position.
     pub fn is_before(&self, slab: &Slab, item: Item<'_>, at: usize) -> bool {
-        match self.place(item.key) {
+        match self.relation_of(item.key) {
             Relation::Below => true,
             Relation::Above => false,
             Relation::At(digest) if digest != self.digests[at] => digest < self.digests[at],
@@ -169,14 +169,14 @@ impl Keys {
     /// The position of a member with this key and slot, without reading any member.
     #[inline]
     pub fn position(&self, key: u64, slot: Slot) -> Option<usize> {
-        let Relation::At(digest) = self.place(key) else { return None };
+        let Relation::At(digest) = self.relation_of(key) else { return None };
         let mut run = self.run(digest);
         run.find(|at| self.slots[*at] == slot.0)
     }
 
     /// The approximate position of `key`, exact except for ties. For reading ahead.
     pub fn guess(&self, key: u64) -> usize {
-        match self.place(key) {
+        match self.relation_of(key) {
             Relation::Below => 0,
             Relation::Above => self.len(),
             Relation::At(digest) => self.count_below(digest.saturating_add(1)).min(self.len()),
@@ -230,13 +230,13 @@ impl Keys {
 
     /// The digest of `key`. If it has none, all digests are made coarser or shifted.
     fn digest_of(&mut self, key: u64) -> u32 {
-        if let Relation::At(digest) = self.place(key) {
+        if let Relation::At(digest) = self.relation_of(key) {
             return digest;
         }
         let bits = key >> self.shift;
         let (low, high) = self.ends().map_or((bits, bits), |(low, high)| (low.min(bits), high.max(bits)));
         self.rescale(Scale::spanning(self.shift, low, high));
-        match self.place(key) {
+        match self.relation_of(key) {
             Relation::At(digest) => digest,
             Relation::Below | Relation::Above => unreachable!("the scale spans the key"),
         }
@@ -320,7 +320,7 @@ impl Keys {
         for at in 0..self.len() {
             let key = slab.score(self.slot(at)).key();
             assert!(
-                matches!(self.place(key), Relation::At(digest) if digest == self.digests[at]),
+                matches!(self.relation_of(key), Relation::At(digest) if digest == self.digests[at]),
                 "digest {at}"
             );
             if at > 0 {

@@ -108,9 +108,9 @@ impl Field {
 
     /// The bytes that contain it, as one number, and the position of its lowest bit there.
     fn window(&self, bytes: &[u8]) -> (u128, u32) {
-        let places = self.first >> 3..=self.last() >> 3;
-        let window =
-            places.fold(0, |all, place| all << 8 | u128::from(bytes.get(place).copied().unwrap_or(0)));
+        let positions = self.first >> 3..=self.last() >> 3;
+        let window = positions
+            .fold(0, |all, position| all << 8 | u128::from(bytes.get(position).copied().unwrap_or(0)));
         (window, 7 - (self.last() & 7) as u32)
     }
 

@@ -8,7 +8,7 @@ use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::request_budget::EDIT_STEPS;
 use crate::spec::CommandResult;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
 
@@ -27,16 +27,20 @@ fn bit(bytes: &[u8], offset: usize) -> bool {
 /// Makes the string long enough for the bit at `last`. As in Redis, it is not stored as a number or in a short form
 /// afterwards.
 pub(crate) fn make_space(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result<(), Failure> {
-    let place = last >> 3;
+    let position = last >> 3;
     let len = edit.view().text(key)?.map_or(0, |text| text.bytes().len());
-    edit.reserve_string(key, len, place, 1)?;
-    let current = edit.view().text(key)?.map(|text| (text.bytes().get(place).copied(), text.encoding()));
+    edit.reserve_string(key, len, position, 1)?;
+    let current = edit.view().text(key)?.map(|text| (text.bytes().get(position).copied(), text.encoding()));
     let byte = match current {
         Some((Some(_), "raw")) => return Ok(()),
         Some((Some(byte), _)) => byte,
         _ => 0,
     };
-    edit.make(Change::Overwrite { key: key.clone(), offset: place, bytes: Bytes::copy_from_slice(&[byte]) });
+    edit.make(Change::Overwrite {
+        key: key.clone(),
+        offset: position,
+        bytes: Bytes::copy_from_slice(&[byte]),
+    });
     Ok(())
 }
 
@@ -68,8 +72,8 @@ pub(crate) fn getbit(view: &View<'_>) -> CommandResult {
 fn range(len_bytes: usize, start: i64, end: i64, counts_bits: bool) -> Option<(usize, usize)> {
     let bits = i64::try_from(len_bytes).unwrap_or(i64::MAX >> 3) << 3;
     let total = if counts_bits { bits } else { bits >> 3 };
-    let place = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
-    let (start, end) = (place(start), place(end).min(total - 1));
+    let position = |index: i64| if index < 0 { index.saturating_add(total).max(0) } else { index };
+    let (start, end) = (position(start), position(end).min(total - 1));
     if start > end {
         return None;
     }
@@ -191,7 +195,7 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     edit.make(if len == 0 {
         Change::Delete { key }
     } else {
-        Change::PutString { key, value: value.into(), form: Form::Edited, expiry: Expiry::Never }
+        Change::PutString { key, value: value.into(), encoding: StringEncoding::Raw, expiry: Expiry::Never }
     });
     Ok(Reply::count(len))
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 const REPEATS_MAX: u64 = 1 << 20;
 
 /// Random positions below `len`: up to `count` different ones, or exactly `-count` with repetition if it is negative.
-pub(super) fn places(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
+pub(super) fn random_positions(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
     let (wanted, mut rng) = (count.unsigned_abs(), view.rng());
     if count < 0 {
         if wanted > REPEATS_MAX {
@@ -44,8 +44,8 @@ fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
     // Floyd's algorithm: a position that is already drawn is replaced by the newest one, which cannot have been drawn
     // yet.
     for newest in len - count..len {
-        let place = rng.below(newest as u64 + 1) as usize;
-        if !drawn.insert(place) {
+        let position = rng.below(newest as u64 + 1) as usize;
+        if !drawn.insert(position) {
             drawn.insert(newest);
         }
     }
@@ -56,8 +56,8 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     let key = view.argument(1);
     if view.count() == 2 {
         let Some(hash) = view.hash(key)? else { return Ok(Reply::Null) };
-        let place = view.rng().below(hash.len() as u64) as usize;
-        return Ok(hash.at(place).map(|(field, _)| field.clone()).into());
+        let position = view.rng().below(hash.len() as u64) as usize;
+        return Ok(hash.at(position).map(|(field, _)| field.clone()).into());
     }
     let wanted = negatable(view.argument(2))?;
     let with_values = view.count() == 4 && is(view.argument(3), "withvalues");
@@ -68,9 +68,9 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
         return Err(Failure::OUT_OF_RANGE);
     }
     let Some(hash) = view.hash(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(view, wanted, hash.len())?;
-    view.budget().allocate_elements(usize::from(with_values) * places.len())?;
-    let drawn = places.into_iter().filter_map(|place| hash.at(place));
+    let positions = random_positions(view, wanted, hash.len())?;
+    view.budget().allocate_elements(usize::from(with_values) * positions.len())?;
+    let drawn = positions.into_iter().filter_map(|position| hash.at(position));
     Ok(if with_values {
         let pair =
             |(field, value): (&Bytes, &Bytes)| (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()));
@@ -91,8 +91,8 @@ pub(crate) fn srandmember(view: &View<'_>) -> CommandResult {
     }
     let wanted = negatable(view.argument(2))?;
     let Some(set) = view.set(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(view, wanted, set.len())?;
-    Ok(Reply::Array(places.into_iter().filter_map(|place| set.at(place)).map(Reply::Bulk).collect()))
+    let positions = random_positions(view, wanted, set.len())?;
+    Ok(Reply::Array(positions.into_iter().filter_map(|position| set.at(position)).map(Reply::Bulk).collect()))
 }
 
 pub(crate) fn spop(edit: &mut Edit<'_>) -> CommandResult {
@@ -102,13 +102,13 @@ pub(crate) fn spop(edit: &mut Edit<'_>) -> CommandResult {
     }
     let wanted = edit.arguments.get(2).map(|text| count(text)).transpose()?;
     let set = edit.view().set(&key)?;
-    let places = places(
+    let positions = random_positions(
         &edit.view(),
         i64::try_from(wanted.unwrap_or(1)).unwrap_or(i64::MAX),
         set.map_or(0, Set::len),
     )?;
-    edit.budget().allocate_elements(3 * places.len())?;
-    let members: Vec<Bytes> = places.into_iter().filter_map(|place| set?.at(place)).collect();
+    edit.budget().allocate_elements(3 * positions.len())?;
+    let members: Vec<Bytes> = positions.into_iter().filter_map(|position| set?.at(position)).collect();
     edit.check_logged(members.iter())?;
     if !members.is_empty() {
         edit.make(Change::RemoveMembers { key, members: members.clone() });
@@ -130,9 +130,9 @@ mod tests {
         let mut rng = Rng::new(7);
         let mut seen = BTreeSet::new();
         for _ in 0..200 {
-            let places: BTreeSet<_> = distinct(&mut rng, 3, 10).into_iter().collect();
-            assert_eq!(places.len(), 3);
-            seen.extend(places);
+            let positions: BTreeSet<_> = distinct(&mut rng, 3, 10).into_iter().collect();
+            assert_eq!(positions.len(), 3);
+            seen.extend(positions);
         }
         assert_eq!(seen, (0..10).collect());
         assert_eq!(distinct(&mut rng, 11, 3), [0, 1, 2]);

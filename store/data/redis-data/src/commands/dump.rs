@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
 use crate::spec::CommandResult;
-use crate::value::{End, Form, SortedSet};
+use crate::value::{End, SortedSet, StringEncoding};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -155,8 +155,8 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     for part in parts {
         match part {
             Item::Part(Part::String(value)) => {
-                let (value, form, expiry) = (value.clone(), Form::Whole, Expiry::Never);
-                return Ok(Some(Change::PutString { key, value, form, expiry }));
+                let (value, encoding, expiry) = (value.clone(), StringEncoding::Auto, Expiry::Never);
+                return Ok(Some(Change::PutString { key, value, encoding, expiry }));
             }
             Item::Part(Part::Element(element)) => elements.push(element.clone()),
             Item::Part(Part::Field(field, value)) => pairs.push((field.clone(), value.clone())),

@@ -11,7 +11,7 @@ use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use bytes::Bytes;
 use quorate_resp::{Double, Reply};
 
@@ -214,7 +214,7 @@ fn sigma(mut x: Double) -> Double {
 
 fn put(edit: &mut Edit<'_>, registers: &Registers) {
     let (key, value) = (edit.argument(1).clone(), registers.encode());
-    edit.make(Change::PutString { key, value, form: Form::Edited, expiry: Expiry::Kept });
+    edit.make(Change::PutString { key, value, encoding: StringEncoding::Raw, expiry: Expiry::Kept });
 }
 
 pub(crate) fn pfadd(edit: &mut Edit<'_>) -> CommandResult {

@@ -129,8 +129,9 @@ pub(crate) fn randomkey(view: &View<'_>) -> CommandResult {
     }
     let start = view.rng().below(database.len() as u64) as usize;
     // Start there and wrap around, until a key that has not expired.
-    let places = view.budget().metered((start..database.len()).chain(0..start), |_| 1);
-    let found = places.filter_map(|place| database.at(place)).find(|(_, entry)| !entry.is_expired(view.now));
+    let positions = view.budget().metered((start..database.len()).chain(0..start), |_| 1);
+    let found =
+        positions.filter_map(|position| database.at(position)).find(|(_, entry)| !entry.is_expired(view.now));
     view.budget().check().map(|()| found.map(|(key, _)| key.clone()).into())
 }
 

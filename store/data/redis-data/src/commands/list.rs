@@ -1,6 +1,6 @@
 //! Commands for lists, except those that remove elements from their ends.
 
-use crate::argument::{at_least, integer, is, place, range};
+use crate::argument::{at_least, integer, is, range, resolve_index};
 use crate::context::{Edit, View};
 use crate::effect::Change;
 use crate::failure::Failure;
@@ -52,7 +52,7 @@ pub(crate) fn llen(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn lindex(view: &View<'_>) -> CommandResult {
     let Some(list) = view.list(view.argument(1))? else { return Ok(Reply::Null) };
-    let index = place(integer(view.argument(2))?, list.len());
+    let index = resolve_index(integer(view.argument(2))?, list.len());
     view.budget().spend(steps_to(index, list.len()))?;
     Ok(usize::try_from(index).ok().and_then(|index| list.at(index)).cloned().into())
 }
@@ -60,7 +60,7 @@ pub(crate) fn lindex(view: &View<'_>) -> CommandResult {
 pub(crate) fn lset(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     let len = edit.view().list(&key)?.map(List::len).ok_or(Failure::NO_SUCH_KEY)?;
-    let index = place(integer(edit.argument(2))?, len);
+    let index = resolve_index(integer(edit.argument(2))?, len);
     edit.budget().spend(steps_to(index, len))?;
     let index = usize::try_from(index).ok().filter(|index| *index < len);
     let index = index.ok_or(Failure::fixed("ERR index out of range"))?;
@@ -166,14 +166,14 @@ pub(crate) fn lpos(view: &View<'_>) -> CommandResult {
     // In Redis, negating the lowest rank overflows, so it skips nothing.
     let skipped = search.rank.checked_abs().map_or(0, |rank| rank - 1);
     let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
-    let places = find(view, list, end, seen, value).skip(skipped).map(|step| match end {
+    let positions = find(view, list, end, seen, value).skip(skipped).map(|step| match end {
         End::Left => step,
         End::Right => list.len() - 1 - step,
     });
     let count = search.count.map_or(1, |count| if count == 0 { usize::MAX } else { count });
-    let mut places = view.budget().collect(places.take(count).map(Reply::count))?;
+    let mut positions = view.budget().collect(positions.take(count).map(Reply::count))?;
     Ok(match search.count {
-        None => places.pop().unwrap_or(Reply::Null),
-        Some(_) => Reply::Array(places),
+        None => positions.pop().unwrap_or(Reply::Null),
+        Some(_) => Reply::Array(positions),
     })
 }

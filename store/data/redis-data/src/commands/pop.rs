@@ -5,7 +5,7 @@ use crate::context::Edit;
 use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::Wide;
-use crate::spec::{CommandResult, Tried};
+use crate::spec::{BlockingResult, CommandResult};
 use crate::value::End;
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -90,14 +90,14 @@ pub(crate) fn rpoplpush(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 /// The arguments of `LMPOP` and `ZMPOP` from the number of keys on.
-pub(crate) struct Several<'a> {
+pub(crate) struct MultiPopArgs<'a> {
     pub(super) keys: &'a [Bytes],
     pub(crate) end: End,
     pub(super) count: usize,
 }
 
 /// Parses these arguments; `names` are the names of the ends.
-pub(super) fn several<'a>(arguments: &'a [Bytes], names: [&str; 2]) -> Result<Several<'a>, Failure> {
+pub(super) fn several<'a>(arguments: &'a [Bytes], names: [&str; 2]) -> Result<MultiPopArgs<'a>, Failure> {
     let number = at_least(&arguments[0], 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
     if number >= arguments.len() - 1 {
         return Err(Failure::SYNTAX);
@@ -115,11 +115,11 @@ pub(super) fn several<'a>(arguments: &'a [Bytes], names: [&str; 2]) -> Result<Se
         }
         _ => return Err(Failure::SYNTAX),
     };
-    Ok(Several { keys, end, count })
+    Ok(MultiPopArgs { keys, end, count })
 }
 
 /// The arguments of `LMPOP` and `BLMPOP` from the number of keys on.
-pub(crate) fn several_lists(arguments: &[Bytes]) -> Result<Several<'_>, Failure> {
+pub(crate) fn several_lists(arguments: &[Bytes]) -> Result<MultiPopArgs<'_>, Failure> {
     several(arguments, ENDS)
 }
 
@@ -133,7 +133,7 @@ fn first_list<'a>(edit: &Edit<'_>, keys: &'a [Bytes]) -> Result<Option<&'a Bytes
     Ok(None)
 }
 
-fn pop_several(edit: &mut Edit<'_>, wanted: &Several<'_>) -> Result<Option<Reply>, Failure> {
+fn pop_several(edit: &mut Edit<'_>, wanted: &MultiPopArgs<'_>) -> Result<Option<Reply>, Failure> {
     let Some(key) = first_list(edit, wanted.keys)? else { return Ok(None) };
     let taken = take(edit, key, wanted.end, wanted.count)?;
     Ok(Some(Reply::Array(vec![Reply::Bulk(key.clone()), bulks(taken)])))
@@ -154,33 +154,33 @@ pub(crate) fn timeout(text: &Bytes) -> Result<Option<u64>, Failure> {
     Ok((ms > 0).then_some(ms))
 }
 
-pub(super) fn tried(done: Option<Reply>, timeout_ms: Option<u64>, otherwise: Reply) -> Tried {
-    done.map_or(Tried::Empty { timeout_ms, otherwise }, Tried::Done)
+pub(super) fn tried(done: Option<Reply>, timeout_ms: Option<u64>, otherwise: Reply) -> BlockingResult {
+    done.map_or(BlockingResult::Empty { timeout_ms, otherwise }, BlockingResult::Done)
 }
 
-pub(crate) fn blocking_pop(edit: &mut Edit<'_>, end: End) -> Result<Tried, Failure> {
+pub(crate) fn blocking_pop(edit: &mut Edit<'_>, end: End) -> Result<BlockingResult, Failure> {
     let (last, before) = edit.arguments.split_last().expect("a command has a name");
     let timeout_ms = timeout(last)?;
     let Some(key) = first_list(edit, &before[1..])? else {
         return Ok(tried(None, timeout_ms, Reply::NullArray));
     };
     let taken = take(edit, key, end, 1)?;
-    Ok(Tried::Done(bulks(std::iter::once(key.clone()).chain(taken).collect())))
+    Ok(BlockingResult::Done(bulks(std::iter::once(key.clone()).chain(taken).collect())))
 }
 
-pub(crate) fn blmpop(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn blmpop(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let wanted = several_lists(&edit.arguments[2..])?;
     let timeout_ms = timeout(edit.argument(1))?;
     Ok(tried(pop_several(edit, &wanted)?, timeout_ms, Reply::NullArray))
 }
 
-pub(crate) fn blmove(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn blmove(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let (from, onto) = ends(edit)?;
     let timeout_ms = timeout(edit.argument(5))?;
     Ok(tried(shift(edit, from, onto)?.map(Reply::Bulk), timeout_ms, Reply::Null))
 }
 
-pub(crate) fn brpoplpush(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn brpoplpush(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let timeout_ms = timeout(edit.argument(3))?;
     Ok(tried(shift(edit, End::Right, End::Left)?.map(Reply::Bulk), timeout_ms, Reply::Null))
 }

@@ -5,25 +5,25 @@ use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use bytes::Bytes;
 use quorate_resp::Reply;
 
 /// An option for the key's expiry.
 #[derive(Clone, Copy)]
-enum When<'a> {
+enum ExpiryOption<'a> {
     /// A number of units from now on.
     In { amount: &'a Bytes, unit_ms: i64 },
     /// A number of units since 1970.
     At { amount: &'a Bytes, unit_ms: i64 },
 }
 
-impl When<'_> {
+impl ExpiryOption<'_> {
     /// The expiry for this command.
     fn at_ms(self, edit: &Edit<'_>, command: &str) -> Result<i64, Failure> {
         let (amount, unit_ms, start_ms) = match self {
-            When::In { amount, unit_ms } => (amount, unit_ms, edit.now.0),
-            When::At { amount, unit_ms } => (amount, unit_ms, -edit.dataset.ahead_ms()),
+            ExpiryOption::In { amount, unit_ms } => (amount, unit_ms, edit.now.0),
+            ExpiryOption::At { amount, unit_ms } => (amount, unit_ms, -edit.dataset.ahead_ms()),
         };
         let amount = integer(amount)?;
         let at_ms = amount.checked_mul(unit_ms).and_then(|ms| ms.checked_add(start_ms));
@@ -32,22 +32,22 @@ impl When<'_> {
 }
 
 /// Parses the option `arg` with its argument, if it is about expiry.
-fn when<'a>(arg: &Bytes, amount: Option<&'a Bytes>) -> Option<When<'a>> {
+fn when<'a>(arg: &Bytes, amount: Option<&'a Bytes>) -> Option<ExpiryOption<'a>> {
     let amount = amount?;
     Some(match () {
-        () if is(arg, "ex") => When::In { amount, unit_ms: 1000 },
-        () if is(arg, "px") => When::In { amount, unit_ms: 1 },
-        () if is(arg, "exat") => When::At { amount, unit_ms: 1000 },
-        () if is(arg, "pxat") => When::At { amount, unit_ms: 1 },
+        () if is(arg, "ex") => ExpiryOption::In { amount, unit_ms: 1000 },
+        () if is(arg, "px") => ExpiryOption::In { amount, unit_ms: 1 },
+        () if is(arg, "exat") => ExpiryOption::At { amount, unit_ms: 1000 },
+        () if is(arg, "pxat") => ExpiryOption::At { amount, unit_ms: 1 },
         () => return None,
     })
 }
 
 /// Whether both options are the same. Redis uses the last of several equal options, and rejects different ones.
-fn is_same_option(one: &When<'_>, other: &When<'_>) -> bool {
+fn is_same_option(one: &ExpiryOption<'_>, other: &ExpiryOption<'_>) -> bool {
     match (one, other) {
-        (When::In { unit_ms: a, .. }, When::In { unit_ms: b, .. })
-        | (When::At { unit_ms: a, .. }, When::At { unit_ms: b, .. }) => a == b,
+        (ExpiryOption::In { unit_ms: a, .. }, ExpiryOption::In { unit_ms: b, .. })
+        | (ExpiryOption::At { unit_ms: a, .. }, ExpiryOption::At { unit_ms: b, .. }) => a == b,
         _ => false,
     }
 }
@@ -58,7 +58,7 @@ struct SetOptions<'a> {
     if_present: bool,
     gets: bool,
     keeps_expiry: bool,
-    when: Option<When<'a>>,
+    when: Option<ExpiryOption<'a>>,
 }
 
 fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
@@ -90,7 +90,7 @@ fn set_options(arguments: &[Bytes]) -> Result<SetOptions<'_>, Failure> {
 
 fn put(edit: &mut Edit<'_>, key: &Bytes, value: &Bytes, expiry: Expiry) {
     let (key, value) = (key.clone(), value.clone());
-    edit.make(Change::PutString { key, value, form: Form::Whole, expiry });
+    edit.make(Change::PutString { key, value, encoding: StringEncoding::Auto, expiry });
 }
 
 pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
@@ -121,7 +121,7 @@ pub(crate) fn setnx(edit: &mut Edit<'_>) -> CommandResult {
 }
 
 pub(crate) fn set_for(edit: &mut Edit<'_>, unit_ms: i64, name: &str) -> CommandResult {
-    let at_ms = When::In { amount: edit.argument(2), unit_ms }.at_ms(edit, name)?;
+    let at_ms = ExpiryOption::In { amount: edit.argument(2), unit_ms }.at_ms(edit, name)?;
     put(edit, edit.argument(1), edit.argument(3), Expiry::At(at_ms));
     Ok(Reply::OK)
 }
@@ -183,7 +183,7 @@ pub(crate) fn getdel(edit: &mut Edit<'_>) -> CommandResult {
 
 pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1);
-    let mut option: Option<When<'_>> = None;
+    let mut option: Option<ExpiryOption<'_>> = None;
     let mut persists = false;
     let mut at = 2;
     while let Some(arg) = edit.arguments.get(at) {
@@ -203,7 +203,7 @@ pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
     match option {
         Some(when) => {
             let at_ms = when.at_ms(edit, "getex")?;
-            let is_past = matches!(when, When::At { .. }) && at_ms <= edit.now.0;
+            let is_past = matches!(when, ExpiryOption::At { .. }) && at_ms <= edit.now.0;
             let key = key.clone();
             edit.make(if is_past { Change::Delete { key } } else { Change::ExpireAt { key, at_ms } });
         }

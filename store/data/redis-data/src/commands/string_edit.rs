@@ -1,12 +1,12 @@
 //! Commands for parts of strings, and for strings as numbers.
 
-use crate::argument::{integer, place};
+use crate::argument::{integer, resolve_index};
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::number::Wide;
 use crate::spec::CommandResult;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use bytes::Bytes;
 use quorate_resp::{Reply, put_integer};
 
@@ -17,7 +17,7 @@ pub(crate) fn append(edit: &mut Edit<'_>) -> CommandResult {
     let end = edit.reserve_string(&key, old, old, bytes.len())?;
     edit.make(match len {
         Some(offset) => Change::Overwrite { key, offset, bytes },
-        None => Change::PutString { key, value: bytes, form: Form::Whole, expiry: Expiry::Kept },
+        None => Change::PutString { key, value: bytes, encoding: StringEncoding::Auto, expiry: Expiry::Kept },
     });
     Ok(Reply::count(end))
 }
@@ -42,7 +42,8 @@ pub(crate) fn getrange(view: &View<'_>) -> CommandResult {
         return Ok(Reply::Bulk(Bytes::new()));
     }
     // Unlike in other commands, an end before the first byte means the first byte.
-    let (start, end) = (place(start, bytes.len()).max(0) as usize, place(end, bytes.len()).max(0) as usize);
+    let (start, end) =
+        (resolve_index(start, bytes.len()).max(0) as usize, resolve_index(end, bytes.len()).max(0) as usize);
     let end = end.min(bytes.len().saturating_sub(1));
     let is_empty = start > end || bytes.is_empty();
     Ok(Reply::Bulk(if is_empty { Bytes::new() } else { bytes.slice(start..=end) }))
@@ -55,7 +56,12 @@ pub(crate) fn increment(edit: &mut Edit<'_>, amount: i64) -> CommandResult {
     let sum = value.checked_add(amount).ok_or(Failure::OVERFLOW)?;
     let mut text = Vec::new();
     put_integer(&mut text, sum);
-    edit.make(Change::PutString { key, value: text.into(), form: Form::Whole, expiry: Expiry::Kept });
+    edit.make(Change::PutString {
+        key,
+        value: text.into(),
+        encoding: StringEncoding::Auto,
+        expiry: Expiry::Kept,
+    });
     Ok(Reply::Integer(sum))
 }
 
@@ -76,6 +82,11 @@ pub(crate) fn incrbyfloat(edit: &mut Edit<'_>) -> CommandResult {
     let amount = Wide::parse(edit.argument(2)).ok_or(Failure::NOT_FLOAT)?;
     let sum = Bytes::from(value.add(amount).ok_or(Failure::INFINITE)?.text());
     edit.budget().spend(Wide::steps(&sum))?;
-    edit.make(Change::PutString { key, value: sum.clone(), form: Form::Printed, expiry: Expiry::Kept });
+    edit.make(Change::PutString {
+        key,
+        value: sum.clone(),
+        encoding: StringEncoding::Text,
+        expiry: Expiry::Kept,
+    });
     Ok(Reply::Bulk(sum))
 }

@@ -10,7 +10,7 @@ use crate::context::Edit;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
-use crate::value::Form;
+use crate::value::StringEncoding;
 use quorate_resp::{Reply, parse_integer};
 
 const NS_PER_MS: i128 = 1_000_000;
@@ -19,8 +19,8 @@ const NS_PER_S: i128 = 1_000_000_000;
 const LIMIT_MAX_NS: i128 = 1_000_000_000 * NS_PER_S;
 
 /// An argument of at least `least`.
-fn number(edit: &Edit<'_>, place: usize, least: i64) -> Result<i128, Failure> {
-    let value = integer(edit.argument(place))?;
+fn number(edit: &Edit<'_>, position: usize, least: i64) -> Result<i128, Failure> {
+    let value = integer(edit.argument(position))?;
     if value < least { Err(Failure::OUT_OF_RANGE) } else { Ok(value.into()) }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     if due_ns != found_ns {
         let at_ms = i64::try_from((due_ns + NS_PER_MS - 1) / NS_PER_MS).unwrap_or(i64::MAX);
         let (value, expiry) = (due_ns.to_string().into(), Expiry::At(at_ms));
-        edit.make(Change::PutString { key: key.clone(), value, form: Form::Whole, expiry });
+        edit.make(Change::PutString { key: key.clone(), value, encoding: StringEncoding::Auto, expiry });
     }
     let can_retry = is_refused && increment_ns <= tolerance_ns;
     Ok(Reply::Array(vec![

@@ -46,7 +46,7 @@ pub(crate) fn to_lua(lua: &Lua, reply: &Reply, protocol: Protocol, budget: &Budg
     let is_3 = protocol == Protocol::Resp3;
     let text = |text: &[u8]| lua.create_string(text).map(Value::String);
     Ok(match reply {
-        Reply::Kept(kept) => to_lua(lua, kept.reply(), protocol, budget)?,
+        Reply::Memoized(memoized) => to_lua(lua, memoized.reply(), protocol, budget)?,
         Reply::Status(status) => field(lua, "ok", text(status)?)?,
         Reply::Error(error) => {
             let table = error_table(lua, &coded(error))?;

@@ -124,9 +124,9 @@ impl Loading {
         }
         let entry = read_entry(value)?;
         let parts_incarnation = entry.value.parts().map(|parts| parts.incarnation());
-        let place = self.databases[at].push(absent, &name, entry);
+        let position = self.databases[at].push(absent, &name, entry);
         if let Some(incarnation) = parts_incarnation
-            && self.owners.insert(incarnation, Owner::Value(at, place)).is_some()
+            && self.owners.insert(incarnation, Owner::Value(at, position)).is_some()
         {
             return Err(DecodeError::Invalid { field: "incarnation" });
         }
@@ -136,9 +136,9 @@ impl Loading {
     /// Parts of one collection.
     fn parts(&mut self, rows: &[Row]) -> Result<(), DecodeError> {
         let incarnation = rows[0].incarnation;
-        let Some(Owner::Value(at, place)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
+        let Some(Owner::Value(at, position)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
         let gone = &mut self.gone;
-        self.databases[at].change(place, |entry| {
+        self.databases[at].change(position, |entry| {
             let parts = entry.value.parts_mut().expect("it had parts when it was read");
             let mut new = Vec::with_capacity(rows.len());
             for Row { kind, name, value, .. } in rows {
@@ -160,8 +160,8 @@ impl Loading {
         for (incarnation, owner) in &self.owners {
             let is_empty = match *owner {
                 Owner::Database(_) => false,
-                Owner::Value(at, place) => {
-                    let ended = self.databases[at].change(place, |entry| {
+                Owner::Value(at, position) => {
+                    let ended = self.databases[at].change(position, |entry| {
                         let parts = entry.value.parts_mut().expect("it had parts when it was read");
                         parts.end_load(generation, are_old).map(|()| entry.value.is_empty())
                     });

@@ -79,7 +79,8 @@ impl Sweep<'_> {
                 Kind::KeyGone | Kind::PartGone => {}
                 Kind::Key => {
                     key = self.find_key(row);
-                    key.into_iter().for_each(|(at, place)| self.databases[at].keys_mut().carry_key(place));
+                    key.into_iter()
+                        .for_each(|(at, position)| self.databases[at].keys_mut().carry_key(position));
                 }
                 Kind::Part if seen.replace(row.incarnation) == Some(row.incarnation) => {}
                 Kind::Part => match self.collection(row.incarnation, key) {
@@ -100,24 +101,23 @@ impl Sweep<'_> {
     /// Writes parts of a collection again. It usually still has the `key` that its page names.
     fn collection(&mut self, incarnation: Incarnation, key: Option<KeyPosition>) -> Swept {
         let databases = &*self.databases;
-        let of = |(at, place): KeyPosition| {
-            Some(databases[at].keys().all().hashed(place).1.value.parts()?.incarnation())
+        let of = |(at, position): KeyPosition| {
+            Some(databases[at].keys().all().hashed(position).1.value.parts()?.incarnation())
         };
         let all = || {
-            let places = databases
-                .iter()
-                .enumerate()
-                .flat_map(|(at, database)| (0..database.keys().all().len()).map(move |place| (at, place)));
-            places.filter_map(|place| Some((of(place)?, place))).collect()
+            let positions = databases.iter().enumerate().flat_map(|(at, database)| {
+                (0..database.keys().all().len()).map(move |position| (at, position))
+            });
+            positions.filter_map(|position| Some((of(position)?, position))).collect()
         };
         let named = key.filter(|key| of(*key) == Some(incarnation));
         let found = named.or_else(|| self.collections.get_or_insert_with(all).get(&incarnation).copied());
-        let Some((at, place)) = found else { return Swept::Free };
+        let Some((at, position)) = found else { return Swept::Free };
         let keys = self.databases[at].keys_mut();
-        let fits = keys.all().hashed(place).1.value.memory_bytes() as u64 <= self.spare_bytes;
+        let fits = keys.all().hashed(position).1.value.memory_bytes() as u64 <= self.spare_bytes;
         let mut no_capacity = 0;
         match keys.carry_parts(
-            place,
+            position,
             self.generation,
             if fits { &mut self.capacity } else { &mut no_capacity },
         ) {

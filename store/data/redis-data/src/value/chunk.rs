@@ -1,7 +1,7 @@
 //! A part of a list.
 
 use super::End;
-use super::digest::{Sequence, Share};
+use super::digest::{ElementDigest, Sequence};
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};
 use std::collections::VecDeque;
@@ -61,32 +61,32 @@ impl Chunk {
     /// The digest, computed from all elements.
     pub(crate) fn count_sequence(&self) -> Sequence {
         let mut sequence = Sequence::default();
-        self.elements.iter().for_each(|element| sequence.push(End::Right, Share::of(element)));
+        self.elements.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
         sequence
     }
 
     /// Pushes an element. Returns its share of the digest.
-    pub(crate) fn push(&mut self, end: End, element: Bytes) -> Share {
-        let share = Share::of(&element);
-        self.sequence.push(end, share);
+    pub(crate) fn push(&mut self, end: End, element: Bytes) -> ElementDigest {
+        let element_digest = ElementDigest::of(&element);
+        self.sequence.push(end, element_digest);
         self.len_bytes += element.len();
         match end {
             End::Left => self.elements.push_front(element),
             End::Right => self.elements.push_back(element),
         }
-        share
+        element_digest
     }
 
     /// Removes an element. Also returns its share of the digest.
-    pub(crate) fn pop(&mut self, end: End) -> Option<(Bytes, Share)> {
+    pub(crate) fn pop(&mut self, end: End) -> Option<(Bytes, ElementDigest)> {
         let element = match end {
             End::Left => self.elements.pop_front(),
             End::Right => self.elements.pop_back(),
         }?;
         self.len_bytes -= element.len();
-        let share = Share::of(&element);
-        self.sequence.pop(end, share);
-        Some((element, share))
+        let element_digest = ElementDigest::of(&element);
+        self.sequence.pop(end, element_digest);
+        Some((element, element_digest))
     }
 
     /// Replaces the element at `index`, which must exist. Returns the old one.
@@ -94,7 +94,7 @@ impl Chunk {
         self.len_bytes += element.len();
         let old = std::mem::replace(&mut self.elements[index], element);
         self.len_bytes -= old.len();
-        self.sequence.replace(index, Share::of(&old), Share::of(&self.elements[index]));
+        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(&self.elements[index]));
         old
     }
 

@@ -7,7 +7,7 @@
 
 use super::End;
 use super::chunk::Chunk;
-use super::digest::{Sequence, Share};
+use super::digest::{ElementDigest, Sequence};
 use super::parts::{Parts, PutRow};
 use crate::incarnation::Incarnation;
 use bytes::Bytes;
@@ -134,11 +134,11 @@ impl Chunks {
     pub(crate) fn pop(&mut self, end: End) -> Option<Bytes> {
         let at = if end == End::Left { 0 } else { self.all.len().checked_sub(1)? };
         let last = self.all.get_mut(at)?;
-        let (element, share) = last.chunk.pop(end)?;
+        let (element, element_digest) = last.chunk.pop(end)?;
         last.is_changed = true;
         self.len -= 1;
         self.len_bytes -= element.len();
-        self.sequence.pop(end, share);
+        self.sequence.pop(end, element_digest);
         if last.chunk.len() == 0 {
             self.drop_empty(at);
         }
@@ -146,7 +146,7 @@ impl Chunks {
     }
 
     fn drop_empty(&mut self, at: usize) {
-        let empty = self.all.remove(at).expect("there is a chunk at this place");
+        let empty = self.all.remove(at).expect("there is a chunk at this position");
         self.gone.extend(empty.is_stored.then_some(empty.number));
     }
 
@@ -158,7 +158,7 @@ impl Chunks {
         let old = self.all[at].chunk.replace(offset, element);
         self.len_bytes -= old.len();
         let new = self.all[at].chunk.at(offset).expect("it was just put");
-        self.sequence.replace(index, Share::of(&old), Share::of(new));
+        self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(new));
         old
     }
 
@@ -322,7 +322,7 @@ impl Parts for Chunks {
 
 #[cfg(test)]
 mod tests {
-    use super::{Chunks, End, Incarnation, Parts, Sequence, Share};
+    use super::{Chunks, ElementDigest, End, Incarnation, Parts, Sequence};
     use bytes::Bytes;
     use proptest::prelude::*;
 
@@ -342,7 +342,7 @@ mod tests {
     fn check(chunks: &Chunks, model: &[Bytes]) {
         assert_eq!(chunks.len(), model.len());
         let mut sequence = Sequence::default();
-        model.iter().for_each(|element| sequence.push(End::Right, Share::of(element)));
+        model.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
         assert_eq!(chunks.sequence(), sequence);
         assert_eq!(chunks.len_bytes(), model.iter().map(Bytes::len).sum::<usize>());
         assert!(chunks.iter().flat_map(|chunk| chunk.iter()).eq(model));

@@ -73,11 +73,11 @@ impl Default for Sequence {
 
 /// An element of a [`Sequence`], as its digest.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share(u64);
+pub(crate) struct ElementDigest(u64);
 
-impl Share {
-    pub(crate) fn of(bytes: &[u8]) -> Share {
-        Share(xxh3_64(bytes) % PRIME)
+impl ElementDigest {
+    pub(crate) fn of(bytes: &[u8]) -> ElementDigest {
+        ElementDigest(xxh3_64(bytes) % PRIME)
     }
 }
 
@@ -86,25 +86,30 @@ impl Sequence {
         self.sum
     }
 
-    pub(crate) fn push(&mut self, end: End, Share(share): Share) {
+    pub(crate) fn push(&mut self, end: End, ElementDigest(element_digest): ElementDigest) {
         match end {
-            End::Left => self.sum = plus(times(self.sum, BASE), share),
-            End::Right => self.sum = plus(self.sum, times(share, self.power)),
+            End::Left => self.sum = plus(times(self.sum, BASE), element_digest),
+            End::Right => self.sum = plus(self.sum, times(element_digest, self.power)),
         }
         self.power = times(self.power, BASE);
     }
 
     /// Removes the element at this end.
-    pub(crate) fn pop(&mut self, end: End, Share(share): Share) {
+    pub(crate) fn pop(&mut self, end: End, ElementDigest(element_digest): ElementDigest) {
         self.power = times(self.power, BASE_INVERSE);
         match end {
-            End::Left => self.sum = times(minus(self.sum, share), BASE_INVERSE),
-            End::Right => self.sum = minus(self.sum, times(share, self.power)),
+            End::Left => self.sum = times(minus(self.sum, element_digest), BASE_INVERSE),
+            End::Right => self.sum = minus(self.sum, times(element_digest, self.power)),
         }
     }
 
     /// Replaces `old`, which is at `index`, with `new`.
-    pub(crate) fn replace(&mut self, index: usize, Share(old): Share, Share(new): Share) {
+    pub(crate) fn replace(
+        &mut self,
+        index: usize,
+        ElementDigest(old): ElementDigest,
+        ElementDigest(new): ElementDigest,
+    ) {
         let change = minus(new, old);
         self.sum = plus(self.sum, times(change, power(BASE, index as u64)));
     }
@@ -118,12 +123,12 @@ impl Sequence {
 
 #[cfg(test)]
 mod tests {
-    use super::{End, Sequence, Share};
+    use super::{ElementDigest, End, Sequence};
     use proptest::prelude::*;
 
     fn of(elements: &[Vec<u8>]) -> Sequence {
         let mut sequence = Sequence::default();
-        elements.iter().for_each(|element| sequence.push(End::Right, Share::of(element)));
+        elements.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
         sequence
     }
 
@@ -134,17 +139,17 @@ mod tests {
             let mut sequence = of(&start);
             sequence.append(of(&next));
             prop_assert_eq!(sequence, of(&all));
-            sequence.push(End::Left, Share::of(&one));
+            sequence.push(End::Left, ElementDigest::of(&one));
             prop_assert_eq!(sequence, of(&[vec![one.clone()], all.clone()].concat()));
-            sequence.pop(End::Left, Share::of(&one));
-            sequence.push(End::Right, Share::of(&one));
+            sequence.pop(End::Left, ElementDigest::of(&one));
+            sequence.push(End::Right, ElementDigest::of(&one));
             prop_assert_eq!(sequence, of(&[all.clone(), vec![one.clone()]].concat()));
-            sequence.pop(End::Right, Share::of(&one));
+            sequence.pop(End::Right, ElementDigest::of(&one));
             prop_assert_eq!(sequence, of(&all));
-            if let Some(place) = at.checked_rem(all.len()) {
+            if let Some(position) = at.checked_rem(all.len()) {
                 let mut changed = all.clone();
-                sequence.replace(place, Share::of(&all[place]), Share::of(&one));
-                changed[place] = one;
+                sequence.replace(position, ElementDigest::of(&all[position]), ElementDigest::of(&one));
+                changed[position] = one;
                 prop_assert_eq!(sequence, of(&changed));
                 prop_assert_eq!(sequence == of(&all), changed == all);
             }

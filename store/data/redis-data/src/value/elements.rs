@@ -61,7 +61,7 @@ pub(crate) enum Before<V> {
     Few,
 }
 
-impl<V: Beside> Elements<V> {
+impl<V: ElementValue> Elements<V> {
     pub(crate) fn new(keeps_order: bool) -> Elements<V> {
         Elements { table: Table::Few(Box::default()), keeps_order, digest: 0, len_bytes: 0 }
     }
@@ -136,105 +136,105 @@ impl<V: Beside> Elements<V> {
     pub(crate) fn count_digest(&self) -> u64 {
         let len_bytes: usize = self.iter().map(|(name, value)| name.len() + value.row().len()).sum();
         assert_eq!(self.len_bytes, len_bytes, "the size is that of the elements");
-        let elements = (0..self.len()).map(|place| self.element(place).1);
+        let elements = (0..self.len()).map(|position| self.element(position).1);
         elements.fold(self.links(), u64::wrapping_add)
     }
 
-    /// The digests of the name at `place` and of the element.
-    fn element(&self, place: usize) -> (u64, u64) {
+    /// The digests of the name at `position` and of the element.
+    fn element(&self, position: usize) -> (u64, u64) {
         let (name, value) = match &self.table {
             Table::Few(few) => {
-                let (name, value) = few.get_index(place).expect("there is an element at this place");
+                let (name, value) = few.get_index(position).expect("there is an element at this position");
                 (digest::of(name), value)
             }
-            Table::Many(many) => many.all.hashed(place),
+            Table::Many(many) => many.all.hashed(position),
         };
         (name, value.digest(name))
     }
 
-    /// The digest of the order of the elements before and at `place`, if the order is kept.
-    fn link(&self, place: usize) -> u64 {
-        if !self.keeps_order || place == 0 || place >= self.len() {
+    /// The digest of the order of the elements before and at `position`, if the order is kept.
+    fn link(&self, position: usize) -> u64 {
+        if !self.keeps_order || position == 0 || position >= self.len() {
             return 0;
         }
-        let name = |place| self.at(place).map_or(0, |(name, _)| digest::of(name));
-        digest::link(name(place - 1), name(place))
+        let name = |position| self.at(position).map_or(0, |(name, _)| digest::of(name));
+        digest::link(name(position - 1), name(position))
     }
 
     /// The sum of these digests.
     fn links(&self) -> u64 {
         if self.keeps_order {
-            (1..self.len()).map(|place| self.link(place)).fold(0, u64::wrapping_add)
+            (1..self.len()).map(|position| self.link(position)).fold(0, u64::wrapping_add)
         } else {
             0
         }
     }
 
-    /// The share of the element at `place` in the digest, including the order of its neighbors.
-    fn share(&self, place: usize) -> u64 {
-        self.element(place).1.wrapping_add(self.link(place)).wrapping_add(self.link(place + 1))
+    /// The share of the element at `position` in the digest, including the order of its neighbors.
+    fn element_digest(&self, position: usize) -> u64 {
+        self.element(position).1.wrapping_add(self.link(position)).wrapping_add(self.link(position + 1))
     }
 
     /// Adds or replaces an element. A new one is the last.
     pub(crate) fn put(&mut self, name: &Bytes, value: V) -> Before<V> {
         let len_bytes = value.row().len();
-        let (place, old) = match &mut self.table {
+        let (position, old) = match &mut self.table {
             Table::Few(few) => match few.get_full_mut(name) {
-                Some((place, _, old)) => (place, Some(std::mem::replace(old, value))),
+                Some((position, _, old)) => (position, Some(std::mem::replace(old, value))),
                 None => (few.insert_full(Bytes::copy_from_slice(name), value).0, None),
             },
             Table::Many(many) => match many.all.find(name) {
-                Ok(place) => (place, Some(std::mem::replace(many.all.at_mut(place), value))),
+                Ok(position) => (position, Some(std::mem::replace(many.all.at_mut(position), value))),
                 Err(absent) => (many.all.push(absent, Bytes::copy_from_slice(name), value), None),
             },
         };
         self.len_bytes += len_bytes;
         let Some(old) = old else {
             self.len_bytes += name.len();
-            self.digest = self.digest.wrapping_add(self.share(place));
+            self.digest = self.digest.wrapping_add(self.element_digest(position));
             return Before::Absent;
         };
         self.len_bytes -= old.row().len();
-        let (name, now) = self.element(place);
+        let (name, now) = self.element(position);
         self.digest = self.digest.wrapping_add(now).wrapping_sub(old.digest(name));
-        Before::Value(place, old)
+        Before::Value(position, old)
     }
 
     /// Removes an element. If the order is not kept, the last one moves to its place.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Before<V>> {
-        let place = match &self.table {
+        let position = match &self.table {
             Table::Few(few) => few.get_index_of(name)?,
             Table::Many(many) => many.all.find(name).ok()?,
         };
-        let (name, value) = self.take(place);
-        Some(Before::Present(place, name, value))
+        let (name, value) = self.take(position);
+        Some(Before::Present(position, name, value))
     }
 
-    fn take(&mut self, place: usize) -> (Bytes, V) {
-        self.digest = self.digest.wrapping_sub(self.share(place));
+    fn take(&mut self, position: usize) -> (Bytes, V) {
+        self.digest = self.digest.wrapping_sub(self.element_digest(position));
         let element = match &mut self.table {
-            Table::Few(few) if self.keeps_order => few.shift_remove_index(place),
-            Table::Few(few) => few.swap_remove_index(place),
-            Table::Many(many) => Some(many.all.take(place)),
+            Table::Few(few) if self.keeps_order => few.shift_remove_index(position),
+            Table::Few(few) => few.swap_remove_index(position),
+            Table::Many(many) => Some(many.all.take(position)),
         };
-        self.digest = self.digest.wrapping_add(self.link(place));
-        let (name, value) = element.expect("there is an element at this place");
+        self.digest = self.digest.wrapping_add(self.link(position));
+        let (name, value) = element.expect("there is an element at this position");
         self.len_bytes -= name.len() + value.row().len();
         (name, value)
     }
 
-    fn put_back(&mut self, place: usize, name: Bytes, value: V) {
+    fn put_back(&mut self, position: usize, name: Bytes, value: V) {
         self.len_bytes += name.len() + value.row().len();
-        self.digest = self.digest.wrapping_sub(self.link(place));
+        self.digest = self.digest.wrapping_sub(self.link(position));
         match &mut self.table {
-            Table::Few(few) if self.keeps_order => drop(few.shift_insert(place, name, value)),
+            Table::Few(few) if self.keeps_order => drop(few.shift_insert(position, name, value)),
             Table::Few(few) => {
                 let (last, _) = few.insert_full(name, value);
-                few.swap_indices(place, last);
+                few.swap_indices(position, last);
             }
-            Table::Many(many) => many.all.put_back(place, name, value),
+            Table::Many(many) => many.all.put_back(position, name, value),
         }
-        self.digest = self.digest.wrapping_add(self.share(place));
+        self.digest = self.digest.wrapping_add(self.element_digest(position));
     }
 
     /// Stops keeping the order.
@@ -265,11 +265,11 @@ impl<V: Beside> Elements<V> {
     pub(crate) fn restore(&mut self, before: Before<V>) {
         match before {
             Before::Absent => drop(self.take(self.len() - 1)),
-            Before::Value(place, value) => {
-                let name = self.at(place).expect("there is an element at this place").0.clone();
+            Before::Value(position, value) => {
+                let name = self.at(position).expect("there is an element at this position").0.clone();
                 self.put(&name, value);
             }
-            Before::Present(place, name, value) => self.put_back(place, name, value),
+            Before::Present(position, name, value) => self.put_back(position, name, value),
             Before::Order => {
                 self.keeps_order = true;
                 self.digest = self.digest.wrapping_add(self.links());
@@ -300,14 +300,14 @@ impl<V: Beside> Elements<V> {
 }
 
 /// The values in such a table.
-pub trait Beside: Sized + 'static {
+pub trait ElementValue: Sized + 'static {
     /// The digest of both.
     fn digest(&self, name: u64) -> u64;
     fn row(&self) -> &[u8];
     fn of_row(row: &[u8]) -> Result<Self, DecodeError>;
 }
 
-impl Beside for Bytes {
+impl ElementValue for Bytes {
     fn digest(&self, name: u64) -> u64 {
         digest::under(name, self)
     }
@@ -322,7 +322,7 @@ impl Beside for Bytes {
     }
 }
 
-impl Beside for () {
+impl ElementValue for () {
     fn digest(&self, name: u64) -> u64 {
         name
     }
@@ -336,7 +336,7 @@ impl Beside for () {
     }
 }
 
-impl<V: Beside> Parts for Elements<V> {
+impl<V: ElementValue> Parts for Elements<V> {
     fn incarnation(&self) -> Incarnation {
         let Table::Many(many) = &self.table else { unreachable!("few elements have no rows of their own") };
         many.incarnation
@@ -373,9 +373,9 @@ impl<V: Beside> Parts for Elements<V> {
         for (name, row) in rows {
             let all = &mut self.many_mut().all;
             let Err(absent) = all.find(name) else { continue };
-            let place = all.push(absent, Bytes::copy_from_slice(name), V::of_row(row)?);
+            let position = all.push(absent, Bytes::copy_from_slice(name), V::of_row(row)?);
             self.len_bytes += name.len() + row.len();
-            self.digest = self.digest.wrapping_add(self.element(place).1);
+            self.digest = self.digest.wrapping_add(self.element(position).1);
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 
 use super::chunk::Chunk;
 use super::chunks::Chunks;
-use super::digest::{Sequence, Share};
+use super::digest::{ElementDigest, Sequence};
 use super::parts::Parts;
 use crate::incarnation::Incarnation;
 use crate::read_counter::note_read;
@@ -237,7 +237,7 @@ impl List {
     /// The digest, computed from all elements.
     pub(crate) fn count_digest(&self) -> u64 {
         let mut sequence = Sequence::default();
-        self.iter().for_each(|element| sequence.push(End::Right, Share::of(element)));
+        self.iter().for_each(|element| sequence.push(End::Right, ElementDigest::of(element)));
         sequence.digest()
     }
 

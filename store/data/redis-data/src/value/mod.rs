@@ -29,7 +29,7 @@ pub use stream::{
     StreamEntry, StreamGroup, StreamId,
 };
 pub(crate) use stream::{Trim, TrimTo};
-pub use string::{Form, StringValue};
+pub use string::{StringEncoding, StringValue};
 
 use bytes::Bytes;
 
@@ -182,7 +182,7 @@ impl Value {
     /// The visible part of its encoding.
     pub(crate) fn shape(&self) -> u8 {
         match self {
-            Value::String(text) => text.form().number(),
+            Value::String(text) => text.string_encoding().number(),
             Value::Hash(hash) => 10 + u8::from(hash.keeps_order()),
             Value::Set(set) => 20 + u8::from(set.integers().is_some()),
             Value::List(_) => 30,
@@ -206,7 +206,7 @@ impl Value {
     /// The digest, computed from the whole content.
     pub(crate) fn count_digest(&self) -> u64 {
         match self {
-            Value::String(text) => StringValue::new(text.bytes(), text.form()).digest(),
+            Value::String(text) => StringValue::new(text.bytes(), text.string_encoding()).digest(),
             Value::Hash(hash) => hash.count_digest(),
             Value::Set(set) => set.count_digest(),
             Value::List(list) => list.count_digest(),

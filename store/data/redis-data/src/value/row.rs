@@ -24,7 +24,7 @@ impl Value {
         match self {
             Value::String(text) => {
                 out.reserve(2 + text.bytes().len());
-                out.extend([STRING, text.form().number()]);
+                out.extend([STRING, text.string_encoding().number()]);
                 out.extend_from_slice(text.bytes());
             }
             Value::Hash(_) if incarnation.is_some() => out.put_u8(HASH_IN_PARTS),
@@ -71,8 +71,8 @@ impl Value {
         let kind = input.u8()?;
         let value = match kind {
             STRING => {
-                let form = input.read()?;
-                return Ok(Value::String(StringValue::new(&input.rest(), form)));
+                let encoding = input.read()?;
+                return Ok(Value::String(StringValue::new(&input.rest(), encoding)));
             }
             HASH_IN_PARTS => Value::Hash(Hash::many(Incarnation(input.varint()?))),
             SET_IN_PARTS => Value::Set(Set::in_parts(Incarnation(input.varint()?))),

@@ -37,23 +37,23 @@ pub(crate) struct Integers {
 
 impl Integers {
     fn of(all: Vec<i64>) -> Integers {
-        let digest = all.iter().map(|integer| Integers::share(*integer)).fold(0, u64::wrapping_add);
+        let digest = all.iter().map(|integer| Integers::element_digest(*integer)).fold(0, u64::wrapping_add);
         Integers { all, digest }
     }
 
-    /// The share of a member.
-    fn share(integer: i64) -> u64 {
+    /// The digest of a member.
+    fn element_digest(integer: i64) -> u64 {
         digest::of(&integer.to_le_bytes())
     }
 
-    fn insert(&mut self, place: usize, integer: i64) {
-        self.all.insert(place, integer);
-        self.digest = self.digest.wrapping_add(Integers::share(integer));
+    fn insert(&mut self, position: usize, integer: i64) {
+        self.all.insert(position, integer);
+        self.digest = self.digest.wrapping_add(Integers::element_digest(integer));
     }
 
-    fn remove(&mut self, place: usize) -> i64 {
-        let integer = self.all.remove(place);
-        self.digest = self.digest.wrapping_sub(Integers::share(integer));
+    fn remove(&mut self, position: usize) -> i64 {
+        let integer = self.all.remove(position);
+        self.digest = self.digest.wrapping_sub(Integers::element_digest(integer));
         integer
     }
 }
@@ -197,9 +197,9 @@ impl Set {
         match &mut self.members {
             Members::Integers(integers) => {
                 let integer = parse_integer(member).expect("a set that takes any member was mixed before");
-                let place = integers.all.binary_search(&integer).err()?;
-                integers.insert(place, integer);
-                Some(Before::NoInteger(place))
+                let position = integers.all.binary_search(&integer).err()?;
+                integers.insert(position, integer);
+                Some(Before::NoInteger(position))
             }
             // Adding an existing member changes nothing.
             Members::Any(all) => match all.put(member, ()) {
@@ -213,8 +213,8 @@ impl Set {
     pub(crate) fn remove(&mut self, member: &Bytes) -> Option<Before> {
         match &mut self.members {
             Members::Integers(integers) => {
-                let place = integers.all.binary_search(&parse_integer(member)?).ok()?;
-                Some(Before::Integer(place, integers.remove(place)))
+                let position = integers.all.binary_search(&parse_integer(member)?).ok()?;
+                Some(Before::Integer(position, integers.remove(position)))
             }
             Members::Any(all) => all.remove(member).map(Before::Any),
         }
@@ -276,8 +276,10 @@ impl Set {
     /// Undoes the last change.
     pub(crate) fn restore(&mut self, before: Before) {
         match (before, &mut self.members) {
-            (Before::NoInteger(place), Members::Integers(integers)) => drop(integers.remove(place)),
-            (Before::Integer(place, integer), Members::Integers(integers)) => integers.insert(place, integer),
+            (Before::NoInteger(position), Members::Integers(integers)) => drop(integers.remove(position)),
+            (Before::Integer(position, integer), Members::Integers(integers)) => {
+                integers.insert(position, integer);
+            }
             (Before::Integers(integers), Members::Any(_)) => self.members = Members::Integers(integers),
             (Before::Any(before), Members::Any(all)) => all.restore(before),
             (before, _) => unreachable!("{before:?} was another form of set"),

@@ -52,7 +52,7 @@ struct Ranked {
 }
 
 /// The share of a member in the digest.
-fn share(member: &[u8], score: Score) -> u64 {
+fn element_digest(member: &[u8], score: Score) -> u64 {
     digest::under(score.get().to_bits(), member)
 }
 
@@ -211,7 +211,7 @@ impl SortedSet {
         if reply.len_bytes() > KEPT_LEN_MAX_BYTES {
             return Ok(reply);
         }
-        let reply = reply.kept();
+        let reply = reply.memoized();
         self.top.keep(query, last.filter(|_| is_full), reply.clone());
         Ok(reply)
     }
@@ -231,9 +231,9 @@ impl SortedSet {
     pub(crate) fn count_before(&self, (score, member): (Score, &[u8]), or_equal: bool) -> usize {
         match &self.members {
             Members::Packed(packed) => {
-                let place = (score, member);
+                let position = (score, member);
                 let is_before = |(one, ones): &(&[u8], Score)| {
-                    (*ones, *one) < place || (or_equal && (*ones, *one) == place)
+                    (*ones, *one) < position || (or_equal && (*ones, *one) == position)
                 };
                 packed.iter().take_while(is_before).count()
             }
@@ -267,6 +267,6 @@ impl SortedSet {
 
     /// The digest, computed from all members.
     pub(crate) fn count_digest(&self) -> u64 {
-        self.iter().map(|(member, score)| share(member, score)).fold(0, u64::wrapping_add)
+        self.iter().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add)
     }
 }

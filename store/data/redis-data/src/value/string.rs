@@ -11,18 +11,18 @@ const EMBEDDED_LEN_MAX_BYTES: usize = 44;
 /// The digest is computed in blocks of this size.
 const BLOCK_LEN_BYTES: usize = 4096;
 
-/// How a string was created. This determines Redis' encoding.
+/// Which encodings `OBJECT ENCODING` may report for a string. As in Redis, this depends on how it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
-    /// Written as a whole: integers are stored as numbers.
-    Whole,
-    /// The result of a fractional increment: never stored as a number.
-    Printed,
-    /// Changed in a part: never stored in a short form.
-    Edited,
+pub enum StringEncoding {
+    /// `int`, `embstr` or `raw`, depending on the content, as after `SET`.
+    Auto,
+    /// Never `int`, as after `INCRBYFLOAT`.
+    Text,
+    /// Always `raw`, as after `APPEND` or `SETRANGE`.
+    Raw,
 }
 
-impl Form {
+impl StringEncoding {
     /// Its number in the log and in rows.
     pub(crate) fn number(self) -> u8 {
         self as u8
@@ -33,7 +33,7 @@ impl Form {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StringValue {
     bytes: Bytes,
-    form: Form,
+    encoding: StringEncoding,
     /// The sum over all blocks, so that a change only recomputes the blocks that it touches.
     digest: u64,
 }
@@ -54,14 +54,14 @@ pub(crate) struct Before {
     replaced: Bytes,
     /// The length of the whole text.
     len: usize,
-    form: Form,
+    encoding: StringEncoding,
 }
 
 impl StringValue {
-    pub(crate) fn new(bytes: &Bytes, form: Form) -> StringValue {
+    pub(crate) fn new(bytes: &Bytes, encoding: StringEncoding) -> StringValue {
         let bytes = Bytes::copy_from_slice(bytes);
         let digest = count_digest(&bytes, 0, usize::MAX);
-        StringValue { bytes, form, digest }
+        StringValue { bytes, encoding, digest }
     }
 
     /// The content.
@@ -70,14 +70,16 @@ impl StringValue {
         &self.bytes
     }
 
-    pub(crate) fn form(&self) -> Form {
-        self.form
+    pub(crate) fn string_encoding(&self) -> StringEncoding {
+        self.encoding
     }
 
     pub(crate) fn encoding(&self) -> &'static str {
-        match self.form {
-            Form::Whole if parse_integer(&self.bytes).is_some() => "int",
-            Form::Whole | Form::Printed if self.bytes.len() <= EMBEDDED_LEN_MAX_BYTES => "embstr",
+        match self.encoding {
+            StringEncoding::Auto if parse_integer(&self.bytes).is_some() => "int",
+            StringEncoding::Auto | StringEncoding::Text if self.bytes.len() <= EMBEDDED_LEN_MAX_BYTES => {
+                "embstr"
+            }
             _ => "raw",
         }
     }
@@ -87,15 +89,15 @@ impl StringValue {
         let start = offset.min(self.bytes.len());
         let end = (offset + len).min(self.bytes.len());
         let replaced = Bytes::copy_from_slice(&self.bytes[start..end]);
-        Before { offset: start, replaced, len: self.bytes.len(), form: self.form }
+        Before { offset: start, replaced, len: self.bytes.len(), encoding: self.encoding }
     }
 
     /// Undoes the last change.
     pub(crate) fn restore(&mut self, before: Before) {
-        let Before { offset, replaced, len, form } = before;
+        let Before { offset, replaced, len, encoding } = before;
         self.overwrite(offset, &replaced);
         self.change(len, usize::MAX, |bytes| bytes.truncate(len));
-        self.form = form;
+        self.encoding = encoding;
     }
 
     /// Changes the bytes from `start` to `end` with `work`. If this includes the last byte, the length can change.
@@ -126,31 +128,31 @@ impl StringValue {
             edited[offset..end].copy_from_slice(bytes);
             *content = edited.freeze();
         });
-        self.form = Form::Edited;
+        self.encoding = StringEncoding::Raw;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Form, StringValue};
+    use super::{StringEncoding, StringValue};
     use bytes::Bytes;
 
     #[test]
     fn encodings() {
-        let check = |bytes: &[u8], form, expect| {
-            assert_eq!(StringValue::new(&Bytes::copy_from_slice(bytes), form).encoding(), expect);
+        let check = |bytes: &[u8], encoding, expect| {
+            assert_eq!(StringValue::new(&Bytes::copy_from_slice(bytes), encoding).encoding(), expect);
         };
-        check(b"12", Form::Whole, "int");
-        check(b"012", Form::Whole, "embstr");
-        check(b"12", Form::Printed, "embstr");
-        check(&[b'a'; 44], Form::Whole, "embstr");
-        check(&[b'a'; 45], Form::Whole, "raw");
-        check(b"1", Form::Edited, "raw");
+        check(b"12", StringEncoding::Auto, "int");
+        check(b"012", StringEncoding::Auto, "embstr");
+        check(b"12", StringEncoding::Text, "embstr");
+        check(&[b'a'; 44], StringEncoding::Auto, "embstr");
+        check(&[b'a'; 45], StringEncoding::Auto, "raw");
+        check(b"1", StringEncoding::Raw, "raw");
     }
 
     #[test]
     fn the_digest_follows_every_change() {
-        let mut text = StringValue::new(&Bytes::from_static(b"abc"), Form::Whole);
+        let mut text = StringValue::new(&Bytes::from_static(b"abc"), StringEncoding::Auto);
         let mut steps = Vec::new();
         for (offset, len) in
             [(1, 1), (3, 4092), (4095, 2), (20_000, 0), (12_288, 5000), (0, 1), (30_000, 9000)]
@@ -160,7 +162,7 @@ mod tests {
             text.overwrite(offset, &bytes);
             assert_eq!(
                 text.digest(),
-                StringValue::new(text.bytes(), Form::Whole).digest(),
+                StringValue::new(text.bytes(), StringEncoding::Auto).digest(),
                 "{offset}, {len}"
             );
         }
@@ -173,7 +175,7 @@ mod tests {
 
     #[test]
     fn overwriting_leaves_what_readers_hold() {
-        let mut text = StringValue::new(&Bytes::from_static(b"abc"), Form::Whole);
+        let mut text = StringValue::new(&Bytes::from_static(b"abc"), StringEncoding::Auto);
         let held = text.bytes().clone();
         text.overwrite(5, b"x");
         text.overwrite(1, b"B");

@@ -44,7 +44,7 @@ fn header(id: u64, flags: u16, count: usize, pages: usize) -> PageHeader {
 
 /// One page that is being filled: its elements, and the keys and values after them.
 #[derive(Default)]
-struct Filling {
+struct PageBuilder {
     first_key: Vec<u8>,
     /// For each element: the fields that do not depend on its position, and where its key begins in `data`.
     elements: Vec<(Element, usize)>,
@@ -57,7 +57,7 @@ enum Element {
     Pair { flags: u32, key_len: u32, value_len: u32 },
 }
 
-impl Filling {
+impl PageBuilder {
     fn len_bytes(&self) -> usize {
         PAGE_HEADER_LEN_BYTES + self.elements.len() * ELEMENT_LEN_BYTES + self.data.len()
     }
@@ -106,9 +106,9 @@ impl Filling {
 
 #[derive(Default)]
 pub(crate) struct Tree {
-    leaf: Filling,
+    leaf: PageBuilder,
     /// The levels above the leaves, lowest first.
-    branches: Vec<Filling>,
+    branches: Vec<PageBuilder>,
     last_key: Option<Vec<u8>>,
 }
 
@@ -149,7 +149,7 @@ impl Tree {
         let (mut key, mut page) = (key.to_vec(), page);
         loop {
             if level == self.branches.len() {
-                self.branches.push(Filling::default());
+                self.branches.push(PageBuilder::default());
             }
             let branch = &mut self.branches[level];
             let is_full = branch.len_bytes() + ELEMENT_LEN_BYTES + key.len() > pages.page_len_bytes;

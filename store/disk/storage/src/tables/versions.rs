@@ -15,9 +15,9 @@ pub(super) struct Version {
     pub(super) files: Files,
 }
 
-pub(super) struct Versions(Mutex<Known>);
+pub(super) struct Versions(Mutex<VersionsState>);
 
-struct Known {
+struct VersionsState {
     newest: Arc<Version>,
     /// By their last commit: the number of readers, and their files if these are not the newest.
     readers: BTreeMap<u64, (usize, Option<Arc<Version>>)>,
@@ -25,7 +25,7 @@ struct Known {
 
 impl Versions {
     pub(super) fn new(files: Files) -> Self {
-        Versions(Mutex::new(Known {
+        Versions(Mutex::new(VersionsState {
             newest: Arc::new(Version { flushed: 0, files }),
             readers: BTreeMap::new(),
         }))

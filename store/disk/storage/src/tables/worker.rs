@@ -6,7 +6,7 @@ use super::state::Buffer;
 use super::store::{Jobs, Store};
 use crate::free_space::FreeSpace;
 use lsm_tree::CompressionType;
-use quorate_table::{Goal, Record, TableError, WriteFile};
+use quorate_table::{MergeGoal, Record, TableError, WriteFile};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -56,7 +56,7 @@ impl Worker {
         while let Some(Jobs { full, defragment }) = self.store.jobs(timeout) {
             self.flushed.retain(|buffer| Arc::strong_count(buffer) > 1);
             if self.defragmenting.is_none() && defragment.is_some() {
-                self.directory.files_mut().plan(Goal::Defragment);
+                self.directory.files_mut().plan(MergeGoal::Defragment);
                 self.defragmenting = defragment;
             }
             let is_busy = match full {
@@ -114,7 +114,7 @@ impl Worker {
         // Garbage must not use the space that writes need before they reach the reserve.
         let headroom = free.map_or(u64::MAX, |free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
         let is_tight = is_low || self.directory.files().garbage_len_bytes() > headroom;
-        if !self.directory.files_mut().plan(if is_tight { Goal::LowDisk } else { Goal::Bounded }) {
+        if !self.directory.files_mut().plan(if is_tight { MergeGoal::LowDisk } else { MergeGoal::Bounded }) {
             return Ok(false);
         }
         let free_len_bytes = free.map_or(u64::MAX, |free| free.len_bytes);

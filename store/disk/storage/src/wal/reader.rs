@@ -110,17 +110,17 @@ impl Index {
     }
 
     fn add(&mut self, offset: u64, batch: &Bytes) -> Result<(), quorate_types::codec::DecodeError> {
-        for (group, record, place) in format::records(batch)? {
+        for (group, record, position) in format::records(batch)? {
             match record {
                 Record::Entries(entries) => {
                     let (first, records) = (entries[0].index, self.groups.entry(group).or_default());
                     records.truncate(records.partition_point(|earlier| earlier.first < first));
-                    let (offset, len_bytes) = (offset + place.start as u64, place.len());
+                    let (offset, len_bytes) = (offset + position.start as u64, position.len());
                     records.push(Indexed {
                         first,
                         offset,
                         len_bytes,
-                        checksum: crc32c::crc32c(&batch[place]),
+                        checksum: crc32c::crc32c(&batch[position]),
                     });
                 }
                 Record::Reset(_) => _ = self.groups.remove(&group),

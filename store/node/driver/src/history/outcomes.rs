@@ -11,14 +11,14 @@ const RANGES: usize = (RANGES_PER_POWER * POWERS) as usize;
 
 /// The requests since the last call of [`Outcomes::take`].
 pub struct Outcomes {
-    /// The number of answered requests by latency.
-    answered: [AtomicU32; RANGES],
+    /// The number of successful requests by latency.
+    succeeded: [AtomicU32; RANGES],
     refused: AtomicU32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Taken {
-    pub answered: u64,
+pub struct OutcomeSummary {
+    pub succeeded: u64,
     pub refused: u64,
     pub median_us: u64,
     pub p99_us: u64,
@@ -26,13 +26,13 @@ pub struct Taken {
 
 impl Outcomes {
     pub fn new() -> Outcomes {
-        Outcomes { answered: std::array::from_fn(|_| AtomicU32::new(0)), refused: AtomicU32::new(0) }
+        Outcomes { succeeded: std::array::from_fn(|_| AtomicU32::new(0)), refused: AtomicU32::new(0) }
     }
 
-    /// `count` requests were answered together.
-    pub fn answered(&self, took: Duration, count: usize) {
+    /// `count` requests succeeded together.
+    pub fn succeeded(&self, took: Duration, count: usize) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.answered[range_of(took)].fetch_add(count, Ordering::Relaxed);
+        self.succeeded[range_of(took)].fetch_add(count, Ordering::Relaxed);
     }
 
     /// `count` requests got an error, because this node could not execute them.
@@ -41,21 +41,21 @@ impl Outcomes {
     }
 
     /// The counts since the last call.
-    pub fn take(&self) -> Taken {
+    pub fn take(&self) -> OutcomeSummary {
         let counts: [u64; RANGES] =
-            std::array::from_fn(|range| self.answered[range].swap(0, Ordering::Relaxed).into());
-        let answered = counts.iter().sum();
+            std::array::from_fn(|range| self.succeeded[range].swap(0, Ordering::Relaxed).into());
+        let succeeded = counts.iter().sum();
         // The upper end of the range with the latency that `percent` of the requests do not exceed.
         let percentile_us = |percent: u64| {
             let mut before = 0;
             let range = counts.iter().position(|count| {
                 before += count;
-                before > 0 && before * 100 >= answered * percent
+                before > 0 && before * 100 >= succeeded * percent
             });
             range.map_or(0, end_us)
         };
-        Taken {
-            answered,
+        OutcomeSummary {
+            succeeded,
             refused: self.refused.swap(0, Ordering::Relaxed).into(),
             median_us: percentile_us(50),
             p99_us: percentile_us(99),
@@ -81,7 +81,7 @@ fn end_us(range: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Outcomes, RANGES, Taken, end_us, range_of};
+    use super::{OutcomeSummary, Outcomes, RANGES, end_us, range_of};
     use std::time::Duration;
 
     #[test]
@@ -97,11 +97,11 @@ mod tests {
     #[test]
     fn counts_are_taken_once() {
         let outcomes = Outcomes::new();
-        (0..98).for_each(|_| outcomes.answered(Duration::from_micros(100), 1));
-        outcomes.answered(Duration::from_millis(3), 2);
+        (0..98).for_each(|_| outcomes.succeeded(Duration::from_micros(100), 1));
+        outcomes.succeeded(Duration::from_millis(3), 2);
         outcomes.refused(1);
-        let expect = Taken { answered: 100, refused: 1, median_us: 111, p99_us: 3071 };
+        let expect = OutcomeSummary { succeeded: 100, refused: 1, median_us: 111, p99_us: 3071 };
         assert_eq!(outcomes.take(), expect);
-        assert_eq!(outcomes.take(), Taken::default());
+        assert_eq!(outcomes.take(), OutcomeSummary::default());
     }
 }

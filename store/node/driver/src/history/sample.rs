@@ -31,7 +31,7 @@ pub struct KeyspaceSample {
     /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is not known.
     pub staleness: Option<Duration>,
     /// The number of requests of this node's clients that got a response.
-    pub answered: u64,
+    pub succeeded: u64,
     /// The number of requests that failed, because the node could not execute them.
     pub refused: u64,
     pub median: Duration,
@@ -56,7 +56,7 @@ pub enum Availability {
 layout! {
     struct Sample { unix_s, log_sync, free_disk_len_bytes, silent, round_trips, keyspaces }
     struct KeyspaceSample {
-        name, availability, leads, staleness as staleness, answered, refused, median, p99, applied, keys, len_bytes
+        name, availability, leads, staleness as staleness, succeeded, refused, median, p99, applied, keys, len_bytes
     }
     enum Availability: "availability" {
         0 = Nothing,
@@ -92,7 +92,7 @@ mod tests {
             availability: Availability::Reads,
             leads: 1,
             staleness: Some(Duration::from_millis(40)),
-            answered: 2,
+            succeeded: 2,
             refused: 3,
             median: Duration::from_micros(4),
             p99: Duration::from_micros(5),

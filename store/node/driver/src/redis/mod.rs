@@ -14,7 +14,7 @@ use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
 use blocking::BlockingRequest;
-use quorate_node::declaration::WRITE_COPIES;
+use quorate_node::declaration::DEFAULT_WRITE_QUORUM;
 use quorate_node::{
     Input, MachineInput, Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ReplicaStatus, ToGroup,
     ToMachine,
@@ -151,7 +151,7 @@ impl Keyspace {
     fn submit(&self, request: RedisRequest, quorum: Quorum) -> Result<bool, RequestFailure> {
         let group = self.shard().group.id;
         if !self.level().has_leader() {
-            if self.node.roster.bootstrapping.is_pending() {
+            if self.node.peer_directory.bootstrapping.is_pending() {
                 // Another member may know that this one has lost its data.
                 return Err(RequestFailure::NoLeader);
             }
@@ -200,7 +200,7 @@ impl Keyspace {
     /// How many nodes must have a write before it is acknowledged, in a keyspace without a leader.
     #[must_use]
     pub fn write_copies(&self) -> usize {
-        self.declaration().writes.unwrap_or(WRITE_COPIES).into()
+        self.declaration().writes.unwrap_or(DEFAULT_WRITE_QUORUM).into()
     }
 
     /// The size of each database on this node, in order. Empty if the keyspace holds etcd keys. On the leader, this

@@ -1,21 +1,21 @@
 //! The handshake of a connection between nodes.
 //!
 //! ```text
-//! dialler:  "QRPEER", 2 B LE version, 8 B LE cluster, 8 B LE from, 8 B LE to, 8 B LE bootstrap id, 4 B LE cluster version,
+//! dialer:   "QRPEER", 2 B LE version, 8 B LE cluster, 8 B LE from, 8 B LE to, 8 B LE bootstrap id, 4 B LE cluster version,
 //!           1 B lane, 32 B random, 2 B LE len, len bytes: its peer address and its client URLs, comma-separated
-//! accepter: 1 B: 64 and 32 B random, if members share a secret
-//! dialler:  32 B proof, if requested
-//! accepter: 1 B: 0 accepted, else the reason for the rejection; 32 B proof, if members share a secret
+//! acceptor: 1 B: 64 and 32 B random, if members share a secret
+//! dialer:   32 B proof, if requested
+//! acceptor: 1 B: 0 accepted, else the reason for the rejection; 32 B proof, if members share a secret
 //! ```
 //!
 //! An initial member of a new cluster first connects with "QRINIT", and with the id of its data directory in place of
 //! the bootstrap id. The connection ends with the response.
 //!
 //! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. The response comes
-//! before the accepter's proof, and the connection ends with it:
+//! before the acceptor's proof, and the connection ends with it:
 //!
 //! ```text
-//! accepter: 8 B LE cluster, 4 B LE len, len bytes: a count, and the members
+//! acceptor: 8 B LE cluster, 4 B LE len, len bytes: a count, and the members
 //! ```
 
 use crate::peer_auth::{PROOF_LEN_BYTES, Proof, Side, random};
@@ -34,7 +34,7 @@ const FIXED_LEN_BYTES: usize = 8 + 8 + 8 + 8 + 4 + 1 + PROOF_LEN_BYTES + 2;
 const MAX_MEMBERS_LEN_BYTES: usize = 2 << 20;
 /// Client URLs beyond this total size are not sent.
 const MAX_URLS_LEN_BYTES: usize = 4096;
-/// The accepter's code that requests a proof of membership.
+/// The acceptor's code that requests a proof of membership.
 const PROVE: u8 = 64;
 
 /// The start of the URL of a port for Redis clients, with or without TLS.
@@ -78,16 +78,16 @@ pub const REPLICAS_LANE: u8 = 2;
 /// The introduction of the node that opens a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// The protocol version of the dialler.
+    /// The protocol version of the dialer.
     pub version: u16,
     pub cluster: ClusterId,
-    /// The dialler.
+    /// The dialer.
     pub from: NodeId,
     /// The node that it wants to reach.
     pub to: NodeId,
     /// The cluster's [`quorate_membership::Members::bootstrap_id`]; 0 if unknown.
     pub bootstrap_id: u64,
-    /// The active cluster version, as far as the dialler knows. It may send messages that older releases cannot decode.
+    /// The active cluster version, as far as the dialer knows. It may send messages that older releases cannot decode.
     pub cluster_version: ClusterVersion,
     /// The kind of messages on this connection: 0 urgent, 1 bulk. See also [`REPLICAS_LANE`].
     pub lane: u8,
@@ -109,36 +109,36 @@ pub enum Refused {
         "the other node belongs to a different cluster, or was restored from another backup: check the peer addresses and the cluster token"
     )]
     Cluster,
-    /// The accepter is a different node.
+    /// The acceptor is a different node.
     #[error("a different node responds at this address: check the peer addresses")]
     Receiver,
-    /// The accepter does not know the dialler as a member.
+    /// The acceptor does not know the dialer as a member.
     #[error("the other node does not know this node as a member: give all nodes the same member list")]
     Sender,
     #[error(
         "this node was removed from the cluster: stop it, and let a new node with an empty directory join instead"
     )]
     Removed,
-    /// The accepter is an initial member that does not participate in the cluster yet.
+    /// The acceptor is an initial member that does not participate in the cluster yet.
     #[error("the other node waits until all initial members have been started")]
     Pending,
-    /// The dialler has a different data directory than before.
+    /// The dialer has a different data directory than before.
     #[error("the other node knows this node with a different data directory")]
     StartedBefore,
-    /// The accepter cannot confirm that its list of members is up to date.
+    /// The acceptor cannot confirm that its list of members is up to date.
     #[error("the other node cannot confirm its list of members: a majority of the cluster must be running")]
     NoQuorum,
     /// One of the two nodes has a different secret or none.
     #[error("the two nodes have different secrets: give all members the same --peer-secret-file")]
     Secret,
-    /// The dialler's certificate is valid, but does not belong to a member.
+    /// The dialer's certificate is valid, but does not belong to a member.
     #[error(
         "the certificate of the connecting node is not a member's: it must be valid for server \
          authentication and for the host of that node's peer address, or its common name must be in \
          --peer-cert-allowed-cn"
     )]
     Certificate,
-    /// The accepter does not support the active cluster version.
+    /// The acceptor does not support the active cluster version.
     #[error("the other node runs a release that is too old for this cluster: upgrade it")]
     TooOld,
     /// The other side uses a different protocol.
@@ -263,7 +263,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
             return Err(early.filter(is_early).unwrap_or(Refused::Secret).into());
         }
         self.receive(PROOF_LEN_BYTES).await?;
-        self.prove(Side::Dialler).await?;
+        self.prove(Side::Dialer).await?;
         match Refused::check(self.receive(1).await?[0]) {
             Err(Refused::Secret) => Err(Refused::Secret.into()),
             verdict => Ok(verdict),
@@ -324,7 +324,7 @@ async fn introduce(
 ) -> Result<(), HandshakeError> {
     let mut exchange = Exchange { stream, proof };
     let verdict = exchange.introduce(purpose, hello).await?;
-    exchange.demand_proof(Side::Accepter).await?;
+    exchange.demand_proof(Side::Acceptor).await?;
     Ok(verdict?)
 }
 
@@ -356,7 +356,7 @@ pub async fn find(
     };
     let mut exchange = Exchange { stream, proof };
     if let Err(refused) = exchange.introduce(Purpose::Discovery, &hello).await? {
-        exchange.demand_proof(Side::Accepter).await?;
+        exchange.demand_proof(Side::Acceptor).await?;
         return Err(refused.into());
     }
     let head = exchange.receive(8 + 4).await?;
@@ -365,7 +365,7 @@ pub async fn find(
         return Err(Refused::Protocol.into());
     }
     let list = exchange.receive(len_bytes).await?;
-    exchange.demand_proof(Side::Accepter).await?;
+    exchange.demand_proof(Side::Acceptor).await?;
     let members = decode_whole(list.into()).map_err(|_| Refused::Protocol)?;
     Ok(Found { cluster: ClusterId(number(&head[..8])), members })
 }
@@ -380,7 +380,7 @@ fn respond(cluster: ClusterId, members: &[u8]) -> Vec<u8> {
     [&cluster.0.to_le_bytes()[..], &(members.len() as u32).to_le_bytes(), members].concat()
 }
 
-/// The information about the cluster that the accepter needs.
+/// The information about the cluster that the acceptor needs.
 pub trait Host {
     /// Checks that the certificate, if one is required, belongs to node `from`. `peer_address` is the address that this
     /// node claims to have.
@@ -407,7 +407,7 @@ pub trait Host {
     async fn members(&self) -> Result<Vec<Member>, Refused>;
 }
 
-/// Accepts a connection. Returns `None` if the connection ends here, because the dialler requested the list of members
+/// Accepts a connection. Returns `None` if the connection ends here, because the dialer requested the list of members
 /// or registered its data directory. With a `proof`, both sides must have the same secret.
 ///
 /// # Errors
@@ -429,7 +429,7 @@ pub async fn accept_handshake(
     };
     if exchange.proof.is_some() {
         exchange.send(&[&[PROVE], &random()?[..]].concat()).await?;
-        if let Err(error) = exchange.demand_proof(Side::Dialler).await {
+        if let Err(error) = exchange.demand_proof(Side::Dialer).await {
             exchange.send(&[Refused::Secret.code()]).await?;
             return Err(error);
         }
@@ -458,7 +458,7 @@ pub async fn accept_handshake(
     if let Some(members) = members {
         exchange.send(&respond(cluster, &members.encoded())).await?;
     }
-    exchange.prove(Side::Accepter).await?;
+    exchange.prove(Side::Acceptor).await?;
     verdict?;
     Ok(Some(hello).filter(|_| purpose == Purpose::Messages))
 }
@@ -555,19 +555,19 @@ mod tests {
     /// A handshake of two sides with these secrets. A side that fails closes the connection.
     async fn shake(
         hello: &Hello,
-        [dialler, accepter]: [Option<&PeerSecret>; 2],
+        [dialer, acceptor]: [Option<&PeerSecret>; 2],
     ) -> (Result<(), HandshakeError>, Result<Option<Hello>, HandshakeError>) {
         let (mut one, mut other) = tokio::io::duplex(1024);
         let accept = async move {
-            let proof = accepter.map(|secret| secret.begin(b""));
+            let proof = acceptor.map(|secret| secret.begin(b""));
             accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof).await
         };
-        let dial = async move { dial(&mut one, hello, dialler.map(|secret| secret.begin(b""))).await };
+        let dial = async move { dial(&mut one, hello, dialer.map(|secret| secret.begin(b""))).await };
         tokio::join!(dial, accept)
     }
 
     #[test]
-    fn the_first_bytes_identify_the_dialler() {
+    fn the_first_bytes_identify_the_dialer() {
         for purpose in Purpose::ALL {
             let bytes = encode(purpose, &hello()).expect("random");
             assert_eq!(dialer(bytes.first_chunk().expect("the introduction is longer")), NodeId(1));
@@ -583,7 +583,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_members_of_the_same_cluster_and_version_are_accepted() {
-        let secret = PeerSecret::draw().expect("random");
+        let secret = PeerSecret::generate().expect("random");
         let check = async |hello: Hello, expect: Option<Refused>| {
             for secret in [None, Some(&secret)] {
                 let (dialed, accepted) = shake(&hello, [secret; 2]).await;
@@ -608,7 +608,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_initial_member_is_identified_by_its_directory() {
-        let secret = PeerSecret::draw().expect("random");
+        let secret = PeerSecret::generate().expect("random");
         let check = async |cluster: u64, directory: u64, expect: Option<Refused>| {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let (hello, proof) =
@@ -628,7 +628,8 @@ mod tests {
 
     #[tokio::test]
     async fn both_sides_must_have_the_same_secret() {
-        let [ours, theirs] = [PeerSecret::draw(), PeerSecret::draw()].map(|secret| secret.expect("random"));
+        let [ours, theirs] =
+            [PeerSecret::generate(), PeerSecret::generate()].map(|secret| secret.expect("random"));
         for secrets in [[None, Some(&ours)], [Some(&theirs), Some(&ours)]] {
             let (dialed, accepted) = shake(&hello(), secrets).await;
             assert_eq!(refused(&dialed), Some(Refused::Secret));
@@ -644,7 +645,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_recorded_handshake_cannot_be_replayed() {
-        let secret = PeerSecret::draw().expect("random");
+        let secret = PeerSecret::generate().expect("random");
         let accept = async |mut stream: DuplexStream| {
             accept_handshake(&mut stream, ClusterId(7), NodeId(2), &TestHost, Some(secret.begin(b""))).await
         };
@@ -652,7 +653,7 @@ mod tests {
         let (mut far, other) = tokio::io::duplex(1024);
         let proof = secret.begin(b"");
         let hello = hello();
-        // An attacker forwards every byte and records those of the dialler.
+        // An attacker forwards every byte and records those of the dialer.
         let mut recorded = Vec::new();
         let listen = async {
             let (mut up, mut down) = ([0; 1], [0; 1]);
@@ -680,7 +681,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_nodes_with_the_secret_get_the_list_of_members() {
-        let [ours, theirs] = [PeerSecret::draw(), PeerSecret::draw()].map(|secret| secret.expect("random"));
+        let [ours, theirs] =
+            [PeerSecret::generate(), PeerSecret::generate()].map(|secret| secret.expect("random"));
         for (joiner_secret, is_reported) in [(&ours, true), (&theirs, false)] {
             let (mut one, mut other) = tokio::io::duplex(1024);
             let accept = async {

@@ -7,11 +7,11 @@ use super::socket::HANDSHAKE_TIMEOUT;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::meters::{PeerTraffic, Traffic};
 use crate::peer_auth::Proof;
-use crate::roster::{Introduction, Roster};
+use crate::peer_directory::{AdvertisedAddresses, PeerDirectory};
 use quorate_membership::{Access, AccessRefusal, Member};
 use quorate_node::{Lane, PeerMessage};
 use quorate_recovery::Registration;
-use quorate_tls::{DiallerCertificate, Incomplete, Listener};
+use quorate_tls::{DialerCertificate, Incomplete, Listener};
 use quorate_types::{Bytes, ClusterId, DirectoryId, GroupId, NodeId, Time};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -48,24 +48,24 @@ pub struct Accepted<F> {
     /// How peers prove their membership.
     pub security: PeerSecurity,
     /// The members of the cluster. Gets the addresses that they announce.
-    pub roster: Arc<Roster>,
+    pub peer_directory: Arc<PeerDirectory>,
     /// The default keyspace, which contains the list of members.
     pub default_keyspace: Keyspace,
     /// Counts the received data.
     pub traffic: Arc<Traffic>,
     /// Connections for [`read_connections`], if this node has replicas without a leader.
-    pub to_replicas: Option<mpsc::Sender<Introduced>>,
+    pub to_replicas: Option<mpsc::Sender<PlainConnection>>,
     /// Receives each message with the time when it was sent, on the clock of this node. It waits while the queue is
     /// full, which slows down the sender.
     pub deliver: F,
 }
 
 /// A connection without TLS, after its handshake.
-pub type Introduced = (std::net::TcpStream, Hello);
+pub type PlainConnection = (std::net::TcpStream, Hello);
 
 /// Reads connections of replicas without a leader. **Problem:** if another thread reads them, each message wakes two
 /// threads. **Idea:** the thread of the replicas reads these connections itself. Must run inside a `LocalSet`.
-pub async fn read_connections<F>(mut connections: mpsc::Receiver<Introduced>, accepted: Accepted<F>)
+pub async fn read_connections<F>(mut connections: mpsc::Receiver<PlainConnection>, accepted: Accepted<F>)
 where
     F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
 {
@@ -121,16 +121,16 @@ fn may_warn(warned_at: &Cell<Option<Instant>>) -> bool {
 
 /// Checks a single connection.
 struct ConnectionCheck<'a> {
-    roster: &'a Roster,
+    peer_directory: &'a PeerDirectory,
     default_keyspace: &'a Keyspace,
-    /// This certificate must belong to a member, if there is no other proof for the dialler.
-    certificate: Option<DiallerCertificate>,
+    /// This certificate must belong to a member, if there is no other proof for the dialer.
+    certificate: Option<DialerCertificate>,
 }
 
 impl Host for ConnectionCheck<'_> {
     fn identify(&self, from: NodeId, peer_address: &str) -> Result<(), Refused> {
         let Some(certificate) = &self.certificate else { return Ok(()) };
-        let mut known = self.roster.known_addresses(from);
+        let mut known = self.peer_directory.known_addresses(from);
         if known.is_empty() {
             // The node was added while this one was down, or is about to join.
             known.push(peer_address.to_owned());
@@ -140,11 +140,11 @@ impl Host for ConnectionCheck<'_> {
     }
 
     fn admit(&self, hello: &Hello) -> Result<(), Refused> {
-        admit(self.roster, hello).map(drop)
+        admit(self.peer_directory, hello).map(drop)
     }
 
     fn register(&self, from: NodeId, directory: DirectoryId) -> Result<(), Refused> {
-        match self.roster.bootstrapping.on_request(from, directory) {
+        match self.peer_directory.bootstrapping.on_request(from, directory) {
             Some(Registration::Recorded) => Ok(()),
             Some(Registration::StartedBefore) => Err(Refused::StartedBefore),
             None => Err(Refused::Pending),
@@ -152,7 +152,7 @@ impl Host for ConnectionCheck<'_> {
     }
 
     fn was_restored_as(&self, cluster: ClusterId) -> bool {
-        self.roster.configured_cluster == cluster
+        self.peer_directory.configured_cluster == cluster
     }
 
     async fn members(&self) -> Result<Vec<Member>, Refused> {
@@ -163,15 +163,17 @@ impl Host for ConnectionCheck<'_> {
     }
 }
 
-fn admit(roster: &Roster, hello: &Hello) -> Result<Access, Refused> {
-    if roster.bootstrapping.is_pending() {
+fn admit(peer_directory: &PeerDirectory, hello: &Hello) -> Result<Access, Refused> {
+    if peer_directory.bootstrapping.is_pending() {
         return Err(Refused::Pending);
     }
-    roster.known(|known| known.access(hello.from, hello.bootstrap_id)).map_err(|refusal| match refusal {
-        AccessRefusal::OtherCluster => Refused::Cluster,
-        AccessRefusal::Removed => Refused::Removed,
-        AccessRefusal::Unknown => Refused::Sender,
-    })
+    peer_directory.known(|known| known.access(hello.from, hello.bootstrap_id)).map_err(
+        |refusal| match refusal {
+            AccessRefusal::OtherCluster => Refused::Cluster,
+            AccessRefusal::Removed => Refused::Removed,
+            AccessRefusal::Unknown => Refused::Sender,
+        },
+    )
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -227,7 +229,7 @@ where
     let handshake = async {
         let mut stream = tls.acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?.stream;
         let proof = security.proof_inside(stream.get_ref().1)?;
-        let certificate = security.certificate_to_judge(&stream).await;
+        let certificate = security.certificate_to_verify(&stream).await;
         let hello = run_handshake(&mut stream, accepted, proof, certificate).await?;
         Ok::<_, ServeError>((stream, hello))
     };
@@ -237,19 +239,19 @@ where
     }
 }
 
-/// Performs the handshake. `None` if the connection ends here, because the dialler only requested the list of members
+/// Performs the handshake. `None` if the connection ends here, because the dialer only requested the list of members
 /// or connected too early.
 async fn run_handshake<S, F>(
     stream: &mut S,
     accepted: &Accepted<F>,
     proof: Option<Proof>,
-    certificate: Option<DiallerCertificate>,
+    certificate: Option<DialerCertificate>,
 ) -> Result<Option<Hello>, ServeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let Accepted { roster, default_keyspace, .. } = accepted;
-    let connection_check = ConnectionCheck { roster, default_keyspace, certificate };
+    let Accepted { peer_directory, default_keyspace, .. } = accepted;
+    let connection_check = ConnectionCheck { peer_directory, default_keyspace, certificate };
     let pending_handshake = accept_handshake(stream, accepted.cluster, accepted.me, &connection_check, proof);
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, pending_handshake).await.map_err(|_| ServeError::Silent)? {
         // This is normal while the initial members start. The other node tries again.
@@ -259,7 +261,7 @@ where
 }
 
 /// A long message, and the connection after it.
-struct Long<S> {
+struct LongMessage<S> {
     stream: S,
     buffer: BytesMut,
     body: Bytes,
@@ -270,14 +272,14 @@ async fn read_long<S>(
     mut stream: S,
     mut buffer: BytesMut,
     traffic: Arc<PeerTraffic>,
-) -> Result<Option<Long<S>>, ServeError>
+) -> Result<Option<LongMessage<S>>, ServeError>
 where
     S: AsyncRead + Unpin + Send + 'static,
 {
     let read = async move {
         loop {
             if let Some(body) = frame::take(&mut buffer)? {
-                return Ok(Some(Long { stream, buffer, body }));
+                return Ok(Some(LongMessage { stream, buffer, body }));
             }
             match stream.read_buf(&mut buffer).await? {
                 0 => return Ok(None),
@@ -305,16 +307,16 @@ where
     let _permit = permits.try_acquire().map_err(|_| ServeError::TooMany)?;
     let urls = hello.client_urls.split(',').filter(|url| !url.is_empty());
     let (redis_urls, client_urls): (Vec<_>, Vec<_>) = urls.partition(|url| url.starts_with(REDIS_SCHEME));
-    let introduction = Introduction {
+    let introduction = AdvertisedAddresses {
         peer_address: hello.peer_address.clone(),
         client_urls: client_urls.into_iter().map(str::to_owned).collect(),
         redis_address: redis_urls.first().map_or("", |url| &url[REDIS_SCHEME.len()..]).to_owned(),
     };
-    accepted.roster.introduce(hello.from, introduction);
+    accepted.peer_directory.introduce(hello.from, introduction);
     let mut buffer = BytesMut::with_capacity(READ_LEN_BYTES);
     let mut poll = tokio::time::interval(POLL_INTERVAL);
-    let mut known_changes = accepted.roster.changes();
-    let mut access = admit(&accepted.roster, &hello).map_err(HandshakeError::from)?;
+    let mut known_changes = accepted.peer_directory.changes();
+    let mut access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
     let traffic = accepted.traffic.with(hello.from);
     loop {
         buffer.reserve(READ_LEN_BYTES / 4);
@@ -329,11 +331,11 @@ where
             },
             _ = poll.tick() => {}
         }
-        let changes = accepted.roster.changes();
+        let changes = accepted.peer_directory.changes();
         if changes != known_changes {
             known_changes = changes;
             // A removed node connects again, and learns of its removal then.
-            access = admit(&accepted.roster, &hello).map_err(HandshakeError::from)?;
+            access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
         }
         let mut long = None;
         if frame::begins_long(&buffer) {
@@ -343,7 +345,7 @@ where
         while let Some(body) = long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))? {
             if let Some(bootstrap_id) = frame::bootstrap_id(&body) {
                 hello.bootstrap_id = bootstrap_id;
-                access = admit(&accepted.roster, &hello).map_err(HandshakeError::from)?;
+                access = admit(&accepted.peer_directory, &hello).map_err(HandshakeError::from)?;
                 continue;
             }
             let (group, message, sent) = frame::message(body)?;

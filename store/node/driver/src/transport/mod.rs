@@ -12,7 +12,7 @@
 //! └────────────────────┴───────────────────────┴─────────────────────────────────┘
 //! ```
 //!
-//! If the dialler did not know the bootstrap id of its cluster during the handshake, it sends the id later, in place
+//! If the dialer did not know the bootstrap id of its cluster during the handshake, it sends the id later, in place
 //! of a message. It repeats this frame every few seconds, so that no connection is idle (`socket`).
 //!
 //! Members prove their membership with certificates, a shared secret, or both (`security`). With certificates, TLS
@@ -34,7 +34,7 @@ mod socket;
 
 pub use discovery::{Discovery, DiscoveryError, discover};
 pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, REDIS_SCHEME, REPLICAS_LANE, dialer};
-pub use incoming::{Accepted, Introduced, accept_peers, read_connections};
+pub use incoming::{Accepted, PlainConnection, accept_peers, read_connections};
 pub use outgoing::{Outgoing, PeerSender};
 pub use registration::register_with_all;
 pub use security::PeerSecurity;

@@ -17,7 +17,7 @@ use super::security::{PeerSecurity, host_of};
 use super::socket::{self, in_time};
 use crate::clock::Clock;
 use crate::meters::PeerTraffic;
-use crate::roster::Roster;
+use crate::peer_directory::PeerDirectory;
 use quorate_membership::KnownMembers;
 use quorate_node::PeerMessage;
 use quorate_types::{GroupId, Lock};
@@ -45,16 +45,16 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const KEPT_LEN_BYTES: usize = 1 << 20;
 
 /// Frames that must be sent before those in [`Queue::frames`].
-enum Earlier {
+enum PendingFrames {
     Encoded(Vec<u8>),
-    Long { frame: JoinHandle<Vec<u8>>, len_bytes: usize },
+    LongMessage { frame: JoinHandle<Vec<u8>>, len_bytes: usize },
 }
 
-impl Earlier {
+impl PendingFrames {
     fn len_bytes(&self) -> usize {
         match self {
-            Earlier::Encoded(frames) => frames.len(),
-            Earlier::Long { len_bytes, .. } => *len_bytes,
+            PendingFrames::Encoded(frames) => frames.len(),
+            PendingFrames::LongMessage { len_bytes, .. } => *len_bytes,
         }
     }
 }
@@ -64,7 +64,7 @@ impl Earlier {
 struct Queue {
     connection: Option<Arc<Link>>,
     /// In order.
-    earlier: VecDeque<Earlier>,
+    earlier: VecDeque<PendingFrames>,
     frames: Vec<u8>,
     /// Whether the task of the lane is writing. Then a flush must not write, because it could mix up the frames.
     task_writes: bool,
@@ -72,7 +72,7 @@ struct Queue {
 
 impl Queue {
     /// Takes the next data for the lane's task. `None` if the data is in `chunk`, which was empty.
-    fn take(&mut self, chunk: &mut Vec<u8>) -> Option<Earlier> {
+    fn take(&mut self, chunk: &mut Vec<u8>) -> Option<PendingFrames> {
         self.task_writes = true;
         let earlier = self.earlier.pop_front();
         if earlier.is_none() {
@@ -118,19 +118,19 @@ impl Drop for Outgoing {
 
 impl Outgoing {
     /// Keeps a connection to one of the `addresses`, which are tried in turn, until this is dropped. If the peer
-    /// reports that this node was removed from the cluster, the `roster` is informed.
+    /// reports that this node was removed from the cluster, the `peer_directory` is informed.
     #[must_use]
     pub fn start(
         addresses: Vec<String>,
         hello: Hello,
         security: PeerSecurity,
-        roster: Arc<Roster>,
+        peer_directory: Arc<PeerDirectory>,
         traffic: Arc<PeerTraffic>,
         clock: Clock,
     ) -> Self {
         let (queue, wake, runtime) = (Mutex::default(), Notify::new(), Handle::current());
         let shared = Arc::new(Shared { queue, wake, runtime, traffic, clock });
-        let connecting = keep_connected(addresses.clone(), hello, security, shared.clone(), roster);
+        let connecting = keep_connected(addresses.clone(), hello, security, shared.clone(), peer_directory);
         let task = tokio::task::spawn_local(connecting);
         Outgoing { sender: PeerSender(shared), addresses, task }
     }
@@ -163,7 +163,7 @@ impl Outgoing {
         let shared = &*self.sender.0;
         let mut queue = shared.queue.hold();
         let queued_len_bytes =
-            queue.frames.len() + queue.earlier.iter().map(Earlier::len_bytes).sum::<usize>();
+            queue.frames.len() + queue.earlier.iter().map(PendingFrames::len_bytes).sum::<usize>();
         let is_published = matches!(message, PeerMessage::PubSub(_));
         let max = if is_published { MAX_QUEUED_FOR_PUBSUB_LEN_BYTES } else { MAX_QUEUED_LEN_BYTES };
         let has_capacity = queue.connection.is_some() && queued_len_bytes < max;
@@ -171,10 +171,10 @@ impl Outgoing {
         let sent = shared.traffic.clock.on_send(shared.clock.now());
         let is_queued = if has_capacity && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
             let frames = std::mem::take(&mut queue.frames);
-            queue.earlier.push_back(Earlier::Encoded(frames));
+            queue.earlier.push_back(PendingFrames::Encoded(frames));
             let message = message.clone();
             let frame = shared.runtime.spawn_blocking(move || frame::encode(group, &message, sent));
-            queue.earlier.push_back(Earlier::Long { frame, len_bytes });
+            queue.earlier.push_back(PendingFrames::LongMessage { frame, len_bytes });
             queue.task_writes = true;
             shared.wake.notify_one();
             true
@@ -246,7 +246,7 @@ async fn keep_connected(
     mut hello: Hello,
     security: PeerSecurity,
     shared: Arc<Shared>,
-    roster: Arc<Roster>,
+    peer_directory: Arc<PeerDirectory>,
 ) {
     let mut pause = RETRY_PAUSE;
     let mut errors = vec![String::new(); addresses.len()];
@@ -255,8 +255,8 @@ async fn keep_connected(
         let at = attempt % addresses.len();
         let address = &addresses[at];
         attempt += 1;
-        hello.bootstrap_id = roster.bootstrap_id();
-        hello.cluster_version = roster.known(|known| known.list().version);
+        hello.bootstrap_id = peer_directory.bootstrap_id();
+        hello.cluster_version = peer_directory.known(|known| known.list().version);
         let mut began_at = Instant::now();
         match connect(address, &hello, &security).await {
             Ok(link) => {
@@ -265,11 +265,11 @@ async fn keep_connected(
                 errors.fill(String::new());
                 let link = Arc::new(link);
                 let mut queue = Queue { connection: Some(link.clone()), ..Queue::default() };
-                if hello.bootstrap_id != roster.bootstrap_id() {
-                    frame::append_bootstrap_id(roster.bootstrap_id(), &mut queue.frames);
+                if hello.bootstrap_id != peer_directory.bootstrap_id() {
+                    frame::append_bootstrap_id(peer_directory.bootstrap_id(), &mut queue.frames);
                 }
                 *shared.queue.hold() = queue;
-                let error = write_queued(&shared, &link, &roster).await;
+                let error = write_queued(&shared, &link, &peer_directory).await;
                 *shared.queue.hold() = Queue::default();
                 tracing::info!(peer = %hello.to, address, lane = hello.lane, %error, "lost the connection to a peer");
                 // The next attempt starts with the address that worked.
@@ -281,7 +281,7 @@ async fn keep_connected(
             }
             Err(error) => {
                 if matches!(error, HandshakeError::Refused(Refused::Removed)) {
-                    roster.known(KnownMembers::on_removal_notice);
+                    peer_directory.known(KnownMembers::on_removal_notice);
                 }
                 let error = error.to_string();
                 if error != errors[at] {
@@ -291,7 +291,7 @@ async fn keep_connected(
             }
         }
         // If a peer connects to this node, it can probably be reached again.
-        let _ = tokio::time::timeout_at(began_at + pause, roster.visited()).await;
+        let _ = tokio::time::timeout_at(began_at + pause, peer_directory.visited()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
     }
 }
@@ -312,7 +312,7 @@ async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Resul
 }
 
 /// Writes the data that flushes left in the queue, until the connection fails.
-async fn write_queued(shared: &Shared, connection: &Arc<Link>, roster: &Roster) -> io::Error {
+async fn write_queued(shared: &Shared, connection: &Arc<Link>, peer_directory: &PeerDirectory) -> io::Error {
     let mut chunk = Vec::new();
     let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
@@ -321,20 +321,22 @@ async fn write_queued(shared: &Shared, connection: &Arc<Link>, roster: &Roster) 
             () = shared.wake.notified() => {}
             error = connection.closed() => return error,
             _ = ping.tick() => {
-                let bootstrap_id = roster.bootstrap_id();
+                let bootstrap_id = peer_directory.bootstrap_id();
                 frame::append_bootstrap_id(bootstrap_id, &mut shared.queue.hold().frames);
             }
         }
         loop {
             let earlier = shared.queue.hold().take(&mut chunk);
             match earlier {
-                Some(Earlier::Encoded(frames)) => chunk = frames,
-                Some(Earlier::Long { frame, .. }) => match write_long(frame, connection.clone()).await {
-                    Ok(len_bytes) => {
-                        shared.traffic.sent_len_bytes.fetch_add(len_bytes as u64, Ordering::Relaxed);
+                Some(PendingFrames::Encoded(frames)) => chunk = frames,
+                Some(PendingFrames::LongMessage { frame, .. }) => {
+                    match write_long(frame, connection.clone()).await {
+                        Ok(len_bytes) => {
+                            shared.traffic.sent_len_bytes.fetch_add(len_bytes as u64, Ordering::Relaxed);
+                        }
+                        Err(error) => return error,
                     }
-                    Err(error) => return error,
-                },
+                }
                 None => {}
             }
             // Without new data, this still waits for data that the connection has accepted but not sent.
@@ -380,7 +382,7 @@ async fn write_all(connection: &Link, mut bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use super::{Clock, Hello, Outgoing, PeerSecurity, Roster};
+    use super::{Clock, Hello, Outgoing, PeerDirectory, PeerSecurity};
     use crate::transport::PROTOCOL_VERSION;
     use quorate_membership::ClusterVersion;
     use quorate_types::{ClusterId, NodeId};
@@ -418,10 +420,11 @@ mod tests {
             peer_address: String::new(),
             client_urls: String::new(),
         };
-        let roster = Arc::new(Roster::new(NodeId(1), &[], true));
+        let peer_directory = Arc::new(PeerDirectory::new(NodeId(1), &[], true));
         let run = async {
             let (traffic, clock) = (Arc::default(), Clock::start());
-            let lane = Outgoing::start(addresses, hello, PeerSecurity::default(), roster, traffic, clock);
+            let lane =
+                Outgoing::start(addresses, hello, PeerSecurity::default(), peer_directory, traffic, clock);
             tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the lane connects");
             drop(lane);
         };

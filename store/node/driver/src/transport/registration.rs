@@ -3,7 +3,7 @@
 use super::handshake::{HandshakeError, Hello, Refused, register};
 use super::security::PeerSecurity;
 use super::socket::in_time;
-use crate::roster::Roster;
+use crate::peer_directory::PeerDirectory;
 use quorate_membership::Member;
 use quorate_types::DirectoryId;
 use std::time::{Duration, Instant};
@@ -24,10 +24,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub async fn register_with_all(
     hello: &Hello,
     security: &PeerSecurity,
-    roster: &std::sync::Arc<Roster>,
+    peer_directory: &std::sync::Arc<PeerDirectory>,
 ) -> Result<(), String> {
-    let (directory, unconfirmed) = roster.bootstrapping.unconfirmed();
-    let members = roster.members();
+    let (directory, unconfirmed) = peer_directory.bootstrapping.unconfirmed();
+    let members = peer_directory.members();
     let mut tasks = JoinSet::new();
     for id in unconfirmed {
         let Some(member) = members.iter().find(|member| member.id == id).cloned() else {
@@ -36,15 +36,17 @@ pub async fn register_with_all(
             continue;
         };
         let hello = Hello { to: id, ..hello.clone() };
-        let (security, roster) = (security.clone(), roster.clone());
-        tasks.spawn_local(async move { register_with(&member, &hello, directory, &security, &roster).await });
+        let (security, peer_directory) = (security.clone(), peer_directory.clone());
+        tasks.spawn_local(async move {
+            register_with(&member, &hello, directory, &security, &peer_directory).await
+        });
     }
-    while roster.bootstrapping.is_pending() {
+    while peer_directory.bootstrapping.is_pending() {
         tokio::select! {
             Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
             // A missing member may have sent its own request. The timeout covers a change between the check and the
             // wait.
-            _ = tokio::time::timeout(RETRY_PAUSE, roster.bootstrapping.changed()) => {}
+            _ = tokio::time::timeout(RETRY_PAUSE, peer_directory.bootstrapping.changed()) => {}
         }
     }
     Ok(())
@@ -56,7 +58,7 @@ async fn register_with(
     hello: &Hello,
     directory: DirectoryId,
     security: &PeerSecurity,
-    roster: &Roster,
+    peer_directory: &PeerDirectory,
 ) -> Result<(), String> {
     let mut pause = RETRY_PAUSE;
     let mut report_at = Instant::now() + FIRST_REPORT;
@@ -64,7 +66,7 @@ async fn register_with(
     loop {
         let address = addresses.next().unwrap_or_default();
         match attempt(address, hello, directory, security).await {
-            Ok(()) if roster.bootstrapping.on_recorded(member.id) => return Ok(()),
+            Ok(()) if peer_directory.bootstrapping.on_recorded(member.id) => return Ok(()),
             Err(HandshakeError::Refused(Refused::StartedBefore)) => return Err(member.name.clone()),
             Err(error) if Instant::now() >= report_at => {
                 report_at = Instant::now() + REPORT_INTERVAL;
@@ -78,7 +80,7 @@ async fn register_with(
             Ok(()) | Err(_) => {}
         }
         // A member that has just started sends its own request immediately.
-        let _ = tokio::time::timeout(pause, roster.bootstrapping.changed()).await;
+        let _ = tokio::time::timeout(pause, peer_directory.bootstrapping.changed()).await;
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
     }
 }

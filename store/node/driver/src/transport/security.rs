@@ -4,7 +4,7 @@ use super::handshake::HandshakeError;
 use super::socket;
 use crate::peer_auth::{PeerSecret, Proof};
 use quorate_tls::{
-    AcceptedStream, Acceptor, Connector, DiallerCertificate, Session, TlsError, TlsOptions, channel_binding,
+    AcceptedStream, Acceptor, Connector, DialerCertificate, Session, TlsError, TlsOptions, channel_binding,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -87,13 +87,13 @@ impl PeerSecurity {
         Ok(Some(secret.begin(&channel_binding(session)?)))
     }
 
-    /// The certificate that must belong to a member, if the dialler has no other proof. The authority may also have
+    /// The certificate that must belong to a member, if the dialer has no other proof. The authority may also have
     /// issued certificates for clients.
-    pub async fn certificate_to_judge<S>(&self, stream: &AcceptedStream<S>) -> Option<DiallerCertificate> {
+    pub async fn certificate_to_verify<S>(&self, stream: &AcceptedStream<S>) -> Option<DialerCertificate> {
         let tls = self.tls.as_ref().filter(|tls| tls.demands_certificates && !tls.allows_names)?;
         match self.secret {
             Some(_) => None,
-            None => Some(tls.connector.dialler(stream).await),
+            None => Some(tls.connector.dialer(stream).await),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use super::shards::VOTERS;
 use super::{
-    DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_ALL_GROUPS, MAX_GROUPS, MAX_KEYSPACES, MAX_NAME_LEN_BYTES,
-    MAX_SHARDS,
+    DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_KEYSPACES, MAX_LEADERLESS_SHARDS, MAX_NAME_LEN_BYTES,
+    MAX_RAFT_GROUPS, MAX_RAFT_SHARDS,
 };
 
 /// Why a declaration file was refused. None of its declarations takes effect.
@@ -44,20 +44,20 @@ pub enum DeclarationError {
     #[error("keyspace {name:?}: with one replica, a lost disk loses data: use 2 or more for `replicas`")]
     OneReplica { name: String },
     #[error(
-        "keyspace {name:?}: {copies} nodes cannot have a copy, because there are {replicas} `replicas`: use lower numbers for `writes` and `reads`"
+        "keyspace {name:?}: {quorum} nodes cannot have a copy, because there are {replicas} `replicas`: use lower numbers for `writes` and `reads`"
     )]
-    TooFewReplicas { name: String, replicas: u8, copies: u8 },
+    TooFewReplicas { name: String, replicas: u8, quorum: u8 },
     #[error(
         "keyspace {name:?}: `shards` works only together with `replicas`, because otherwise all nodes have all data"
     )]
     ShardsWithoutReplicas { name: String },
-    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_SHARDS}")]
+    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_LEADERLESS_SHARDS}")]
     BadShards { name: String },
     #[error(
         "keyspace {name:?}: `shards` and `replicas` need `data = \"redis\"` and the level linearizable or eventual: remove them, or change these"
     )]
     NotIntoGroups { name: String },
-    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_GROUPS}")]
+    #[error("keyspace {name:?}: `shards` must be from 1 to {MAX_RAFT_SHARDS}")]
     BadGroups { name: String },
     #[error("keyspace {name:?}: a keyspace with level {level} has no leader: remove `leader_region`")]
     NoLeader { name: String, level: Level },
@@ -78,7 +78,7 @@ pub enum DeclarationError {
     )]
     CacheWithoutLimit { name: String },
     #[error("keyspace {name:?}: `writes` and `reads` are numbers of nodes: use 1 or more")]
-    NoCopies { name: String },
+    ZeroQuorum { name: String },
     #[error(
         "keyspace {name:?}: `durability = \"memory\"` needs `data = \"redis\"`, because locks and leases must survive any crash: remove it here"
     )]
@@ -119,7 +119,7 @@ pub enum DeclarationError {
     #[error("more than {MAX_KEYSPACES} keyspaces are declared")]
     TooMany,
     #[error(
-        "the keyspaces have more than {MAX_ALL_GROUPS} shards with leaders together: declare fewer `shards`"
+        "the keyspaces have more than {MAX_RAFT_GROUPS} shards with leaders together: declare fewer `shards`"
     )]
     TooManyGroups,
 }

@@ -41,7 +41,10 @@ mod shards;
 pub use cache::{MemorySize, Policy};
 pub use error::DeclarationError;
 pub use level::Level;
-pub use shards::{GROUPS, MAX_ALL_GROUPS, MAX_GROUPS, MAX_SHARDS, SHARDS, route, slots};
+pub use shards::{
+    DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_GROUPS, MAX_RAFT_SHARDS,
+    route, slots,
+};
 
 use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};
@@ -56,7 +59,7 @@ pub const REDIS_KEYSPACE: &str = "redis";
 pub const DATABASES_MAX: u16 = 16;
 pub const DEFAULT_GROUP: GroupId = GroupId(1);
 /// The default of [`Keyspace::writes`].
-pub const WRITE_COPIES: u8 = 2;
+pub const DEFAULT_WRITE_QUORUM: u8 = 2;
 /// Maximum number of keyspaces in a cluster. Each one needs its own Raft group with heartbeats.
 pub const MAX_KEYSPACES: usize = 64;
 /// Maximum length of a keyspace name, which is also the name of a directory.
@@ -111,7 +114,7 @@ pub struct Keyspace {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_staleness_ms: Option<u32>,
     /// The number of nodes that must have a write before it is acknowledged, in keyspaces without a leader. Default:
-    /// [`WRITE_COPIES`].
+    /// [`DEFAULT_WRITE_QUORUM`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<u8>,
     /// The number of nodes that a read contacts, for [`Level::Eventual`]. Default: 1. If `reads` and `writes` together
@@ -123,7 +126,8 @@ pub struct Keyspace {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// The number of shards. With [`Level::Linearizable`], each shard is a Raft group. With `replicas`, the default is
-    /// [`GROUPS`], or [`SHARDS`] without a leader. Without both, the keyspace is not sharded.
+    /// [`DEFAULT_RAFT_SHARDS`], or [`DEFAULT_LEADERLESS_SHARDS`] without a leader. Without both, the keyspace is not
+    /// sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The size of the data at which keys are evicted or writes are rejected. Default: no limit. The value can have a
@@ -243,7 +247,7 @@ impl Keyspace {
     /// Whether each read contacts a node with the newest acknowledged write. This is only known with `replicas`.
     /// Otherwise, it depends on the number of nodes.
     pub(crate) fn reads_meet_writes(&self) -> bool {
-        let needed = self.reads.unwrap_or(1).saturating_add(self.writes.unwrap_or(WRITE_COPIES));
+        let needed = self.reads.unwrap_or(1).saturating_add(self.writes.unwrap_or(DEFAULT_WRITE_QUORUM));
         self.replicas.is_some_and(|replicas| needed > replicas)
     }
 }
@@ -296,7 +300,7 @@ impl Declarations {
             .map(|keyspace| keyspace.shards().len());
         if self.keyspaces.len() > MAX_KEYSPACES {
             Err(DeclarationError::TooMany)
-        } else if groups.sum::<usize>() > MAX_ALL_GROUPS {
+        } else if groups.sum::<usize>() > MAX_RAFT_GROUPS {
             Err(DeclarationError::TooManyGroups)
         } else {
             Ok(())
@@ -363,7 +367,7 @@ impl Declarations {
             return Err(DeclarationError::NoReadQuorum { name, level: keyspace.level });
         }
         if keyspace.writes == Some(0) || keyspace.reads == Some(0) {
-            return Err(DeclarationError::NoCopies { name });
+            return Err(DeclarationError::ZeroQuorum { name });
         }
         shards::check(&keyspace)?;
         cache::check(&keyspace)?;

@@ -3,26 +3,26 @@
 //! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
 //! range of Redis Cluster hash slots.
 
-use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, WRITE_COPIES};
+use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
 use quorate_redis_data::{SLOTS, slot};
 use quorate_types::{GroupId, RowHash, StateHash};
 use std::ops::RangeInclusive;
 
 /// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
 /// messages.
-pub const SHARDS: u16 = 32;
+pub const DEFAULT_LEADERLESS_SHARDS: u16 = 32;
 /// The default for keyspaces with a leader. Up to this many nodes can lead. Each further shard costs processor time,
 /// because fewer requests share a log entry.
-pub const GROUPS: u16 = 16;
+pub const DEFAULT_RAFT_SHARDS: u16 = 16;
 /// The maximum number of shards of a keyspace without a leader.
-pub const MAX_SHARDS: u16 = 64;
+pub const MAX_LEADERLESS_SHARDS: u16 = 64;
 /// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of 256 groups belong to
 /// a keyspace.
-pub const MAX_GROUPS: u16 = 256;
+pub const MAX_RAFT_SHARDS: u16 = 256;
 /// The minimum of [`Keyspace::replicas`] with a leader. With fewer, it could not lose any node.
 pub(super) const VOTERS: u8 = 3;
 /// The maximum number of shards of all keyspaces with a leader. Each one has a thread.
-pub const MAX_ALL_GROUPS: usize = 512;
+pub const MAX_RAFT_GROUPS: usize = 512;
 
 impl Keyspace {
     /// Whether the keyspace is sharded. Each shard has its own replication.
@@ -44,7 +44,11 @@ impl Keyspace {
             u32::try_from(hash.0 & u128::from(u32::MAX)).expect("32 bits fit in u32")
         };
         let name = self.name.as_bytes();
-        let shards = self.shards.unwrap_or(if self.level.has_leader() { GROUPS } else { SHARDS });
+        let shards = self.shards.unwrap_or(if self.level.has_leader() {
+            DEFAULT_RAFT_SHARDS
+        } else {
+            DEFAULT_LEADERLESS_SHARDS
+        });
         let folded = match self.is_sharded() && self.level.has_leader() {
             // Nodes that declare a different number of shards route the keys differently. They never share a group.
             true => hash(&[name, &shards.to_le_bytes()]),
@@ -85,7 +89,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
                 Err(DeclarationError::NotIntoGroups { name })
             }
             (Some(0..VOTERS), _) => Err(DeclarationError::TooFewVoters { name }),
-            (_, Some(shards)) if !(1..=MAX_GROUPS).contains(&shards) => {
+            (_, Some(shards)) if !(1..=MAX_RAFT_SHARDS).contains(&shards) => {
                 Err(DeclarationError::BadGroups { name })
             }
             _ => Ok(()),
@@ -97,14 +101,14 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
             Some(_) => Err(DeclarationError::ShardsWithoutReplicas { name }),
         };
     };
-    let copies = keyspace.writes.unwrap_or(WRITE_COPIES).max(keyspace.reads.unwrap_or(1));
+    let quorum = keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM).max(keyspace.reads.unwrap_or(1));
     if level != Level::Eventual {
         Err(DeclarationError::NotSharded { name, level })
-    } else if replicas < WRITE_COPIES {
+    } else if replicas < DEFAULT_WRITE_QUORUM {
         Err(DeclarationError::OneReplica { name })
-    } else if copies > replicas {
-        Err(DeclarationError::TooFewReplicas { name, replicas, copies })
-    } else if keyspace.shards.is_some_and(|shards| !(1..=MAX_SHARDS).contains(&shards)) {
+    } else if quorum > replicas {
+        Err(DeclarationError::TooFewReplicas { name, replicas, quorum })
+    } else if keyspace.shards.is_some_and(|shards| !(1..=MAX_LEADERLESS_SHARDS).contains(&shards)) {
         Err(DeclarationError::BadShards { name })
     } else {
         Ok(())
@@ -113,7 +117,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SHARDS, SLOTS, route, slot, slots};
+    use super::{DEFAULT_LEADERLESS_SHARDS, SLOTS, route, slot, slots};
     use crate::declaration::{Declarations, Keyspace};
 
     fn one(name: &str, level: &str) -> String {
@@ -127,7 +131,10 @@ mod tests {
         let keyspace = sharded.get("carts").unwrap();
         let (line, shards) = (keyspace.canonical_line(), keyspace.shards());
         assert_eq!(line, "carts eventual disk redis replicas 3");
-        assert!(shards.len() == usize::from(SHARDS) && shards.is_sorted_by(|one, next| one < next));
+        assert!(
+            shards.len() == usize::from(DEFAULT_LEADERLESS_SHARDS)
+                && shards.is_sorted_by(|one, next| one < next)
+        );
         let read = |line: &str| Keyspace::of_canonical_line(line).unwrap();
         assert!(read(&line.replace('3', "4")).can_follow(keyspace));
         for other in ["carts eventual disk redis", "carts eventual disk redis replicas 3 shards 1"] {

@@ -705,8 +705,8 @@ mod tests {
                 outcomes,
                 &mut out,
             );
-            let answered = RedisResponse { body: response, seen: LogIndex(9) };
-            assert_eq!(out.remove(0), Effect::Respond { sequence: 1, response: answered });
+            let responded = RedisResponse { body: response, seen: LogIndex(9) };
+            assert_eq!(out.remove(0), Effect::Respond { sequence: 1, response: responded });
             // The former leader does not respond either.
             forwarding.check(context(2_301, 2, 3), &mut out);
             for (sequence, failure) in (2..).zip(expect) {

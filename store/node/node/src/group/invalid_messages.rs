@@ -8,7 +8,7 @@
 
 use crate::coverage_points;
 use crate::group::Group;
-use crate::input::{Effect, Impossible};
+use crate::input::{Effect, InvalidMessage};
 use quorate_consensus::raft::{self, Contradiction, Proposal, Role};
 use quorate_kv::Envelope;
 use quorate_types::{NodeId, Time};
@@ -51,21 +51,21 @@ impl Group {
             Contradiction::Committed(index) => Some(index),
             Contradiction::Acknowledged(_) | Contradiction::Leader(_) => None,
         };
-        out.push(Effect::Ignored { group, from, what: Impossible::Contradiction(what) });
+        out.push(Effect::Ignored { group, from, what: InvalidMessage::Contradiction(what) });
         if let Some(index) = differs_at {
             out.push(Effect::Diverged { group, index });
         }
     }
 
-    fn find_impossible(&self, from: NodeId, message: &raft::Message) -> Option<Impossible> {
+    fn find_impossible(&self, from: NodeId, message: &raft::Message) -> Option<InvalidMessage> {
         if message.term.0.saturating_sub(self.raft.term().0) > TERM_STEP_MAX {
-            return Some(Impossible::Term(message.term));
+            return Some(InvalidMessage::Term(message.term));
         }
         let raft::Body::Forward { proposals, .. } = &message.body else { return None };
         let enters_log = self.raft.role() == Role::Leader;
         // The entries of Redis data are always proposed by the leader itself.
         let is_good = |proposal| self.forwarding.is_none() && is_of(from, proposal);
-        (enters_log && !proposals.iter().all(is_good)).then_some(Impossible::Command)
+        (enters_log && !proposals.iter().all(is_good)).then_some(InvalidMessage::Command)
     }
 }
 
@@ -79,7 +79,8 @@ fn is_of(from: NodeId, proposal: &Proposal) -> bool {
 mod tests {
     use super::{FORWARD_AGE_MAX, TERM_STEP_MAX};
     use crate::{
-        Effect, Group, Impossible, Input, KeysMachine, MachineEffect, MachineInput, PeerMessage, TableSpace,
+        Effect, Group, Input, InvalidMessage, KeysMachine, MachineEffect, MachineInput, PeerMessage,
+        TableSpace,
     };
     use quorate_consensus::raft::{
         Body, Config, Configuration, Entry, ForwardId, Message, Payload, Proposal, ProposalId, Raft,
@@ -125,7 +126,7 @@ mod tests {
         group
     }
 
-    fn receive(group: &mut Group, term: Term, body: Body) -> (Option<Impossible>, Vec<Effect>) {
+    fn receive(group: &mut Group, term: Term, body: Body) -> (Option<InvalidMessage>, Vec<Effect>) {
         receive_after(Duration::ZERO, group, term, body)
     }
 
@@ -135,7 +136,7 @@ mod tests {
         group: &mut Group,
         term: Term,
         body: Body,
-    ) -> (Option<Impossible>, Vec<Effect>) {
+    ) -> (Option<InvalidMessage>, Vec<Effect>) {
         let message = PeerMessage::Raft(Message { term, body });
         let mut effects = Vec::new();
         let sent_at = Time::from_millis(1);
@@ -153,10 +154,10 @@ mod tests {
         let mut group = group(&[ME, OTHER]);
         let heartbeat = || Body::Heartbeat { commit: LogIndex(0), round: 1 };
         let term = Term(TERM_STEP_MAX + 1);
-        assert_eq!(receive(&mut group, term, heartbeat()).0, Some(Impossible::Term(term)));
+        assert_eq!(receive(&mut group, term, heartbeat()).0, Some(InvalidMessage::Term(term)));
         assert_eq!(
             receive(&mut group, Term(u64::MAX), heartbeat()).0,
-            Some(Impossible::Term(Term(u64::MAX)))
+            Some(InvalidMessage::Term(Term(u64::MAX)))
         );
         assert_eq!(group.raft().term(), Term(0));
         assert_eq!(receive(&mut group, Term(TERM_STEP_MAX), heartbeat()).0, None);
@@ -191,7 +192,7 @@ mod tests {
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number }, proposals };
             let (last, term) = (group.raft().last_index(), group.raft().term());
             let (ignored, _) = receive(&mut group, term, body);
-            assert_eq!(ignored, (!is_taken).then_some(Impossible::Command));
+            assert_eq!(ignored, (!is_taken).then_some(InvalidMessage::Command));
             assert_eq!(group.raft().last_index() > last, is_taken);
         };
         check(command(OTHER, 1), true);

@@ -28,7 +28,7 @@ use crate::status::ShardStatus;
 use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterVersion, MembershipReconciler, PreferredLeader};
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, UNANSWERED, bug};
+use quorate_types::{GroupId, LogIndex, NO_WAITER, NodeId, RequestFailure, Term, Time, bug};
 use std::time::Duration;
 
 /// How often deadlines are checked.
@@ -48,7 +48,7 @@ pub struct Group {
     checkpoints: Checkpoints,
     disk_failed: bool,
     applied_term: Term,
-    /// Cluster time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
+    /// Log time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
     /// entry of the term.
     pub(crate) clock_offset_ns: Option<(Term, i64)>,
     /// The content of the last [`Effect::CompactLog`].
@@ -160,11 +160,11 @@ impl Group {
             Input::Requests { writes, reads, .. } => self.on_requests(now, writes, reads, out),
             Input::Persisted { write, .. } => self.on_synced(now, write, out),
             Input::DiskFailed | Input::MachineFailed { .. } => self.on_failed(now, out),
-            Input::Applied { index, term, answered, clock_offset_ns, .. } => {
+            Input::Applied { index, term, responded, clock_offset_ns, .. } => {
                 if self.raft.role() == Role::Leader && self.raft.term() == term {
                     self.clock_offset_ns = Some((term, clock_offset_ns));
                 }
-                self.on_applied(now, index, term, &answered, out);
+                self.on_applied(now, index, term, &responded, out);
             }
             Input::Checkpoint { index, hash, .. } => self.on_checkpoint(index, hash, out),
             Input::Propose { command, term, .. } => self.on_propose(now, command, term, out),
@@ -217,7 +217,7 @@ impl Group {
         };
         for WriteRequest { envelope, deadline, require_leader } in writes {
             let ProposalId { origin, sequence } = envelope.id;
-            assert!(origin == self.me && sequence != UNANSWERED, "the outcome of a write needs its request");
+            assert!(origin == self.me && sequence != NO_WAITER, "the outcome of a write needs its request");
             if let Some(failure) = refusal(self, require_leader).or(self.refuse_member(&envelope.command)) {
                 out.push(Effect::Fail { sequence, failure });
                 continue;
@@ -250,7 +250,7 @@ impl Group {
         }
         self.retry_at = None;
         if self.pending.has_unsent() {
-            let mut rest = self.pending.send_all(self.raft.term(), self.cluster_time_ns(now));
+            let mut rest = self.pending.send_all(self.raft.term(), self.log_time_ns(now));
             while !rest.is_empty() {
                 let after =
                     rest.split_off(batch_count(&rest, |proposal| proposal.command.len(), BATCH_LEN_BYTES));
@@ -322,10 +322,10 @@ impl Group {
     }
 
     fn on_rejected(&mut self, now: Time, ids: &[ProposalId], reason: Rejection, out: &mut Vec<Effect>) {
-        if ids.iter().any(|id| id.sequence == UNANSWERED) {
-            self.on_unanswered_rejected(out);
+        if ids.iter().any(|id| id.sequence == NO_WAITER) {
+            self.on_internal_rejected(out);
         }
-        for id in ids.iter().filter(|id| id.origin == self.me && id.sequence != UNANSWERED) {
+        for id in ids.iter().filter(|id| id.origin == self.me && id.sequence != NO_WAITER) {
             match reason {
                 Rejection::Overloaded => {
                     coverage_points::REFUSED_OVERLOADED.reach();
@@ -347,10 +347,10 @@ impl Group {
         now: Time,
         index: LogIndex,
         term: Term,
-        answered: &[u64],
+        responded: &[u64],
         out: &mut Vec<Effect>,
     ) {
-        for sequence in answered {
+        for sequence in responded {
             let _ = self.pending.remove(*sequence);
         }
         if term > self.applied_term {
@@ -394,9 +394,9 @@ impl Group {
         if !self.leads_in(term) {
             return;
         }
-        let id = ProposalId { origin: self.me, sequence: UNANSWERED };
-        let cluster_time_ns = self.cluster_time_ns(now).unwrap_or(0);
-        let command = Envelope { id, cluster_time_ns, ..Envelope::by_node(command) }.encode();
+        let id = ProposalId { origin: self.me, sequence: NO_WAITER };
+        let log_time_ns = self.log_time_ns(now).unwrap_or(0);
+        let command = Envelope { id, log_time_ns, ..Envelope::by_node(command) }.encode();
         self.raft_step(now, raft::Input::Propose { proposals: vec![Proposal { id, command }] }, out);
     }
 

@@ -53,7 +53,7 @@ impl NonMembers {
     }
 
     /// Whether a node without a copy still responds to this leader.
-    pub(crate) fn hears(&self, now: Time, id: NodeId) -> bool {
+    pub(crate) fn is_active(&self, now: Time, id: NodeId) -> bool {
         self.nodes.get(&id).copied().flatten().is_some_and(|at| now < at + TIMEOUT)
     }
 }
@@ -62,8 +62,8 @@ impl Group {
     pub(super) fn set_non_members(&mut self, now: Time, list: &Members) {
         let placement = list.placement(self.id);
         let ids = list.present.keys().filter(|_| placement.is_some());
-        let heard = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());
-        self.non_members.nodes = ids.map(heard).collect();
+        let last_contact = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());
+        self.non_members.nodes = ids.map(last_contact).collect();
         self.non_members.removed = list.removed.keys().copied().filter(|_| placement.is_some()).collect();
         self.non_members.is_one = placement.is_some_and(|placement| !placement.nodes.contains(&self.me));
         self.non_members.announce_at = (!self.non_members.nodes.is_empty()).then_some(now);
@@ -201,8 +201,8 @@ impl Group {
 
     /// A node without a copy has responded. If it still believes that it is a member, it gets the entry without it.
     pub(super) fn on_present(&mut self, now: Time, from: NodeId, is_uninformed: bool, out: &mut Vec<Effect>) {
-        if let Some(heard) = self.non_members.nodes.get_mut(&from) {
-            *heard = Some(now);
+        if let Some(last_contact) = self.non_members.nodes.get_mut(&from) {
+            *last_contact = Some(now);
         }
         if is_uninformed {
             self.raft_step(now, raft::Input::InformRemoved { id: from }, out);

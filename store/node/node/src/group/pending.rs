@@ -27,7 +27,7 @@ struct Request {
     deadline: Time,
     /// The term in which it may have entered the log; `None` if no log contains it.
     sent: Option<Term>,
-    /// Whether the command contains the cluster time of the leader that sent it last.
+    /// Whether the command contains the log time of the leader that sent it last.
     is_stamped: bool,
 }
 
@@ -85,9 +85,9 @@ impl Pending {
         true
     }
 
-    /// Marks all unsent requests as sent in `term`, and returns them in order. They contain the cluster time if it is
+    /// Marks all unsent requests as sent in `term`, and returns them in order. They contain the log time if it is
     /// known.
-    pub fn send_all(&mut self, term: Term, cluster_time_ns: Option<u64>) -> Vec<Proposal> {
+    pub fn send_all(&mut self, term: Term, log_time_ns: Option<u64>) -> Vec<Proposal> {
         let mut proposals = Vec::with_capacity(self.unsent);
         if self.unsent == 0 {
             return proposals;
@@ -98,12 +98,12 @@ impl Pending {
                 request.sent = Some(term);
                 // The time of an earlier leadership must not be used again, because another leader's clock may have
                 // been ahead.
-                let mut must_stamp = cluster_time_ns.is_some() || request.is_stamped;
-                bug!(StaleTime, must_stamp = cluster_time_ns.is_some());
+                let mut must_stamp = log_time_ns.is_some() || request.is_stamped;
+                bug!(StaleTime, must_stamp = log_time_ns.is_some());
                 if must_stamp {
-                    let time_ns = cluster_time_ns.unwrap_or(0);
+                    let time_ns = log_time_ns.unwrap_or(0);
                     request.command = stamp(std::mem::take(&mut request.command), time_ns);
-                    request.is_stamped = cluster_time_ns.is_some();
+                    request.is_stamped = log_time_ns.is_some();
                 }
                 let id = ProposalId { origin: self.origin, sequence: *sequence };
                 proposals.push(Proposal { id, command: request.command.clone() });
@@ -205,14 +205,14 @@ mod tests {
     #[test]
     fn a_time_of_an_earlier_leadership_is_not_sent_again() {
         let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
-        let envelope = |cluster_time_ns| Envelope { cluster_time_ns, ..Command::Put(put.clone()).into() };
+        let envelope = |log_time_ns| Envelope { log_time_ns, ..Command::Put(put.clone()).into() };
         let mut pending = Pending::new(NodeId(1));
         assert!(pending.insert(7, envelope(0).encode(), Time(9)));
         let mut sent = |term, time_ns| {
             pending.requeue_before(Term(term));
             let proposals = pending.send_all(Term(term), time_ns);
             let envelopes = proposals.into_iter().map(|proposal| Envelope::decode(proposal.command).unwrap());
-            envelopes.map(|envelope| envelope.cluster_time_ns).collect::<Vec<_>>()
+            envelopes.map(|envelope| envelope.log_time_ns).collect::<Vec<_>>()
         };
         assert_eq!(sent(1, None), [0]);
         assert_eq!(sent(2, Some(5)), [5], "this node leads and knows the time");

@@ -9,7 +9,7 @@ use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
 use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
-use quorate_types::{NodeId, Term, Time, UNANSWERED};
+use quorate_types::{NO_WAITER, NodeId, Term, Time};
 
 /// This bit distinguishes the ids of the machine's reads from those of clients' reads.
 const ROUND: u64 = 1 << 63;
@@ -78,7 +78,7 @@ impl Group {
             }
             ToGroup::Propose { entry, number, .. } => {
                 forwarding.proposing = Some(number);
-                let id = ProposalId { origin: self.me, sequence: UNANSWERED };
+                let id = ProposalId { origin: self.me, sequence: NO_WAITER };
                 let proposals = vec![Proposal { id, command: entry }];
                 self.raft_step(now, raft::Input::Propose { proposals }, out);
                 if let Some(forwarding) = &mut self.forwarding {
@@ -123,7 +123,7 @@ impl Group {
     }
 
     /// The core rejected an entry that has no request number. If the machine proposed it, it must know.
-    pub(crate) fn on_unanswered_rejected(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn on_internal_rejected(&mut self, out: &mut Vec<Effect>) {
         if let Some(number) = self.forwarding.as_mut().and_then(|forwarding| forwarding.proposing.take()) {
             out.push(Effect::Redis { group: self.id, message: ToMachine::Rejected { number } });
         }
@@ -168,7 +168,7 @@ impl Group {
             let message = ToMachine::LeaderChanged { term: context.term };
             out.push(Effect::Redis { group: self.id, message });
         }
-        let responds = |id| self.raft.hears(id) || self.non_members.hears(now, id);
+        let responds = |id| self.raft.is_active(id) || self.non_members.is_active(now, id);
         for id in forwarding.take_lost_members(now, responds) {
             coverage_points::WAITS_OF_LOST_MEMBER_ENDED.reach();
             out.push(Effect::Redis { group: self.id, message: ToMachine::MemberLost { id } });

@@ -23,7 +23,7 @@ const MAX_LEN_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
 pub(crate) struct Unsynced {
-    under_way: VecDeque<UnderWay>,
+    under_way: VecDeque<PendingSync>,
     len_bytes: usize,
     /// The newest pending write that must be on disk before it is acknowledged; 0 if there is none.
     waited_for: WriteId,
@@ -31,7 +31,7 @@ pub(crate) struct Unsynced {
     acknowledged: Option<WriteId>,
 }
 
-struct UnderWay {
+struct PendingSync {
     write: WriteId,
     since: Time,
     len_bytes: usize,
@@ -51,7 +51,7 @@ impl Unsynced {
         let keeps_up = self.len_bytes <= MAX_LEN_BYTES
             && self.under_way.front().is_none_or(|oldest| now < oldest.since + MAX_AGE);
         let len_bytes = log.commands_len_bytes();
-        self.under_way.push_back(UnderWay { write, since: now, len_bytes });
+        self.under_way.push_back(PendingSync { write, since: now, len_bytes });
         self.len_bytes += len_bytes;
         if must_be_on_disk(log) {
             self.waited_for = write;

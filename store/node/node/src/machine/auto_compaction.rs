@@ -1,7 +1,7 @@
 //! Compacts old history automatically.
 //!
 //! The leader proposes to compact up to the revision that the store had long enough ago, or a fixed number of
-//! revisions back. The store itself records its revisions by cluster time, so restarts and new leaders lose nothing.
+//! revisions back. The store itself records its revisions by log time, so restarts and new leaders lose nothing.
 //!
 //! **Source.** The two modes of etcd. There, the age of revisions is lost with each restart.
 
@@ -58,9 +58,9 @@ impl Compactor {
         self.next_at
     }
 
-    /// The command to propose now. `cluster_time_ns` is `None` unless this node leads.
-    pub(crate) fn step(&mut self, now: Time, view: &View, cluster_time_ns: Option<u64>) -> Option<Command> {
-        let Some((interval, now_ns)) = self.mode.interval().zip(cluster_time_ns) else {
+    /// The command to propose now. `log_time_ns` is `None` unless this node leads.
+    pub(crate) fn step(&mut self, now: Time, view: &View, log_time_ns: Option<u64>) -> Option<Command> {
+        let Some((interval, now_ns)) = self.mode.interval().zip(log_time_ns) else {
             self.next_at = None;
             return None;
         };
@@ -76,8 +76,8 @@ impl Compactor {
             }
             AutoCompaction::Periodic { retention } => {
                 let then_ns = u64::try_from(retention.as_nanos()).ok().and_then(|ns| now_ns.checked_sub(ns));
-                // The cluster time survives a restart only as far as the log contains it.
-                let is_idle = Duration::from_nanos(now_ns.saturating_sub(view.cluster_time_ns())) >= interval;
+                // The log time survives a restart only as far as the log contains it.
+                let is_idle = Duration::from_nanos(now_ns.saturating_sub(view.log_time_ns())) >= interval;
                 let has_history = view.revision() > view.compacted().max(Revision(1));
                 let old = then_ns.and_then(|then_ns| view.revision_at(then_ns));
                 old.and_then(compact).or((is_idle && has_history).then_some(Command::Tick))
@@ -103,15 +103,15 @@ mod tests {
         let (engine, mut result) = (MemoryEngine::new(), (0, 0));
         for start in 0..starts {
             let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
-            let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.cluster_time_ns(), 0);
+            let (mut compactor, start_ns, mut proposed) = (Compactor::new(mode), kv.log_time_ns(), 0);
             for second in 0..seconds {
                 let now = Time::from_millis(1_000 * (second + 1));
-                let cluster_time_ns = start_ns + now.0;
-                let own = compactor.step(now, &kv.view(), Some(cluster_time_ns));
+                let log_time_ns = start_ns + now.0;
+                let own = compactor.step(now, &kv.view(), Some(log_time_ns));
                 proposed += own.iter().len();
                 let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
                 for command in own.into_iter().chain((start * seconds + second < writes).then_some(put)) {
-                    let envelope = Envelope { cluster_time_ns, ..command.into() };
+                    let envelope = Envelope { log_time_ns, ..command.into() };
                     kv.apply(kv.applied().0.next(), Term(1), Some(&envelope)).unwrap().outcome.unwrap();
                 }
                 kv.commit().unwrap();

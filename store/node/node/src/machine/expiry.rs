@@ -24,11 +24,11 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    /// The leases in `view` that are due at `cluster_time_ns`, as far as `spare_bytes` on the disk allow.
+    /// The leases in `view` that are due at `log_time_ns`, as far as `spare_bytes` on the disk allow.
     pub(super) fn select(
         &mut self,
         now: Time,
-        cluster_time_ns: u64,
+        log_time_ns: u64,
         view: &View,
         spare_bytes: u64,
         out: &mut Vec<MachineEffect>,
@@ -36,10 +36,10 @@ impl Expiry {
         let limit_len_bytes = spare_bytes / SPARE_SHARE;
         if view.live_len_bytes() <= limit_len_bytes {
             self.postponed.clear();
-            return Ok(view.due_leases(cluster_time_ns, MAX_EXPIRED_PER_ENTRY));
+            return Ok(view.due_leases(log_time_ns, MAX_EXPIRED_PER_ENTRY));
         }
         self.postponed.retain(|_, since| now.since(*since) < POSTPONED_FOR);
-        let mut due = view.due_leases(cluster_time_ns, MAX_EXPIRED_PER_ENTRY + self.postponed.len());
+        let mut due = view.due_leases(log_time_ns, MAX_EXPIRED_PER_ENTRY + self.postponed.len());
         due.retain(|(id, _)| !self.postponed.contains_key(id));
         let (mut selected, mut left_len_bytes) = (Vec::new(), limit_len_bytes);
         for (id, renewal) in due.into_iter().take(MAX_EXPIRED_PER_ENTRY) {

@@ -109,7 +109,7 @@ pub enum MachineEffect {
     /// This is now the newest view of the keys.
     Publish {
         view: Arc<View>,
-        /// Cluster time minus this node's time, in ns.
+        /// Log time minus this node's time, in ns.
         clock_offset_ns: i64,
     },
     /// The response to a request of this node.

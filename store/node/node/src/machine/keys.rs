@@ -4,9 +4,9 @@
 //! responds to the requests, and then sends events to watchers. So after a client has its response, it can read its own
 //! write from the view.
 //!
-//! The leader's machine also removes expired leases. It measures them with the cluster time (see
-//! [`quorate_kv::Envelope`]). A new leader continues from the cluster time in the last entry of an earlier term, with
-//! its own clock. So the cluster time only includes time with a leader, and never more than has passed. The clocks of
+//! The leader's machine also removes expired leases. It measures them with the log time (see
+//! [`quorate_kv::Envelope`]). A new leader continues from the log time in the last entry of an earlier term, with
+//! its own clock. So the log time only includes time with a leader, and never more than has passed. The clocks of
 //! the other nodes have no influence. A leader proposes an expiry only after it has applied an entry of its own term,
 //! because then it knows all earlier renewals.
 
@@ -24,7 +24,7 @@ use quorate_kv::{AlarmKind, Command, Envelope, HistoryError, Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_table::{Persist, Tables};
 use quorate_types::bug;
-use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, Term, Time, UNANSWERED};
+use quorate_types::{GroupId, LogIndex, NO_WAITER, NodeId, ProposalId, Term, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const EXPIRY_RETRY: Duration = Duration::from_millis(500);
 /// A new leader does not count this time. Clients get the chance to renew their leases, and an entry without a time,
 /// because the leader did not know it yet, shortens no lease.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(500);
-/// While there are leases, the cluster time is written to the log at least this often. If all nodes stop, at most this
+/// While there are leases, the log time is written to the log at least this often. If all nodes stop, at most this
 /// much of it is lost.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of history rows that are removed at a time.
@@ -75,7 +75,7 @@ impl KeysMachine {
     #[must_use]
     pub fn new(me: NodeId, group: GroupId, space: TableSpace, kv: Kv, hub: WatchHub, now: Time) -> Self {
         let view = kv.view();
-        let clock_offset_ns = offset(kv.cluster_time_ns(), now);
+        let clock_offset_ns = offset(kv.log_time_ns(), now);
         KeysMachine {
             me,
             first_request: None,
@@ -123,7 +123,7 @@ impl KeysMachine {
         self.kv.persist_handle()
     }
 
-    /// Cluster time minus this node's time, in ns.
+    /// Log time minus this node's time, in ns.
     #[must_use]
     pub fn clock_offset_ns(&self) -> i64 {
         self.clock_offset_ns
@@ -240,13 +240,13 @@ impl KeysMachine {
         let clock_offset_ns = self.set_clock(now);
         out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
         self.report_members(&known, out);
-        let answered = responses.iter().map(|(sequence, _)| *sequence).collect();
+        let responded = responses.iter().map(|(sequence, _)| *sequence).collect();
         out.extend(
             responses
                 .into_iter()
                 .map(|(sequence, response)| MachineEffect::WriteResult { sequence, response }),
         );
-        let applied = Input::Applied { group, index, term, answered, clock_offset_ns };
+        let applied = Input::Applied { group, index, term, responded, clock_offset_ns };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
         self.hub_step(now, HubInput::Applied { events: &committed.events })?;
@@ -304,7 +304,7 @@ impl KeysMachine {
     /// Whether a request of this node can wait for the entry. A proposal that is repeated keeps its id.
     fn is_awaited(&self, id: ProposalId) -> bool {
         id.origin == self.me
-            && id.sequence != UNANSWERED
+            && id.sequence != NO_WAITER
             && self.first_request.is_none_or(|first| id.sequence.wrapping_sub(first) < REQUESTS_MAX)
     }
 
@@ -329,12 +329,12 @@ impl KeysMachine {
             return 0;
         });
         if !self.clock_leads {
-            self.clock_offset_ns = offset(self.kv.cluster_time_ns(), now);
+            self.clock_offset_ns = offset(self.kv.log_time_ns(), now);
         } else if !led {
             if self.view.next_lease_expiry().is_some() {
                 coverage_points::LEASES_TAKEN_OVER.reach();
             }
-            self.clock_offset_ns = offset(self.kv.cluster_time_ns(), now + TAKEOVER_GRACE);
+            self.clock_offset_ns = offset(self.kv.log_time_ns(), now + TAKEOVER_GRACE);
         }
         self.clock_offset_ns
     }
@@ -349,16 +349,16 @@ impl KeysMachine {
         // Without writes, no lease expires.
         let expiry = self.view.next_lease_expiry().filter(|_| !self.view.has_alarm(AlarmKind::Corrupt));
         let Some(expiry) = expiry else { return Ok(()) };
-        let cluster_time_ns = now.0.saturating_add_signed(self.clock_offset_ns);
+        let log_time_ns = now.0.saturating_add_signed(self.clock_offset_ns);
         if self.expire_again_at.is_none_or(|again| again <= now) {
             let waited = self.expire_again_at.take().is_some();
-            if expiry <= cluster_time_ns {
+            if expiry <= log_time_ns {
                 if waited {
                     coverage_points::EXPIRY_PROPOSED_AGAIN.reach();
                 }
                 self.expire_again_at = Some(now + EXPIRY_RETRY);
                 let spare_bytes = self.kv.spare_len_bytes();
-                let leases = self.expiry.select(now, cluster_time_ns, &self.view, spare_bytes, out)?;
+                let leases = self.expiry.select(now, log_time_ns, &self.view, spare_bytes, out)?;
                 if !leases.is_empty() {
                     self.clock_written_at = now;
                     self.propose(Command::LeaseExpire { leases, term: term.0 }, term, out);
@@ -392,7 +392,7 @@ impl KeysMachine {
     }
 }
 
-/// Cluster time minus `now`.
-fn offset(cluster_time_ns: u64, now: Time) -> i64 {
-    i64::try_from(i128::from(cluster_time_ns) - i128::from(now.0)).unwrap_or(i64::MAX)
+/// Log time minus `now`.
+fn offset(log_time_ns: u64, now: Time) -> i64 {
+    i64::try_from(i128::from(log_time_ns) - i128::from(now.0)).unwrap_or(i64::MAX)
 }

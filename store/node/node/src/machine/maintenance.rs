@@ -41,11 +41,11 @@ impl Maintenance {
         [self.quota_again_at, self.compactor.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The command to propose now. `cluster_time_ns` is `None` unless this node leads. Must be called whenever the view
+    /// The command to propose now. `log_time_ns` is `None` unless this node leads. Must be called whenever the view
     /// may have changed.
-    pub(crate) fn step(&mut self, now: Time, view: &View, cluster_time_ns: Option<u64>) -> Option<Command> {
-        let compaction = self.compactor.step(now, view, cluster_time_ns);
-        if cluster_time_ns.is_none() {
+    pub(crate) fn step(&mut self, now: Time, view: &View, log_time_ns: Option<u64>) -> Option<Command> {
+        let compaction = self.compactor.step(now, view, log_time_ns);
+        if log_time_ns.is_none() {
             self.quota_again_at = None;
             return None;
         }

@@ -1,7 +1,7 @@
 //! Executes the requests of clients.
 
 use super::requests::QuorumRequest;
-use super::responses::{PendingResponse, Shown};
+use super::responses::{Dependencies, PendingResponse};
 use super::rows::Reader;
 use super::{Replica, admit, fail};
 use crate::input::Effect;
@@ -60,14 +60,14 @@ impl Replica {
         let is_ready = self.core.has_data() && !self.is_paused();
         let (mut reads, mut others) = (BTreeMap::<usize, Vec<QuorumRequest>>::new(), Vec::new());
         for (request, quorum) in requests {
-            let copies = quorum.reads.map_or(self.protocol.read_copies, usize::from);
-            let must_query = copies > 1 && is_ready && admit::has_read(&request.body);
-            let queue = if must_query { reads.entry(copies).or_default() } else { &mut others };
+            let read_quorum = quorum.reads.map_or(self.protocol.read_quorum, usize::from);
+            let must_query = read_quorum > 1 && is_ready && admit::has_read(&request.body);
+            let queue = if must_query { reads.entry(read_quorum).or_default() } else { &mut others };
             queue.push((request, quorum));
         }
-        for (copies, reads) in reads {
+        for (read_quorum, reads) in reads {
             if let Some(id) = self.requests.wait_for_replicas(now, reads, out) {
-                self.feed(now, leaderless::Input::Read { id, copies }, out);
+                self.feed(now, leaderless::Input::Read { id, quorum: read_quorum }, out);
             }
         }
         self.execute(now, others, out);
@@ -137,8 +137,9 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         let (origin, deadline) = (request.origin, request.deadline);
-        let copies = quorum.writes.map(|copies| usize::from(copies).min(self.core.replicas().next.len()));
-        if !request.body.is_read() && !self.core.accepts_writes(copies) {
+        let write_quorum =
+            quorum.writes.map(|writes| usize::from(writes).min(self.core.replicas().next.len()));
+        if !request.body.is_read() && !self.core.accepts_writes(write_quorum) {
             let is_slow = !self.core.has_capacity();
             let failure = if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
             return fail(self.id, origin, failure, out);
@@ -160,8 +161,8 @@ impl Replica {
             _ => (Response::Replies(vec![admit::no_watch(self.level)]), None),
         };
         // The position is set after the updates of the batch have positions.
-        let shown = Shown { position: LogIndex(0), written };
-        let response = PendingResponse { origin, body: Some(body), shown, copies, deadline };
+        let dependencies = Dependencies { position: LogIndex(0), written };
+        let response = PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
         batch.executed.push((response, is_in_session));
     }
 
@@ -227,7 +228,7 @@ impl Replica {
             self.feed(now, leaderless::Input::Write { updates }, out);
         }
         for (mut response, is_in_session) in executed {
-            response.shown.position = self.core.position();
+            response.dependencies.position = self.core.position();
             if is_in_session {
                 let shown = self.core.spreading_version();
                 response.body =

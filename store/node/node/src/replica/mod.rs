@@ -26,7 +26,7 @@ mod wall_clock;
 
 use crate::crash_loop::EntryGuard;
 use crate::forwarded;
-use crate::input::{Effect, Impossible, Input};
+use crate::input::{Effect, Input, InvalidMessage};
 use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Origin, RedisMessage};
@@ -75,8 +75,8 @@ pub struct RecoveredReplica {
     pub entries: Vec<Entry>,
     /// Whether the last entries may be lost, because the node did not shut down cleanly.
     pub may_lack_entries: bool,
-    /// The value for [`leaderless::Recovered::start`].
-    pub start: u32,
+    /// The value for [`leaderless::Recovered::min_incarnation`].
+    pub min_incarnation: u32,
     pub guard: EntryGuard,
 }
 
@@ -119,7 +119,7 @@ impl Replica {
         seed: u64,
     ) -> Result<Replica, TableError> {
         let ReplicaOptions { id, level, databases, protocol } = options;
-        let RecoveredReplica { tables, entries, may_lack_entries, start, mut guard } = recovered;
+        let RecoveredReplica { tables, entries, may_lack_entries, min_incarnation, mut guard } = recovered;
         let (rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level)?;
         data.observe(stored.clock);
@@ -131,13 +131,13 @@ impl Replica {
             stable: stored.stable,
             records,
             may_lack_records: may_lack_entries,
-            start,
+            min_incarnation,
         };
         let mut seeds = Rng::new(seed);
         let is_in_memory = protocol.durability == Durability::Memory;
         let core = Leaderless::new(protocol.clone(), recovered, now, seeds.next_u64());
         let responses = Responses::new(id, is_in_memory, core.position());
-        let forwarding = Forwarding::new(id, protocol.read_copies > 1, seeds.next_u64());
+        let forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
         Ok(Replica {
             id,
             level,
@@ -175,7 +175,7 @@ impl Replica {
             shards: usize::from(self.core.replicas().is_known()),
             replicas: self.core.replicas().nodes().count(),
             reachable: self.core.reachable_replicas(),
-            copies: self.protocol.write_copies.min(self.core.reachable_replicas()),
+            write_quorum: self.protocol.write_quorum.min(self.core.reachable_replicas()),
             has_data: self.core.has_data(),
             row_rounds: self.core.row_rounds(),
             copied_len_bytes: self.core.copied_len_bytes(),
@@ -317,7 +317,7 @@ impl Replica {
         let latest = HybridClock::latest(self.wall_clock.unix_ms(now));
         let (decoded, has_dropped) = admit::decode(&self.data, &self.guard, latest, &mut message);
         if has_dropped {
-            out.push(Effect::Ignored { group: self.id, from, what: Impossible::Command });
+            out.push(Effect::Ignored { group: self.id, from, what: InvalidMessage::Command });
         }
         self.decoded = decoded;
         self.feed(now, leaderless::Input::Message { from, message }, out);

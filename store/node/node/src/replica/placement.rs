@@ -18,7 +18,7 @@ impl Replica {
     pub(super) fn on_members(&mut self, now: Time, list: &Members, out: &mut Vec<Effect>) {
         let Some(placement) = list.replicas.get(&self.id) else { return };
         let me = self.core.replica().node;
-        if placement.copies.is_some() {
+        if placement.replication_factor.is_some() {
             self.forwarding.set_replicas(others(placement, list, me));
         }
         self.placement = Some(placement.clone());

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 /// The log position and the update that a response depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Shown {
+pub struct Dependencies {
     /// The end of the log when the request was executed.
     pub position: LogIndex,
     /// The number of the request's update, if it has written anything.
@@ -26,9 +26,9 @@ pub struct PendingResponse {
     pub origin: Origin,
     /// If `None`, the response is the number of other nodes that have the write, as for `WAIT`.
     pub body: Option<Response>,
-    pub shown: Shown,
+    pub dependencies: Dependencies,
     /// The number of nodes that must have the write, if the client requires one.
-    pub copies: Option<usize>,
+    pub write_quorum: Option<usize>,
     /// When the client stops waiting.
     pub deadline: Time,
 }
@@ -37,9 +37,9 @@ impl PendingResponse {
     /// Responds with the number of other nodes that have an update of this node: after `copies` of them have it, or at
     /// `deadline`.
     pub fn count(sequence: u64, written: LogIndex, copies: usize, deadline: Time) -> PendingResponse {
-        let shown = Shown { position: LogIndex(0), written: Some(written.0) };
-        let copies = Some(copies.saturating_add(1));
-        PendingResponse { origin: Origin::Here(sequence), body: None, shown, copies, deadline }
+        let dependencies = Dependencies { position: LogIndex(0), written: Some(written.0) };
+        let write_quorum = Some(copies.saturating_add(1));
+        PendingResponse { origin: Origin::Here(sequence), body: None, dependencies, write_quorum, deadline }
     }
 }
 
@@ -83,7 +83,7 @@ impl Responses {
 
     /// Sends the response when its data is safe.
     pub fn hold(&mut self, now: Time, response: PendingResponse, out: &mut Vec<Effect>) {
-        let mut is_safe = self.from_memory || response.shown.position <= self.persisted;
+        let mut is_safe = self.from_memory || response.dependencies.position <= self.persisted;
         bug!(ResponseBeforeDurable, is_safe = true);
         if is_safe {
             self.on_synced(response, out);
@@ -97,15 +97,17 @@ impl Responses {
 
     pub fn on_persisted(&mut self, position: LogIndex, out: &mut Vec<Effect>) {
         self.persisted = self.persisted.max(position);
-        while let Some(response) = take_first(&mut self.unsynced, |shown| shown.position <= self.persisted) {
+        while let Some(response) =
+            take_first(&mut self.unsynced, |dependencies| dependencies.position <= self.persisted)
+        {
             self.on_synced(response, out);
         }
     }
 
     fn on_synced(&mut self, response: PendingResponse, out: &mut Vec<Effect>) {
-        if response.copies.is_some() && response.shown.written.is_some() {
+        if response.write_quorum.is_some() && response.dependencies.written.is_some() {
             self.demanding.push(response);
-        } else if response.shown.written.is_some_and(|sequence| sequence > self.replicated) {
+        } else if response.dependencies.written.is_some_and(|sequence| sequence > self.replicated) {
             self.uncopied.push_back(response);
         } else {
             end(self.group, response, 0, out);
@@ -120,11 +122,11 @@ impl Responses {
         }
         let copied = copied();
         let copies = |response: &PendingResponse| {
-            copied.iter().filter(|upto| Some(**upto) >= response.shown.written).count()
+            copied.iter().filter(|upto| Some(**upto) >= response.dependencies.written).count()
         };
         let is_ready = |response: &mut PendingResponse| {
             let is_over = response.body.is_none() && response.deadline <= now;
-            is_over || response.copies <= Some(copies(response))
+            is_over || response.write_quorum <= Some(copies(response))
         };
         for response in self.demanding.extract_if(.., is_ready) {
             let copied = copies(&response);
@@ -135,7 +137,9 @@ impl Responses {
     /// This node's updates up to `sequence` have enough copies.
     pub fn on_replicated(&mut self, sequence: u64, out: &mut Vec<Effect>) {
         self.replicated = sequence;
-        while let Some(response) = take_first(&mut self.uncopied, |shown| shown.written <= Some(sequence)) {
+        while let Some(response) =
+            take_first(&mut self.uncopied, |dependencies| dependencies.written <= Some(sequence))
+        {
             end(self.group, response, 0, out);
         }
     }
@@ -173,9 +177,9 @@ impl Responses {
 /// Removes the oldest response if it is ready.
 fn take_first(
     queue: &mut VecDeque<PendingResponse>,
-    is_ready: impl Fn(&Shown) -> bool,
+    is_ready: impl Fn(&Dependencies) -> bool,
 ) -> Option<PendingResponse> {
-    queue.front().is_some_and(|first| is_ready(&first.shown)).then(|| queue.pop_front())?
+    queue.front().is_some_and(|first| is_ready(&first.dependencies)).then(|| queue.pop_front())?
 }
 
 /// `copied` nodes have the write, including this one.
@@ -183,12 +187,12 @@ fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<E
     let others = i64::try_from(copied.saturating_sub(1)).unwrap_or(i64::MAX);
     let body = response.body.unwrap_or_else(|| Response::Replies(vec![Reply::Integer(others)]));
     // The client has seen this node's update for the request.
-    let seen = LogIndex(response.shown.written.unwrap_or(0));
+    let seen = LogIndex(response.dependencies.written.unwrap_or(0));
     forwarded::respond(group, response.origin, Ok(RedisResponse { body, seen }), out);
 }
 
 fn give_up(group: GroupId, response: &PendingResponse, out: &mut Vec<Effect>) {
-    let may_be_done = response.shown.written.is_some();
+    let may_be_done = response.dependencies.written.is_some();
     let failure = if may_be_done { RequestFailure::TimedOut } else { RequestFailure::NotApplied };
     fail(group, response.origin, failure, out);
 }

@@ -15,7 +15,7 @@ pub struct ReplicaStatus {
     /// How many of them have responded recently, including this one.
     pub reachable: usize,
     /// How many nodes have an acknowledged write in the current state.
-    pub copies: usize,
+    pub write_quorum: usize,
     /// False while a new replica copies the data from others.
     pub has_data: bool,
     /// Whether it merges another replica's rows; requests wait until they are durable.
@@ -49,7 +49,7 @@ impl ReplicaStatus {
         }
         ReplicaStatus {
             reachable: one.reachable.min(other.reachable),
-            copies: one.copies.min(other.copies),
+            write_quorum: one.write_quorum.min(other.write_quorum),
             has_data: one.has_data && other.has_data,
             is_merging_rows: one.is_merging_rows || other.is_merging_rows,
             row_rounds: one.row_rounds.max(other.row_rounds),

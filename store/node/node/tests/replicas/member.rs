@@ -48,14 +48,15 @@ fn open(
     tables: &LaggingEngine,
     log: &[Entry],
     is_clean: bool,
-    (now, start): (Time, u32),
+    now: Time,
+    min_incarnation: u32,
     seed: u64,
 ) -> Replica {
     let recovered = RecoveredReplica {
         tables: tables.open(SPACE).expect("memory"),
         entries: log.to_vec(),
         may_lack_entries: !is_clean,
-        start,
+        min_incarnation,
         guard: quorate_node::EntryGuard::default(),
     };
     Replica::open(options.clone(), recovered, now, seed).expect("readable")
@@ -70,7 +71,7 @@ impl Member {
         protocol.max_recent_bytes = [500, 5_000, 64 << 20][rng.below(3) as usize];
         let options = ReplicaOptions { id: GROUP, level: "causal", databases: 2, protocol };
         let tables = LaggingEngine::new();
-        let replica = open(&options, &tables, &[], true, (now, 1), rng.next_u64());
+        let replica = open(&options, &tables, &[], true, now, 1, rng.next_u64());
         Member {
             replica,
             starts: 1,
@@ -172,7 +173,7 @@ impl Member {
         }
         drop(tables);
         self.starts += 1;
-        let start = (now, self.starts);
-        self.replica = open(&self.options, &self.tables, &self.log, is_clean, start, rng.next_u64());
+        self.replica =
+            open(&self.options, &self.tables, &self.log, is_clean, now, self.starts, rng.next_u64());
     }
 }

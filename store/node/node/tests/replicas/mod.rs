@@ -37,8 +37,8 @@ impl Drop for Reproduction {
 
 fn run(seed: u64) -> u64 {
     let _reproduction = Reproduction(seed);
-    let copies = (seed % 4 == 3).then_some(2 + (seed / 4 % 2) as u8);
-    let mut world = World::new(Rng::new(seed), seed % 2 == 1, seed % 4 == 2, copies);
+    let replication_factor = (seed % 4 == 3).then_some(2 + (seed / 4 % 2) as u8);
+    let mut world = World::new(Rng::new(seed), seed % 2 == 1, seed % 4 == 2, replication_factor);
     for _ in 0..STEPS {
         world.act();
     }

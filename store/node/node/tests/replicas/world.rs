@@ -39,11 +39,11 @@ pub struct World {
     /// Whether disks are replaced by old copies.
     reverts_disks: bool,
     /// The number of nodes that store the data. `None`: all nodes.
-    copies: Option<u8>,
+    replication_factor: Option<u8>,
     last_node: u64,
     network: Vec<(NodeId, NodeId, PeerMessage)>,
     /// Links that lose all messages.
-    cut: BTreeSet<(NodeId, NodeId)>,
+    blocked: BTreeSet<(NodeId, NodeId)>,
     requested: BTreeMap<u64, Requested>,
     last: u64,
     added: BTreeSet<u64>,
@@ -54,15 +54,21 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(mut rng: Rng, changes_members: bool, reverts_disks: bool, copies: Option<u8>) -> World {
+    pub fn new(
+        mut rng: Rng,
+        changes_members: bool,
+        reverts_disks: bool,
+        replication_factor: Option<u8>,
+    ) -> World {
         let count = rng.between(2, 4);
         let nodes: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let listed = nodes.iter().map(|node| listed(*node));
-        let start = MemberCommand::StartReplicas { groups: vec![GROUP], nodes: nodes.clone(), copies };
+        let start =
+            MemberCommand::StartReplicas { groups: vec![GROUP], nodes: nodes.clone(), replication_factor };
         let list = Members::of(listed, 1).apply(&start).expect("there are members");
         let members = nodes
             .iter()
-            .map(|node| (*node, Member::new(*node, copies.is_some(), Time(0), &mut rng)))
+            .map(|node| (*node, Member::new(*node, replication_factor.is_some(), Time(0), &mut rng)))
             .collect();
         let mut world = World {
             rng,
@@ -71,10 +77,10 @@ impl World {
             list: Arc::new(list),
             changes_members,
             reverts_disks,
-            copies,
+            replication_factor,
             last_node: count,
             network: Vec::new(),
-            cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             requested: BTreeMap::new(),
             last: 0,
             added: BTreeSet::new(),
@@ -192,12 +198,12 @@ impl World {
             }
             36 => {
                 let other = nodes[self.rng.below(nodes.len() as u64) as usize];
-                self.cut.insert((node, other));
+                self.blocked.insert((node, other));
                 if self.rng.chance(1, 2) {
-                    self.cut.insert((other, node));
+                    self.blocked.insert((other, node));
                 }
             }
-            37 => self.cut.clear(),
+            37 => self.blocked.clear(),
             38 => {
                 let crashed = self.rng.chance(3, 4);
                 self.restart(node, crashed);
@@ -218,7 +224,8 @@ impl World {
             let node = NodeId(self.last_node);
             let add = MemberCommand::Add { member: listed(node) };
             self.list = Arc::new(self.list.apply(&add).expect("there is room"));
-            self.members.insert(node, Member::new(node, self.copies.is_some(), self.now, &mut self.rng));
+            self.members
+                .insert(node, Member::new(node, self.replication_factor.is_some(), self.now, &mut self.rng));
         }
     }
 
@@ -306,7 +313,7 @@ impl World {
     }
 
     fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        if !self.cut.contains(&(from, to)) && self.members.contains_key(&to) {
+        if !self.blocked.contains(&(from, to)) && self.members.contains_key(&to) {
             self.step(to, Input::Peer { from, group: GROUP, message, sent_at: self.now });
         }
     }
@@ -327,7 +334,7 @@ impl World {
 
     /// Ends all faults, and waits until the replicas agree.
     pub fn heal(&mut self) {
-        self.cut.clear();
+        self.blocked.clear();
         for _ in 0..200 {
             self.pass(100);
             for node in self.nodes() {
@@ -355,8 +362,8 @@ impl World {
         );
         let (keeping, others): (Vec<_>, Vec<_>) =
             self.members.iter().partition(|(node, _)| placement.replicas.current.contains_key(node));
-        let copies = self.copies.map_or(usize::MAX, usize::from);
-        assert_eq!(keeping.len(), copies.min(self.members.len()), "{placement:?}");
+        let replication_factor = self.replication_factor.map_or(usize::MAX, usize::from);
+        assert_eq!(keeping.len(), replication_factor.min(self.members.len()), "{placement:?}");
         let shown = |member: &Member| (member.replica.status().version, member.replica.state_hash());
         let first = shown(keeping[0].1);
         keeping.iter().for_each(|(_, member)| assert_eq!(shown(member), first, "replicas differ"));

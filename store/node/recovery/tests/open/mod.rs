@@ -33,7 +33,7 @@ fn plan(declarations: &Declarations) -> Plan<'_> {
         members: &MEMBERS,
         bootstrap: BootstrapRecord::new(DirectoryId(5), [MEMBERS[1], MEMBERS[2]]),
         declarations,
-        start: 0,
+        min_incarnation: 0,
         raft: Config::new(MEMBERS[0]),
         leaderless: quorate_leaderless::Config::new(MEMBERS[0]),
         hub: HubOptions::default(),

@@ -120,8 +120,8 @@ impl Raft {
     /// after it in the log. Otherwise, it would need the next snapshot, and so on forever.
     fn unneeded_up_to(&self) -> LogIndex {
         let progress = self.progress().map(|(_, progress)| progress);
-        let heard = progress.filter(|one| one.is_heard(self.now, self.config.election_timeout_max));
-        heard.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
+        let active = progress.filter(|one| one.is_active(self.now, self.config.election_timeout_max));
+        active.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
     }
 
     pub(super) fn on_compactable(&mut self, index: LogIndex, out: &mut Vec<Effect>) {

@@ -12,7 +12,8 @@
 //! **Invariant:** a vote is durable before it is sent and before it counts for this member itself. It never changes
 //! within a term.
 //!
-//! Source: Raft §5.2, §5.4.1; dissertation §4.2.3 (refusal while a leader is heard), §9.6 (pre-vote), §3.10 (transfer).
+//! Source: Raft §5.2, §5.4.1; dissertation §4.2.3 (refusal while a leader is active), §9.6 (pre-vote), §3.10
+//! (transfer).
 
 mod votes;
 
@@ -91,7 +92,7 @@ impl Raft {
     }
 
     /// Whether this member heard from a leader so recently that no other one may be elected.
-    fn hears_leader(&self) -> bool {
+    fn has_active_leader(&self) -> bool {
         self.leadership.is_some() || self.election.has_contact(self.now, self.config.election_timeout_min)
     }
 
@@ -275,10 +276,10 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         let granted = term > self.hard_state.term
-            && !self.hears_leader()
+            && !self.has_active_leader()
             && self.is_up_to_date(last.0, last.1)
             && !self.disk.has_failed();
-        if self.hears_leader() {
+        if self.has_active_leader() {
             coverage_points::PRE_VOTE_REFUSED_FOR_LEADER.reach();
         } else if !self.is_up_to_date(last.0, last.1) {
             coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
@@ -297,7 +298,7 @@ impl Raft {
 
     /// Whether to ignore a request for a vote, together with its term, because this member still hears from a leader.
     pub(super) fn ignores_vote(&self, term: Term, transfer: bool) -> bool {
-        term > self.hard_state.term && !transfer && self.hears_leader()
+        term > self.hard_state.term && !transfer && self.has_active_leader()
     }
 
     pub(super) fn on_vote(&mut self, from: NodeId, last: (LogIndex, Term), out: &mut Vec<Effect>) {

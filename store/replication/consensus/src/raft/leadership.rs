@@ -178,7 +178,7 @@ impl Leadership {
     pub(super) fn on_round_confirmed(&mut self, from: NodeId, round: u64, now: Time) -> bool {
         let Some(progress) = self.progress.get_mut(&from) else { return false };
         assert!(round <= self.reads.newest(), "{from} confirms a round that was never sent");
-        progress.on_heard(now);
+        progress.on_contact(now);
         progress.on_round_confirmed(round, self.reads.began_at(round))
     }
 

@@ -87,7 +87,7 @@ impl Raft {
         if let Some(leadership) = &mut self.leadership {
             leadership.retain_followers(|id, progress| {
                 let is_informed = progress.knows_committed(changed_at);
-                let is_silent = now.since(progress.heard_at()) > timeout;
+                let is_silent = now.since(progress.last_contact()) > timeout;
                 configuration.contains(id) || !(is_informed || is_silent)
             });
         }
@@ -128,7 +128,7 @@ impl Raft {
             let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
             id == self.config.id || progress.is_some_and(|progress| progress.confirmed_round() > 0)
         };
-        Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_responded(id) && self.hears(id))
+        Configuration::of_voters(voters.to_vec()).has_quorum(|id| has_responded(id) && self.is_active(id))
     }
 
     /// Whether a learner has almost all committed entries, and the newest configuration. Without that, it may believe
@@ -149,7 +149,7 @@ impl Raft {
             progress.state() == ProgressState::Replicate
                 && progress.matched() >= configured_at
                 && progress.matched().0 + CAUGHT_UP_ENTRIES >= self.commit.0
-                && self.hears(id)
+                && self.is_active(id)
         })
     }
 

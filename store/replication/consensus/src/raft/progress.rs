@@ -53,7 +53,7 @@ pub struct Progress {
     commit_sent: LogIndex,
     /// How often this member has rejected an entry that it had acknowledged, since its last acknowledgment.
     denials: u32,
-    heard_at: Time,
+    last_contact: Time,
     /// The newest round of heartbeats that this member confirmed.
     confirmed_round: u64,
     /// When that round was sent; 0 if there is none.
@@ -79,7 +79,7 @@ impl Progress {
             waiting_since: now,
             commit_sent: LogIndex(0),
             denials: 0,
-            heard_at: now,
+            last_contact: now,
             confirmed_round: 0,
             confirmed_sent_at: Time(0),
             snapshot: None,
@@ -122,17 +122,17 @@ impl Progress {
 
     /// When the leader last heard from this member.
     #[must_use]
-    pub fn heard_at(&self) -> Time {
-        self.heard_at
+    pub fn last_contact(&self) -> Time {
+        self.last_contact
     }
 
-    pub(super) fn on_heard(&mut self, now: Time) {
-        self.heard_at = now;
+    pub(super) fn on_contact(&mut self, now: Time) {
+        self.last_contact = now;
     }
 
     /// Whether the leader heard from this member within `timeout`.
-    pub(super) fn is_heard(&self, now: Time, timeout: Duration) -> bool {
-        now < self.heard_at + timeout
+    pub(super) fn is_active(&self, now: Time, timeout: Duration) -> bool {
+        now < self.last_contact + timeout
     }
 
     /// The member has confirmed a round of heartbeats. Returns whether it is newer than the last one. `sent_at` is

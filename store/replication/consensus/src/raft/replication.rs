@@ -87,7 +87,7 @@ impl Raft {
         let (now, is_in_memory) = (self.now, matched.next() >= self.log.first_index());
         let is_continued = self.continues_after(matched);
         let Some(progress) = self.progress_mut(from) else { return };
-        progress.on_heard(now);
+        progress.on_contact(now);
         progress.on_accepted(matched, now);
         if is_in_memory {
             progress.on_caught_up();
@@ -127,7 +127,7 @@ impl Raft {
             coverage_points::HINT_SKIPPED_TERM.reach();
         }
         let Some(progress) = self.progress_mut(from) else { return };
-        progress.on_heard(now);
+        progress.on_contact(now);
         if rejected == progress.matched() {
             progress.on_denied();
             if progress.has_lost_log() {
@@ -204,7 +204,7 @@ impl Raft {
         if !leadership.take_heartbeat(self.now, self.config.heartbeat_interval) {
             return;
         }
-        if !self.hears_quorum() {
+        if !self.is_quorum_active() {
             coverage_points::QUORUM_LOST.reach();
             let term = self.hard_state.term;
             return self.become_follower(term);
@@ -218,16 +218,16 @@ impl Raft {
     }
 
     /// Whether a quorum has responded within the longest election timeout. Otherwise, there may be another leader.
-    fn hears_quorum(&self) -> bool {
-        self.leadership.is_some() && self.log.configuration().has_quorum(|id| self.hears(id))
+    fn is_quorum_active(&self) -> bool {
+        self.leadership.is_some() && self.log.configuration().has_quorum(|id| self.is_active(id))
     }
 
     /// Whether `id` is this leader, or has responded within the longest election timeout.
     #[must_use]
-    pub fn hears(&self, id: NodeId) -> bool {
+    pub fn is_active(&self, id: NodeId) -> bool {
         let timeout = self.config.election_timeout_max;
         let progress = self.leadership.as_ref().and_then(|leadership| leadership.progress(id));
-        id == self.config.id || progress.is_some_and(|member| member.is_heard(self.now, timeout))
+        id == self.config.id || progress.is_some_and(|member| member.is_active(self.now, timeout))
     }
 
     fn repeat_unanswered(&mut self, out: &mut Vec<Effect>) {
@@ -276,7 +276,7 @@ impl Raft {
     /// The other voter with the longest log.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let voters = self.progress().filter(|(id, _)| self.log.configuration().is_voter(*id));
-        voters.max_by_key(|(_, progress)| (progress.matched(), progress.heard_at())).map(|(id, _)| id)
+        voters.max_by_key(|(_, progress)| (progress.matched(), progress.last_contact())).map(|(id, _)| id)
     }
 
     pub(super) fn on_disk_failed(&mut self, out: &mut Vec<Effect>) {

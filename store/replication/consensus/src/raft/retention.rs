@@ -51,8 +51,8 @@ impl Raft {
     /// The members that respond and are catching up. Empty if this node is not the leader.
     #[must_use]
     pub fn catching_up(&self) -> Vec<CatchUp> {
-        let heard = self.progress().filter(|(id, _)| self.hears(*id));
-        heard.filter_map(|(id, progress)| progress.catch_up(id, self.commit)).collect()
+        let active = self.progress().filter(|(id, _)| self.is_active(*id));
+        active.filter_map(|(id, progress)| progress.catch_up(id, self.commit)).collect()
     }
 
     /// Computes the retention and sends it to the other members, if this member leads.

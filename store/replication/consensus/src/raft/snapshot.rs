@@ -117,7 +117,7 @@ impl Raft {
             return self.on_append_accepted(from, index, out);
         }
         let Some(progress) = self.progress_mut(from) else { return };
-        progress.on_heard(now);
+        progress.on_contact(now);
         if index == LogIndex(0) {
             if next == REMINDER && progress.state() == ProgressState::Snapshot {
                 return;

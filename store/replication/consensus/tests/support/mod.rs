@@ -59,7 +59,7 @@ pub struct Member {
 pub struct Cluster {
     pub members: BTreeMap<NodeId, Member>,
     pub network: VecDeque<(NodeId, NodeId, Message)>,
-    pub cut: BTreeSet<(NodeId, NodeId)>,
+    pub blocked: BTreeSet<(NodeId, NodeId)>,
     pub now: Time,
     configuration: Configuration,
     seed: u64,
@@ -91,7 +91,7 @@ impl Cluster {
         let mut cluster = Cluster {
             members: BTreeMap::new(),
             network: VecDeque::new(),
-            cut: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             now: Time::from_millis(1000),
             configuration: configuration.clone(),
             seed: 0,
@@ -234,7 +234,7 @@ impl Cluster {
             };
             let (from, to, message) = self.network.remove(position).expect("the position was found above");
             let is_up = self.members.get(&to).is_some_and(|member| member.raft.is_some());
-            if is_up && !self.cut.contains(&(from, to)) {
+            if is_up && !self.blocked.contains(&(from, to)) {
                 self.step(to, Input::Message { from, message });
             }
         }
@@ -261,8 +261,8 @@ impl Cluster {
     /// Cuts all links of `id`.
     pub fn isolate(&mut self, id: NodeId) {
         for other in self.members.keys().copied().collect::<Vec<_>>() {
-            self.cut.insert((id, other));
-            self.cut.insert((other, id));
+            self.blocked.insert((id, other));
+            self.blocked.insert((other, id));
         }
     }
 

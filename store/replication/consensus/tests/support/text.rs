@@ -44,7 +44,7 @@ fn body(body: &Body) -> String {
             format!("rejected {rejected}, try {}", at(*hint_index, *hint_term))
         }
         Body::Heartbeat { commit, round } => format!("heartbeat round {round} commit {commit}"),
-        Body::HeartbeatReply { round } => format!("heard round {round}"),
+        Body::HeartbeatReply { round } => format!("heartbeat reply round {round}"),
         Body::SnapshotChunk { meta, sequence, last, .. } => {
             format!(
                 "snapshot {} chunk {sequence}{}",

@@ -85,9 +85,10 @@ impl Member {
         config: Config,
         last: Option<ReplicaId>,
         now: Time,
-        (start, seed): (u32, u64),
+        min_incarnation: u32,
+        seed: u64,
     ) -> Member {
-        let recovered = Recovered { start, ..Recovered::without_data(last) };
+        let recovered = Recovered { min_incarnation, ..Recovered::without_data(last) };
         let version = recovered.version.clone();
         let mut member = Member::new(Leaderless::new(config, recovered, now, seed));
         member.stored.version = version;
@@ -118,7 +119,8 @@ impl Member {
         config: Config,
         survivors: Option<usize>,
         now: Time,
-        (start, seed): (u32, u64),
+        min_incarnation: u32,
+        seed: u64,
     ) -> Member {
         let under_way = self.log.unsynced.iter().map(|(last, _)| *last);
         let end = match survivors {
@@ -136,7 +138,7 @@ impl Member {
             stable: self.stored.stable.clone(),
             records: self.log.records.clone(),
             may_lack_records: survivors.is_some(),
-            start,
+            min_incarnation,
         };
         let mut member = Member::new(Leaderless::new(config, recovered, now, seed));
         member.state = self.stored.state.clone();

@@ -48,7 +48,7 @@ pub fn a_new_replica_takes_no_updates_before_rows() {
 }
 
 /// A does not know that it has left, and writes. The tombstone that supersedes this write is already deleted.
-pub fn a_node_that_has_left_is_not_heard() {
+pub fn a_node_that_has_left_is_ignored() {
     let mut world = world(|_| ());
     move_to(&mut world, [B, C, D]);
     learn(&mut world, &[A, B, C, D]);
@@ -174,7 +174,7 @@ pub fn no_write_waits_for_a_new_replica() {
 
 /// Each read needs all three replicas, and C is lost for good. D still replaces it.
 pub fn nobody_waits_for_a_lost_replica() {
-    let mut world = world(|config| (config.write_copies, config.read_copies) = (1, 3));
+    let mut world = world(|config| (config.write_quorum, config.read_quorum) = (1, 3));
     world.write(A, KEY, true);
     world.lose(C, &BTreeSet::from([A, B, D]));
     world.heal();

@@ -81,10 +81,10 @@ impl Options {
     pub fn draw(rng: &mut Rng) -> Options {
         let is_moving = rng.chance(1, 2);
         let count = if is_moving { 3 } else { [3, 3, 3, 4, 5][rng.below(5) as usize] };
-        let write_copies = rng.between(1, count) as usize;
+        let write_quorum = rng.between(1, count) as usize;
         let mut config = Config::new(NodeId(1));
-        config.write_copies = write_copies;
-        config.read_copies = if rng.chance(1, 3) { 1 } else { count as usize + 1 - write_copies };
+        config.write_quorum = write_quorum;
+        config.read_quorum = if rng.chance(1, 3) { 1 } else { count as usize + 1 - write_quorum };
         config.is_strict = rng.chance(3, 4);
         config.durability = if rng.chance(1, 4) { Durability::Memory } else { Durability::Disk };
         config.max_recent_bytes = UPDATE_LEN_BYTES * [0, 1, 2, 4, 1000][rng.below(5) as usize];

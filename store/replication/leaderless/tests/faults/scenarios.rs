@@ -16,7 +16,7 @@ pub const KEY: u64 = 0;
 /// Three replicas on five nodes, without random faults. Each write is on two disks, and each read queries two replicas.
 pub fn world(change: fn(&mut Config)) -> World {
     let mut config = Config::new(A);
-    (config.read_copies, config.is_strict) = (2, true);
+    (config.read_quorum, config.is_strict) = (2, true);
     change(&mut config);
     let mut world = World::new(Options::without_faults(config, 5), Rng::new(1));
     everybody(&mut world, 3);
@@ -270,7 +270,7 @@ pub fn a_tombstone_stays_for_a_replica_that_is_away() {
 
 /// A and C hear B, but B hears nobody. It takes no copies, so a write that does not need them is done.
 pub fn nobody_waits_for_a_deaf_replica() {
-    let mut world = world(|config| (config.write_copies, config.is_strict) = (3, false));
+    let mut world = world(|config| (config.write_quorum, config.is_strict) = (3, false));
     world.blocked.extend([(A, B), (C, B)]);
     world.write(A, KEY, false);
     everybody(&mut world, 3);
@@ -283,7 +283,7 @@ pub fn nobody_waits_for_a_deaf_replica() {
 /// C syncs half of what A writes, so it always responds and falls further behind. The core's invariants say that no
 /// write waits longer than a second.
 pub fn nobody_waits_for_a_slow_disk() {
-    let mut world = world(|config| (config.write_copies, config.is_strict) = (3, false));
+    let mut world = world(|config| (config.write_quorum, config.is_strict) = (3, false));
     for _ in 0..10 {
         world.write(A, KEY, false);
         world.write(A, KEY, false);
@@ -349,7 +349,7 @@ pub const ALL: [(&str, fn()); 25] = [
     ("a response from before a restart does not count", a_response_from_before_a_restart_does_not_count),
     ("a tombstone in memory is not stable", a_tombstone_in_memory_is_not_stable),
     ("a new replica takes no updates before rows", moves::a_new_replica_takes_no_updates_before_rows),
-    ("a node that has left is not heard", moves::a_node_that_has_left_is_not_heard),
+    ("a node that has left is ignored", moves::a_node_that_has_left_is_ignored),
     ("a tombstone stays until all know the replicas", moves::a_tombstone_stays_until_all_know_the_replicas),
     ("a later epoch does not count", moves::a_later_epoch_does_not_count),
     ("an epoch is known after a restart", moves::an_epoch_is_known_after_a_restart),

@@ -212,11 +212,11 @@ impl World {
     fn on_replicated(&mut self, node: NodeId, sequence: u64) {
         self.counts.replicated += 1;
         let replica = self.members[&node].core.replica();
-        let Config { durability, is_strict, write_copies, .. } = self.options.config;
+        let Config { durability, is_strict, write_quorum, .. } = self.options.config;
         let dot = Dot { replica, sequence };
         if durability == Durability::Disk {
             let copies = self.members.values().filter(|member| member.on_disk().contains(dot)).count();
-            let needed = if is_strict { write_copies.min(self.members.len()) } else { 1 };
+            let needed = if is_strict { write_quorum.min(self.members.len()) } else { 1 };
             // Where data moves, a replica may have left since it acknowledged the update.
             assert!(
                 copies >= needed || self.sets.len() > 1 || self.has_reverted,
@@ -255,11 +255,11 @@ impl World {
         // While data moves, R and W also apply to the old set.
         let most = self.sets.iter().map(|set| set.current.len()).max().expect("there is always a set");
         let overlaps =
-            !self.has_reverted && config.is_strict && config.write_copies + config.read_copies > most;
+            !self.has_reverted && config.is_strict && config.write_quorum + config.read_quorum > most;
         let floor = if overlaps { self.replicated.clone() } else { VersionVector::new() };
         self.member(node).reads.insert(id, floor);
-        let copies = self.options.config.read_copies;
-        self.step(node, Input::Read { id, copies });
+        let quorum = self.options.config.read_quorum;
+        self.step(node, Input::Read { id, quorum });
     }
 
     fn unix_ms(&self, node: NodeId) -> i64 {
@@ -312,14 +312,14 @@ impl World {
     /// Restarts `node`. After a crash, only `survivors` of the writes in progress are in the log.
     pub fn restart(&mut self, node: NodeId, survivors: Option<usize>) {
         let config = Config { node, ..self.options.config.clone() };
-        let (now, start) = (self.now, self.next_start());
+        let (now, (min_incarnation, seed)) = (self.now, self.next_start());
         let mut member = self.members.remove(&node).expect("members never leave");
         if survivors.is_none() && self.rng.chance(1, 2) {
             member.copy_disk(true);
         }
         let before = member.core.replica();
         let since = member.core.replicas().since(node).expect("it keeps the data");
-        let member = member.restart(config, survivors, now, start);
+        let member = member.restart(config, survivors, now, min_incarnation, seed);
         if survivors.is_some() && member.core.replica() == before {
             // The log has no record of this incarnation, so no other replica may know it.
             let is_known = |other: &Member| other.core.version().get(before).is_some();
@@ -395,7 +395,7 @@ impl World {
         for member in self.members.values() {
             left.merge(&member.on_disk());
         }
-        let has_two_copies = self.options.config.write_copies > 1 && self.sets.len() == 1;
+        let has_two_copies = self.options.config.write_quorum > 1 && self.sets.len() == 1;
         assert!(!has_two_copies || left.includes(&self.replicated), "{node} had the only copy of an update");
         self.replicated.intersect(&left);
         self.move_to(next);
@@ -433,8 +433,8 @@ impl World {
         self.outside.insert(node, (epoch, last));
         if set.since(node).is_some() {
             let config = Config { node, ..self.options.config.clone() };
-            let start = self.next_start();
-            let member = Member::without_data(config, last, self.now, start);
+            let (min_incarnation, seed) = self.next_start();
+            let member = Member::without_data(config, last, self.now, min_incarnation, seed);
             self.members.insert(node, member);
             self.outside.remove(&node);
             self.step(node, Input::Replicas(set));

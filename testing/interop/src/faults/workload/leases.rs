@@ -191,11 +191,11 @@ mod tests {
     use quorate_check::limits::{Budget, InTurn};
     use quorate_check::linear;
     use quorate_check::model::Kind;
-    use quorate_check::verdict::Answer;
+    use quorate_check::verdict::VerdictKind;
 
     /// A key is written, and is missing although its lease has `lifetime` left. With `comes_back`, it exists again
     /// later.
-    fn missed(lifetime: Duration, comes_back: bool) -> Answer {
+    fn missed(lifetime: Duration, comes_back: bool) -> VerdictKind {
         let recorder = Recorder::new(10);
         let (mut client, mut expiry) = (recorder.client("c"), recorder.client("expiry"));
         let alive_until = Instant::now() + lifetime;
@@ -208,13 +208,13 @@ mod tests {
             client.invoke("read", "k", Value::Nil).ok(1);
         }
         let calls = Kind::Register.parse(&recorder.finish()).expect("operations of a register");
-        linear::decide(&calls, &Budget::unlimited(), &InTurn).answer()
+        linear::decide(&calls, &Budget::unlimited(), &InTurn).kind()
     }
 
     #[test]
     fn a_key_that_dies_early_or_comes_back_is_found() {
-        assert_eq!(missed(Duration::ZERO, false), Answer::Holds);
-        assert_eq!(missed(Duration::from_secs(60), false), Answer::Violated);
-        assert_eq!(missed(Duration::ZERO, true), Answer::Violated);
+        assert_eq!(missed(Duration::ZERO, false), VerdictKind::Holds);
+        assert_eq!(missed(Duration::from_secs(60), false), VerdictKind::Violated);
+        assert_eq!(missed(Duration::ZERO, true), VerdictKind::Violated);
     }
 }

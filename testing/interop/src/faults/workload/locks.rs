@@ -204,10 +204,10 @@ mod tests {
     use quorate_check::limits::{Budget, InTurn};
     use quorate_check::linear;
     use quorate_check::model::Kind;
-    use quorate_check::verdict::Answer;
+    use quorate_check::verdict::VerdictKind;
 
     /// Two holders. The first has not released the lock, and its lease can expire after `lifetime`.
-    fn two_holders(lifetime: Duration) -> Answer {
+    fn two_holders(lifetime: Duration) -> VerdictKind {
         let scene = Scene::new(vec!["10.0.0.1:1".to_owned()], Duration::ZERO, false);
         let held = Held::default();
         held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + lifetime });
@@ -218,12 +218,12 @@ mod tests {
         call.ok(8);
         let history = scene.recorder().snapshot();
         let calls = Kind::FencedLock.parse(&history).expect("operations of a lock");
-        linear::decide(&calls, &Budget::unlimited(), &InTurn).answer()
+        linear::decide(&calls, &Budget::unlimited(), &InTurn).kind()
     }
 
     #[test]
     fn a_second_holder_is_one_too_many_while_the_first_ones_lease_lives() {
-        assert_eq!(two_holders(Duration::from_secs(60)), Answer::Violated);
-        assert_eq!(two_holders(Duration::ZERO), Answer::Holds);
+        assert_eq!(two_holders(Duration::from_secs(60)), VerdictKind::Violated);
+        assert_eq!(two_holders(Duration::ZERO), VerdictKind::Holds);
     }
 }

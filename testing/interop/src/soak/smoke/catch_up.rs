@@ -1,6 +1,6 @@
 //! Checks that members catch up from the log on disk, and that a snapshot is not started again.
 
-use super::{Check, UNIT_LEN_BYTES, put_units, unless_exited};
+use super::{Check, SEGMENT_LEN_BYTES, put_segments, unless_exited};
 use crate::soak::nodes::{Addresses, Node, Setup, disk_len_bytes};
 use crate::soak::wait::until;
 use quorate_processes::{Process, free_address};
@@ -11,11 +11,11 @@ use std::process::Command;
 const SNAPSHOT_STARTED: &str = "sending a snapshot to a member";
 const SNAPSHOT_SENT: &str = "sent the last chunk of a snapshot";
 const DEFAULT_KEYSPACE: &str = "keyspace=\"default\"";
-/// The amount of data that a stopped member misses. The log in memory has one unit.
-const MISSED_UNITS: u64 = 48;
+/// The amount of data that a stopped member misses. The log in memory has one segment.
+const MISSED_SEGMENTS: u64 = 48;
 /// The size of the snapshot for a new member, and of the writes during its transfer.
-const SNAPSHOT_UNITS: u64 = 24;
-const MEANWHILE_UNITS: u64 = 16;
+const SNAPSHOT_SEGMENTS: u64 = 24;
+const MEANWHILE_SEGMENTS: u64 = 16;
 /// The snapshot takes twelve seconds, much longer than the writes.
 const LINK_KB_PER_S: u64 = 2000;
 
@@ -24,7 +24,7 @@ pub async fn stopped_member_needs_no_snapshot(check: &Check<'_>) -> Result<(), S
     let mut nodes = check.setup("", &[])?.start::<3>().await?;
     let outcome = async {
         nodes[2].stop(Some("TERM")).await?;
-        put_units(&nodes[0].client(), "missed", MISSED_UNITS).await?;
+        put_segments(&nodes[0].client(), "missed", MISSED_SEGMENTS).await?;
         nodes[2].start();
         nodes[2].caught_up().await?;
         let count = |line| nodes.iter().map(|node| node.count_in_log(&[line])).sum::<usize>();
@@ -49,10 +49,10 @@ pub async fn new_member_needs_one_snapshot(check: &Check<'_>) -> Result<(), Stri
 
 async fn join(check: &Check<'_>, setup: &Setup, nodes: &mut Vec<Node>) -> Result<(), String> {
     let client = nodes[0].client();
-    put_units(&client, "before", SNAPSHOT_UNITS).await?;
+    put_segments(&client, "before", SNAPSHOT_SEGMENTS).await?;
     until("the leader has dropped the start of its log", async || {
-        let units = disk_len_bytes(&nodes[0].data.join("log")) / UNIT_LEN_BYTES;
-        if units < SNAPSHOT_UNITS { Ok(()) } else { Err(format!("the log has {units} units")) }
+        let segments = disk_len_bytes(&nodes[0].data.join("log")) / SEGMENT_LEN_BYTES;
+        if segments < SNAPSHOT_SEGMENTS { Ok(()) } else { Err(format!("the log has {segments} segments")) }
     })
     .await?;
 
@@ -63,7 +63,7 @@ async fn join(check: &Check<'_>, setup: &Setup, nodes: &mut Vec<Node>) -> Result
     let started = || nodes[0].count_in_log(&[SNAPSHOT_STARTED, DEFAULT_KEYSPACE]);
     until("a snapshot starts", async || (started() > 0).then_some(()).ok_or("the leader has logged none"))
         .await?;
-    let revision = put_units(&client, "meanwhile", MEANWHILE_UNITS).await?;
+    let revision = put_segments(&client, "meanwhile", MEANWHILE_SEGMENTS).await?;
     until("the new member has caught up", async || match nodes[1].revision().await {
         // The check below fails, so there is no need to wait.
         _ if started() > 1 => Ok(()),

@@ -1,8 +1,8 @@
 //! Checks that disk usage follows the size of the data.
 
 use super::{
-    BATCH_LEN_BYTES, BATCH_VALUES, Check, UNIT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
-    put_batch, put_units, unless_exited,
+    BATCH_LEN_BYTES, BATCH_VALUES, Check, SEGMENT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
+    put_batch, put_segments, unless_exited,
 };
 use crate::namespaces;
 use crate::soak::nodes::{Node, disk_bound};
@@ -31,14 +31,14 @@ select = 2
 /// The database whose keys expire, and those that are flushed.
 const EXPIRING: u8 = 0;
 const FLUSHED: [u8; 2] = [1, 2];
-const LIVE_UNITS: u64 = 1;
+const LIVE_SEGMENTS: u64 = 1;
 /// A round rewrites the live data this often. So its history is in files, not in write buffers, when it is compacted.
 const REWRITES: u64 = 6;
 const ROUNDS: u64 = 10;
 /// Each kind of garbage alone exceeds the bound of an empty database.
-const GARBAGE_UNITS: u64 = 20;
+const GARBAGE_SEGMENTS: u64 = 20;
 
-const SMALL_DISK_UNITS: u64 = 96;
+const SMALL_DISK_SEGMENTS: u64 = 96;
 /// A node can free space by itself. So the disk counts as full only after this many refusals in a row.
 const REFUSALS: u32 = 10;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
@@ -57,15 +57,15 @@ pub async fn space_is_freed(check: &Check<'_>) -> Result<(), String> {
 /// Compacts to the round before, as Kubernetes does. So the history of one round is kept.
 async fn rewrite(nodes: &[Node]) -> Result<(), String> {
     let client = nodes[0].client();
-    let mut previous = put_units(&client, "live", LIVE_UNITS).await?;
+    let mut previous = put_segments(&client, "live", LIVE_SEGMENTS).await?;
     for _ in 0..ROUNDS {
         let mut revision = previous;
         for _ in 0..REWRITES {
-            revision = put_units(&client, "live", LIVE_UNITS).await?;
+            revision = put_segments(&client, "live", LIVE_SEGMENTS).await?;
         }
         compact(&client, std::mem::replace(&mut previous, revision)).await?;
     }
-    all_within_bound(nodes, (1 + REWRITES) * LIVE_UNITS).await
+    all_within_bound(nodes, (1 + REWRITES) * LIVE_SEGMENTS).await
 }
 
 async fn remove_all(nodes: &[Node]) -> Result<(), String> {
@@ -76,7 +76,7 @@ async fn remove_all(nodes: &[Node]) -> Result<(), String> {
         for_each_key(&mut redis(database), set).await?;
     }
     // This also gives the Redis data time to reach the tables.
-    put_units(&client, "deleted", GARBAGE_UNITS).await?;
+    put_segments(&client, "deleted", GARBAGE_SEGMENTS).await?;
 
     for_each_key(&mut redis(EXPIRING), |key| request(&format!("PEXPIRE {key} 500"), [])).await?;
     for database in FLUSHED {
@@ -89,7 +89,7 @@ async fn remove_all(nodes: &[Node]) -> Result<(), String> {
 }
 
 async fn for_each_key(redis: &mut Redis, command: impl Fn(u64) -> Request) -> Result<(), String> {
-    for batch in batches(GARBAGE_UNITS) {
+    for batch in batches(GARBAGE_SEGMENTS) {
         let requests: Vec<Request> = (0..BATCH_VALUES).map(|at| command(batch * BATCH_VALUES + at)).collect();
         until("a Redis write succeeds", async || redis.send(&requests).await).await?;
     }
@@ -101,11 +101,11 @@ async fn delete_and_compact(client: &Client, keys: Keys) -> Result<(), String> {
     compact(client, deleted.header.unwrap_or_default().revision).await
 }
 
-async fn all_within_bound(nodes: &[Node], data_units: u64) -> Result<(), String> {
+async fn all_within_bound(nodes: &[Node], data_segments: u64) -> Result<(), String> {
     for node in nodes {
         // A node that has not received the data yet would pass.
         node.caught_up().await?;
-        node.disk_within(disk_bound(data_units * UNIT_LEN_BYTES, UNIT_LEN_BYTES)).await?;
+        node.disk_within(disk_bound(data_segments * SEGMENT_LEN_BYTES, SEGMENT_LEN_BYTES)).await?;
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ async fn all_within_bound(nodes: &[Node], data_units: u64) -> Result<(), String>
 /// A full disk refuses writes, but accepts deletes and compactions. Afterwards, it accepts writes again.
 pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
     let setup = check.setup("", &[])?;
-    let size = format!("size={}", SMALL_DISK_UNITS * UNIT_LEN_BYTES);
+    let size = format!("size={}", SMALL_DISK_SEGMENTS * SEGMENT_LEN_BYTES);
     namespaces::run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(setup.data_dir()))?;
     let mut nodes = setup.start::<1>().await?;
     let client = nodes[0].client();
@@ -123,7 +123,7 @@ pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
             delete_and_compact(&client, Keys::prefix(batch_prefix("first", batch))).await?;
         }
         // One write could fit by chance.
-        let again = put_units(&client, "second", written * BATCH_LEN_BYTES / UNIT_LEN_BYTES / 2).await;
+        let again = put_segments(&client, "second", written * BATCH_LEN_BYTES / SEGMENT_LEN_BYTES / 2).await;
         again.map(drop).map_err(|reason| format!("all keys were deleted and compacted, but {reason}"))
     };
     let outcome = outcome.await;
@@ -134,7 +134,7 @@ pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
 
 /// Writes until the node refuses. Returns the number of batches.
 async fn fill(client: &Client) -> Result<u64, String> {
-    for batch in batches(SMALL_DISK_UNITS) {
+    for batch in batches(SMALL_DISK_SEGMENTS) {
         let mut refusals = 0;
         let is_full = until("a write succeeds or is refused for lack of space", async || {
             loop {
@@ -150,7 +150,7 @@ async fn fill(client: &Client) -> Result<u64, String> {
             }
         });
         if is_full.await? {
-            let is_early = batch < batches(SMALL_DISK_UNITS / 8).end;
+            let is_early = batch < batches(SMALL_DISK_SEGMENTS / 8).end;
             return if is_early {
                 Err(format!("the disk was full after only {batch} writes"))
             } else {

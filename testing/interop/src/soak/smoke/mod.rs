@@ -16,7 +16,7 @@ use std::path::Path;
 use std::time::Instant;
 
 /// The size of write buffers, of table files, and of the log in memory.
-const UNIT_LEN_BYTES: u64 = MIB;
+const SEGMENT_LEN_BYTES: u64 = MIB;
 const VALUE_LEN_BYTES: usize = 8 << 10;
 /// The values of one write. Together, they have [`BATCH_LEN_BYTES`].
 const BATCH_VALUES: u64 = 64;
@@ -69,14 +69,14 @@ impl Check<'_> {
 
     /// A cluster with small files and buffers.
     fn setup(&self, keyspaces: &str, flags: &[&str]) -> Result<Setup, String> {
-        let unit = ["--storage-unit-bytes", &UNIT_LEN_BYTES.to_string()];
-        Setup::new(self.binary, &self.dir.join(self.name), keyspaces, &[&unit, flags].concat())
+        let segment = ["--segment-bytes", &SEGMENT_LEN_BYTES.to_string()];
+        Setup::new(self.binary, &self.dir.join(self.name), keyspaces, &[&segment, flags].concat())
     }
 }
 
-/// The numbers of the batches that fill this many storage units.
-fn batches(units: u64) -> Range<u64> {
-    0..units * UNIT_LEN_BYTES / BATCH_LEN_BYTES
+/// The numbers of the batches that fill this many log segments.
+fn batches(segments: u64) -> Range<u64> {
+    0..segments * SEGMENT_LEN_BYTES / BATCH_LEN_BYTES
 }
 
 /// The common prefix of the keys of a batch.
@@ -94,10 +94,10 @@ async fn put_batch(client: &Client, prefix: &str, batch: u64) -> Result<i64, Err
     Ok(response.header.unwrap_or_default().revision)
 }
 
-/// Writes keys that fill this many storage units. Returns the last revision.
-async fn put_units(client: &Client, prefix: &str, units: u64) -> Result<i64, String> {
+/// Writes keys that fill this many log segments. Returns the last revision.
+async fn put_segments(client: &Client, prefix: &str, segments: u64) -> Result<i64, String> {
     let mut revision = 0;
-    for batch in batches(units) {
+    for batch in batches(segments) {
         revision = until("a write succeeds", async || put_batch(client, prefix, batch).await).await?;
     }
     Ok(revision)

@@ -195,7 +195,7 @@ impl Explained {
                 view.orders = vec![Drawn::of(history, stuck.scope.clone(), &stuck.order)];
                 view.blocked = stuck.blocked.iter().map(|(id, why)| (id.0, why.clone())).collect();
             }
-            Refutation::Fact | Refutation::Implied(_) => {}
+            Refutation::Direct | Refutation::Implied(_) => {}
         }
         view
     }

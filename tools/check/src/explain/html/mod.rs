@@ -7,7 +7,7 @@ mod data;
 
 use crate::history::{History, Order};
 use crate::level::Level;
-use crate::verdict::{Answer, Refutation, Report, Verdict, Witness};
+use crate::verdict::{Refutation, Report, Verdict, VerdictKind, Witness};
 use data::Page;
 use quorate_page::{PageFile, escape_html};
 use std::fmt::Write;
@@ -22,7 +22,7 @@ const PROGRAM: &str =
 pub fn html(history: &History, report: &Report, title: &str) -> String {
     let page = Page::of(history, report);
     let mut out = format!("<header>\n<h1>{}</h1>\n", escape_html(title));
-    facts(&mut out, history, report);
+    statistics(&mut out, history, report);
     levels(&mut out, report, &page);
     if page.ops.len() < history.ops.len() {
         let (drawn, all) = (page.ops.len(), history.ops.len());
@@ -78,11 +78,11 @@ const BODY_TOP: &str = r#"</header>
 <div id="tip" role="tooltip" hidden></div>
 "#;
 
-fn facts(out: &mut String, history: &History, report: &Report) {
+fn statistics(out: &mut String, history: &History, report: &Report) {
     let (ops, processes) = (history.ops.len(), history.processes.len());
     let model = escape_html(report.model);
     let _ = write!(out, "<p class=\"facts\"><b>{model}</b> · {ops} operations · {processes} processes");
-    for (name, figure) in &report.facts {
+    for (name, figure) in &report.statistics {
         let _ = write!(out, " · {} {}", escape_html(name), escape_html(figure));
     }
     let strongest: Vec<&str> = strongest(report).into_iter().map(Level::name).collect();
@@ -92,7 +92,7 @@ fn facts(out: &mut String, history: &History, report: &Report) {
 
 /// The levels that hold and are not implied by another level that holds.
 fn strongest(report: &Report) -> Vec<Level> {
-    let levels = report.levels.iter().filter(|(_, verdict)| verdict.answer() == Answer::Holds);
+    let levels = report.levels.iter().filter(|(_, verdict)| verdict.kind() == VerdictKind::Holds);
     let holds: Vec<Level> = levels.map(|(level, _)| *level).collect();
     let is_top = |level: &Level| holds.iter().all(|other| other == level || !other.is_at_least(*level));
     holds.iter().copied().filter(is_top).collect()
@@ -101,7 +101,7 @@ fn strongest(report: &Report) -> Vec<Level> {
 fn levels(out: &mut String, report: &Report, page: &Page) {
     out.push_str("<ul class=\"levels\" aria-label=\"Verdicts, strongest level first\">\n");
     for ((level, verdict), view) in report.levels.iter().zip(&page.level_views) {
-        let answer = verdict.answer();
+        let verdict_kind = verdict.kind();
         let why = match verdict {
             Verdict::Holds(Witness::Orders(_) | Witness::Views(_)) => String::new(),
             Verdict::Holds(Witness::Argument(why)) => (*why).to_owned(),
@@ -113,15 +113,17 @@ fn levels(out: &mut String, report: &Report, page: &Page) {
             Verdict::Unknown(unknown) => unknown.to_string(),
         };
         let why = escape_html(&why);
-        let text = format!("<span>{level}</span> <b>{answer}</b>");
+        let text = format!("<span>{level}</span> <b>{verdict_kind}</b>");
         // A result that follows from another level opens the explanation of that level. It is not the initial view.
         let own = if is_own(verdict) { "data-own" } else { "data-of" };
         let _ = match view {
             Some(view) => writeln!(
                 out,
-                "<li><button class=\"level {answer}\" type=\"button\" data-view=\"{view}\" {own}=\"{view}\" title=\"{why}\">{text}</button></li>"
+                "<li><button class=\"level {verdict_kind}\" type=\"button\" data-view=\"{view}\" {own}=\"{view}\" title=\"{why}\">{text}</button></li>"
             ),
-            None => writeln!(out, "<li><span class=\"level {answer}\" title=\"{why}\">{text}</span></li>"),
+            None => {
+                writeln!(out, "<li><span class=\"level {verdict_kind}\" title=\"{why}\">{text}</span></li>")
+            }
         };
     }
     out.push_str("</ul>\n");

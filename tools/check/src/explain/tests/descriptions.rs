@@ -40,12 +40,12 @@ fn stale_reads_are_described() {
     let nil = "1 1-2 x:w1; 2 3-4 x:r; 2 5-6 x:r1";
     let expect = "process 2 read nil from \"x\" (lines 3, 4) although process 1's write of 1 on \"x\" (lines 1, 2) had finished \
                   before that read began.";
-    says(nil, &[0, 1], Refutation::Fact, &[expect]);
+    says(nil, &[0, 1], Refutation::Direct, &[expect]);
     let seen = "1 1-2 w1; 2 1-9 w2; 3 4-5 r2; 4 6-7 r1";
     says(
         seen,
         &[0, 1, 2, 3],
-        Refutation::Fact,
+        Refutation::Direct,
         &["although process 3's read of 2 (lines 4, 5) had finished before"],
     );
 }
@@ -55,22 +55,22 @@ fn reads_of_unwritten_values_are_described() {
     says(
         "0 1-2 w1; 1 3-4 r7",
         &[1],
-        Refutation::Fact,
+        Refutation::Direct,
         &["process 1 read 7 (lines 3, 4), a value that was never written."],
     );
     let failed = "0 1-2! w7; 1 3-4 r7";
-    says(failed, &[0, 1], Refutation::Fact, &["although process 0's write of 7 (lines 1, 2) had failed."]);
+    says(failed, &[0, 1], Refutation::Direct, &["although process 0's write of 7 (lines 1, 2) had failed."]);
     let future = "1 1-2 r7; 0 3-4 w7";
     let expect = "process 1 read 7 (lines 1, 2) and had returned before process 0's write of 7 (lines 3, 4), the first of that \
                   value, began.";
-    says(future, &[0, 1], Refutation::Fact, &[expect]);
+    says(future, &[0, 1], Refutation::Direct, &[expect]);
 }
 
 #[test]
 fn lost_updates_are_described() {
     let lost = "0 1-2 wx1; 0 3-6 rx=1 wx2; 1 3-6 rx=1 wx3";
     let expect = "both replaced the version 1 of :x, and neither saw the other.";
-    says(lost, &[1, 2], Refutation::Fact, &[expect, "process 0's txn [[:r :x 1] [:w :x 2]] (lines 3, 6)"]);
+    says(lost, &[1, 2], Refutation::Direct, &[expect, "process 0's txn [[:r :x 1] [:w :x 2]] (lines 3, 6)"]);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn long_texts_are_shortened_and_wrapped() {
     let all: Vec<u32> = (0..90).collect();
     says(&ops.join(";"), &all, stuck(&all, "89", &[]), &["and 50 more", "is …, "]);
     let elements: String = (0..900).map(|at| format!("{at}.")).collect();
-    says(&format!("0 1-2 rx={elements}"), &[0], Refutation::Fact, &["…"]);
+    says(&format!("0 1-2 rx={elements}"), &[0], Refutation::Direct, &["…"]);
     let implied = Refutation::Implied(Level::Sequential);
     says(STALE, &[], implied, &["The weaker level sequential is already violated."]);
 }
@@ -101,7 +101,7 @@ fn long_texts_are_shortened_and_wrapped() {
 fn every_violation_can_be_described() {
     let history: History = history(STALE);
     for ops in [&[][..], &[0], &[2], &[0, 1, 2]] {
-        for refutation in [Refutation::Fact, Refutation::Cycle(Vec::new()), stuck(&[], "", &[2])] {
+        for refutation in [Refutation::Direct, Refutation::Cycle(Vec::new()), stuck(&[], "", &[2])] {
             let Verdict::Violated(violation) = violated(ops, refutation) else { unreachable!() };
             assert!(text(&history, &violation).starts_with("stale read\n"));
         }

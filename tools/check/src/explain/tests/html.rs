@@ -7,7 +7,7 @@ use crate::level::Level;
 use crate::verdict::{Cause, Finding, Refutation, Relation, Report, Unknown, Verdict, Witness};
 
 fn report(levels: Vec<(Level, Verdict)>) -> Report {
-    Report { model: "register", levels, findings: Vec::new(), facts: Vec::new() }
+    Report { model: "register", levels, findings: Vec::new(), statistics: Vec::new() }
 }
 
 fn data(page: &str) -> serde_json::Value {
@@ -56,7 +56,7 @@ fn input_never_becomes_markup() {
     let Verdict::Violated(mut violation) = violated(&[0], stuck(&[0], EVIL, &[0])) else { unreachable!() };
     violation.reason = EVIL.to_owned();
     let mut report = report(vec![(Level::Linearizable, Verdict::Violated(violation.clone()))]);
-    report.facts.push((EVIL.to_owned(), EVIL.to_owned()));
+    report.statistics.push((EVIL.to_owned(), EVIL.to_owned()));
     report.findings.push(Finding { violation: *violation, rules_out: Vec::new() });
     let page = html(&history, &report, EVIL);
     assert!(
@@ -138,7 +138,7 @@ fn a_long_history_is_reduced_to_the_neighborhood_of_the_violation() {
     let history: History = builder.finish().unwrap();
     let named = [count as u32 - 1];
     let page =
-        html(&history, &report(vec![(Level::Linearizable, violated(&named, Refutation::Fact))]), "long");
+        html(&history, &report(vec![(Level::Linearizable, violated(&named, Refutation::Direct))]), "long");
     let data = data(&page);
     let drawn: Vec<u64> = data["ops"].as_array().unwrap().iter().map(|op| op[0].as_u64().unwrap()).collect();
     assert_eq!((drawn.len(), drawn[0], drawn[MAX_DRAWN - 1]), (MAX_DRAWN, 50, u64::from(named[0])));

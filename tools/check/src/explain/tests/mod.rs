@@ -101,8 +101,8 @@ pub fn order(numbers: &[u32]) -> Verdict {
     Verdict::Holds(Witness::Orders(vec![Sequence { scope: String::new(), ops: ids(numbers) }]))
 }
 
-pub fn fact(numbers: &[u32]) -> Verdict {
-    violated(numbers, Refutation::Fact)
+pub fn direct_violation(numbers: &[u32]) -> Verdict {
+    violated(numbers, Refutation::Direct)
 }
 
 pub fn violated(numbers: &[u32], refutation: Refutation) -> Verdict {

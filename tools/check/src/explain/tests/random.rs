@@ -1,6 +1,6 @@
 //! Compares the verification by replay with an exhaustive search, on many small random histories.
 
-use super::{fact, free, history, register};
+use super::{direct_violation, free, history, register};
 use crate::explain::Keep;
 use crate::explain::verify::{Check, Flaw, Txns};
 use crate::history::{History, OpId};
@@ -76,7 +76,7 @@ fn agree(history: &History, text: &str, level: Level, confirm: &dyn Fn(&Verdict)
         is_confirmed |= confirm(&Verdict::Holds(Witness::Orders(vec![sequence]))) == Check::Confirmed;
     });
     let all: Vec<u32> = (0..count).collect();
-    let refuted = confirm(&fact(&all));
+    let refuted = confirm(&direct_violation(&all));
     let expect = if is_confirmed { Check::Flawed(Flaw::OrderExists) } else { Check::Confirmed };
     assert_eq!(refuted, expect, "{level} of {text}");
     is_confirmed
@@ -129,7 +129,8 @@ fn closed_parts_of_correct_histories_are_correct() {
         let all: Vec<u32> = (0..whole.ops.len() as u32).collect();
         let holds = |history: &History, count: usize| {
             let all: Vec<u32> = (0..count as u32).collect();
-            register(history).verdict(Level::Linearizable, &fact(&all), &free()) != Check::Confirmed
+            register(history).verdict(Level::Linearizable, &direct_violation(&all), &free())
+                != Check::Confirmed
         };
         let some: Vec<OpId> = all.into_iter().filter(|_| rng.chance(2, 3)).map(OpId).collect();
         let part = objects.keep(Level::Linearizable).closed_part(&some);
@@ -147,7 +148,7 @@ fn closed_parts_of_correct_histories_are_correct() {
         for level in TXN_LEVELS {
             let holds = |history: &History| {
                 let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-                Txns::new(history).verdict(level, &fact(&all), &free()) != Check::Confirmed
+                Txns::new(history).verdict(level, &direct_violation(&all), &free()) != Check::Confirmed
             };
             let restricted = whole.restrict(&part);
             assert!(!holds(&whole) || holds(&restricted), "{txns} cut to {part:?} (seed {seed})");
@@ -206,13 +207,13 @@ fn is_guaranteed(history: &History, level: Level) -> bool {
         let mut is_found = false;
         each_order(writes.len() as u32, &mut |order| {
             let order: Vec<OpId> = order.iter().map(|id| writes[id.at()]).collect();
-            let place = |id: OpId| order.iter().position(|w| *w == id);
+            let position = |id: OpId| order.iter().position(|w| *w == id);
             let is_whole = order.len() == writes.len();
             let own_order = || {
                 let mine: Vec<OpId> = order.iter().copied().filter(|w| own.contains(w)).collect();
                 level != Level::ReadYourWrites || mine.is_sorted()
             };
-            let keeps = || order.iter().all(|w| before(*w).iter().all(|b| place(*b) < place(*w)));
+            let keeps = || order.iter().all(|w| before(*w).iter().all(|b| position(*b) < position(*w)));
             if is_found || !is_whole || !own_order() || !keeps() {
                 return;
             }
@@ -264,7 +265,7 @@ fn session_guarantees_match_their_definitions() {
             let holds = is_guaranteed(&history, level);
             let expect = if holds { Check::Flawed(Flaw::OrderExists) } else { Check::Confirmed };
             assert_eq!(
-                objects.verdict(level, &fact(&all), &free()),
+                objects.verdict(level, &direct_violation(&all), &free()),
                 expect,
                 "{level} of {text} (seed {seed})"
             );
@@ -282,7 +283,8 @@ fn a_violation_of_a_level_violates_all_stronger_levels() {
         let history = history(&text);
         let objects = register(&history);
         let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-        let checks = OBJECT_LEVELS.map(|level| (level, objects.verdict(level, &fact(&all), &free())));
+        let checks =
+            OBJECT_LEVELS.map(|level| (level, objects.verdict(level, &direct_violation(&all), &free())));
         for (level, check) in &checks {
             for (weaker, other) in &checks {
                 let is_missed = matches!(check, Check::Flawed(_)) && *other == Check::Confirmed;

@@ -1,6 +1,6 @@
 //! Tests that the result of shrinking is small and still shows the violation.
 
-use super::{fact, free, history, ids, register};
+use super::{direct_violation, free, history, ids, register};
 use crate::explain::verify::{Check, Txns};
 use crate::explain::{Keep, Shrunk, shrink};
 use crate::history::{History, OpId};
@@ -9,7 +9,7 @@ use crate::limits::Budget;
 
 fn is_violated(history: &History) -> bool {
     let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-    register(history).verdict(Level::Linearizable, &fact(&all), &free()) == Check::Confirmed
+    register(history).verdict(Level::Linearizable, &direct_violation(&all), &free()) == Check::Confirmed
 }
 
 fn shrunk(text: &str, core: &[u32], budget: &Budget<'_>) -> Shrunk {
@@ -99,7 +99,7 @@ fn unnecessary_readers_of_transactions_are_removed() {
     let keep = Keep::txns(&history);
     let mut violates = |part: &History| {
         let all: Vec<u32> = (0..part.ops.len() as u32).collect();
-        Txns::new(part).verdict(Level::Serializable, &fact(&all), &free()) == Check::Confirmed
+        Txns::new(part).verdict(Level::Serializable, &direct_violation(&all), &free()) == Check::Confirmed
     };
     let found = shrink(&history, &[], &keep, &mut violates, &free());
     // The two transactions that missed each other, and the one whose append both had read. Later reads are not

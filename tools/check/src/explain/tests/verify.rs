@@ -1,6 +1,6 @@
 //! Tests that correct certificates are confirmed, and that every manipulation is detected.
 
-use super::{edges, fact, free, history, ids, order, register, stuck, violated};
+use super::{direct_violation, edges, free, history, ids, order, register, stuck, violated};
 use crate::explain::verify::{Check, Flaw, Txns, Why};
 use crate::history::OpId;
 use crate::level::Level;
@@ -71,28 +71,31 @@ const STALE: &str = "0 1-2 w1; 0 3-4 w2; 1 5-6 r1";
 
 #[test]
 fn small_violations_are_verified_exhaustively() {
-    for refutation in [Refutation::Fact, stuck(&[0, 1], "2", &[2])] {
+    for refutation in [Refutation::Direct, stuck(&[0, 1], "2", &[2])] {
         let verdict = violated(&[0, 1, 2], refutation);
         assert_eq!(objects(STALE, Level::Linearizable, &verdict), Check::Confirmed);
         assert_eq!(flawed(objects(STALE, Level::Sequential, &verdict)), Flaw::OrderExists);
     }
-    assert_eq!(flawed(objects(STALE, Level::Linearizable, &fact(&[0, 2]))), Flaw::OrderExists);
+    assert_eq!(flawed(objects(STALE, Level::Linearizable, &direct_violation(&[0, 2]))), Flaw::OrderExists);
     // The write of the value is added automatically.
-    assert_eq!(objects(STALE, Level::Linearizable, &fact(&[1, 2])), Check::Confirmed);
+    assert_eq!(objects(STALE, Level::Linearizable, &direct_violation(&[1, 2])), Check::Confirmed);
     // Without it, the read alone violates every level, which says nothing about the whole history.
-    let torn = objects("0 1-2 w1; 1 3-4 r1", Level::Linearizable, &fact(&[1]));
+    let torn = objects("0 1-2 w1; 1 3-4 r1", Level::Linearizable, &direct_violation(&[1]));
     assert_eq!(torn, Check::Unconfirmed(Why::NotClosed));
     let with_reads = "0 1-2 w1; 0 3-4 w2; 2 3-4 w7; 2 5-6 r7; 1 5-6 r1";
-    assert_eq!(objects(with_reads, Level::Linearizable, &fact(&[0, 1, 4])), Check::Confirmed);
+    assert_eq!(objects(with_reads, Level::Linearizable, &direct_violation(&[0, 1, 4])), Check::Confirmed);
 }
 
 #[test]
 fn operations_with_possible_effects_are_not_omitted() {
     // A compare-and-set of unknown outcome may have restored the value 1.
     let text = "0 1-2 w1; 0 3-4 w2; 2 4-? c21; 1 5-6 r1";
-    let verdict = fact(&[0, 1, 3]);
+    let verdict = direct_violation(&[0, 1, 3]);
     assert_eq!(objects(text, Level::Linearizable, &verdict), Check::Unconfirmed(Why::NotClosed));
-    assert_eq!(flawed(objects(text, Level::Linearizable, &fact(&[0, 1, 2, 3]))), Flaw::OrderExists);
+    assert_eq!(
+        flawed(objects(text, Level::Linearizable, &direct_violation(&[0, 1, 2, 3]))),
+        Flaw::OrderExists
+    );
 }
 
 #[test]
@@ -100,7 +103,7 @@ fn too_many_orders_are_reported() {
     let ops: Vec<String> = (1..=40).map(|at| format!("{at} 1-2 w{at}")).collect();
     let text = ops.join(";") + "; 0 3-4 r99";
     let all: Vec<u32> = (0..41).collect();
-    let check = objects(&text, Level::Linearizable, &fact(&all));
+    let check = objects(&text, Level::Linearizable, &direct_violation(&all));
     assert_eq!(check, Check::Unconfirmed(Why::TooMany));
 }
 
@@ -223,7 +226,7 @@ fn the_first_committer_wins_with_snapshot_isolation() {
     let torn = "0 1-2 wx1 wx2; 1 3-4 rx=1";
     for level in crate::level::TXN_LEVELS {
         assert_eq!(flawed(txns(torn, level, &order(&[0, 1]))), Flaw::Illegal(OpId(1)), "{level}");
-        assert_eq!(txns(torn, level, &fact(&[0, 1])), Check::Confirmed, "{level}");
+        assert_eq!(txns(torn, level, &direct_violation(&[0, 1])), Check::Confirmed, "{level}");
     }
 }
 
@@ -240,8 +243,8 @@ fn weak_levels_check_what_transactions_saw() {
     let cause = "0 1-2 wx1; 1 3-4 rx=1 wy1; 2 5-6 ry=1; 2 7-8 rx=";
     assert_eq!(check(cause, Level::ReadAtomic, &[0, 1, 2, 3]), Check::Confirmed);
     assert_eq!(flawed(check(cause, Level::TransactionalCausal, &[0, 1, 2, 3])), Flaw::Illegal(OpId(3)));
-    assert_eq!(txns(cause, Level::TransactionalCausal, &fact(&[0, 1, 2, 3])), Check::Confirmed);
-    assert_eq!(flawed(txns(cause, Level::ReadAtomic, &fact(&[0, 1, 2, 3]))), Flaw::OrderExists);
+    assert_eq!(txns(cause, Level::TransactionalCausal, &direct_violation(&[0, 1, 2, 3])), Check::Confirmed);
+    assert_eq!(flawed(txns(cause, Level::ReadAtomic, &direct_violation(&[0, 1, 2, 3]))), Flaw::OrderExists);
 }
 
 #[test]
@@ -264,7 +267,7 @@ fn edges_between_transactions_are_verified() {
     assert_eq!(flawed(txns(skew, Level::Serializable, &timed)), Flaw::Permitted(Level::Serializable));
     // A transaction that contradicts itself is sufficient.
     let internal = "0 1-2 ax1; 1 3-4 rx=1. ax2 rx=1.";
-    assert_eq!(txns(internal, Level::ReadCommitted, &fact(&[1])), Check::Confirmed);
+    assert_eq!(txns(internal, Level::ReadCommitted, &direct_violation(&[1])), Check::Confirmed);
     // Writes in the order of a list, and a contradicting order within a session.
     let order = "0 1-2 ax1; 0 3-4 ax2; 1 5-6 rx=2.1";
     let cycle = violated(&[0, 1, 2], edges(&[(1, 0, WriteWrite), (0, 1, Session)]));
@@ -305,13 +308,13 @@ fn implied_results_are_verified_through_their_levels() {
     let mut report = Report {
         model: "register",
         levels: vec![
-            (Level::Linearizable, fact(&[0, 1, 2])),
+            (Level::Linearizable, direct_violation(&[0, 1, 2])),
             (Level::Sequential, order(&[0, 2, 1])),
             (Level::CausalMemory, implied(Level::Sequential)),
             (Level::Causal, implied(Level::CausalMemory)),
         ],
         findings: Vec::new(),
-        facts: Vec::new(),
+        statistics: Vec::new(),
     };
     let all = |report: &Report| -> Vec<Check> {
         register(&h).report(report, &free()).into_iter().map(|(_, check)| check).collect()
@@ -330,7 +333,7 @@ fn implied_results_are_verified_through_their_levels() {
 fn causal_levels_are_decided_again() {
     // Session 1 reads 1 and writes 2. Session 2 reads 2 and then nil.
     let text = "0 1-2 x:w1; 1 3-4 x:r1; 1 5-6 y:w2; 2 7-8 y:r2; 2 9-10 x:r";
-    let all = fact(&[0, 1, 2, 3, 4]);
+    let all = direct_violation(&[0, 1, 2, 3, 4]);
     let argument = Verdict::Holds(Witness::Argument("no cycle"));
     for level in [Level::Causal, Level::CausalConvergence, Level::CausalMemory] {
         assert_eq!(objects(text, level, &all), Check::Confirmed, "{level}");
@@ -347,8 +350,14 @@ fn causal_levels_are_decided_again() {
     assert_eq!(flawed(missing), Flaw::Missing(OpId(4)));
     // Two readers that see two writes in different orders.
     let apart = "0 1-2 w1; 1 1-2 w2; 2 3-4 r1; 2 5-6 r2; 3 3-4 r2; 3 5-6 r1";
-    assert_eq!(objects(apart, Level::CausalConvergence, &fact(&[0, 1, 2, 3, 4, 5])), Check::Confirmed);
-    assert_eq!(flawed(objects(apart, Level::Causal, &fact(&[0, 1, 2, 3, 4, 5]))), Flaw::OrderExists);
+    assert_eq!(
+        objects(apart, Level::CausalConvergence, &direct_violation(&[0, 1, 2, 3, 4, 5])),
+        Check::Confirmed
+    );
+    assert_eq!(
+        flawed(objects(apart, Level::Causal, &direct_violation(&[0, 1, 2, 3, 4, 5]))),
+        Flaw::OrderExists
+    );
     let flaw = flawed(objects(apart, Level::CausalConvergence, &order(&[0, 1, 2, 3, 4, 5])));
     assert!(matches!(flaw, Flaw::Illegal(_)), "{flaw:?}");
 }
@@ -373,7 +382,7 @@ fn session_guarantees_are_verified() {
     let (first, second) = (OpId(1), OpId(0));
     let flaw = Flaw::OutOfOrder { first, second, relation: Session };
     assert_eq!(flawed(objects(own, Level::ReadYourWrites, &backward)), flaw);
-    assert_eq!(objects(own, Level::ReadYourWrites, &fact(&[0, 1, 2])), Check::Confirmed);
+    assert_eq!(objects(own, Level::ReadYourWrites, &direct_violation(&[0, 1, 2])), Check::Confirmed);
     let right = views(&[(0, &[0, 1])]);
     assert_eq!(objects("0 1-2 w1; 0 3-4 w2; 0 5-6 r2", Level::ReadYourWrites, &right), Check::Confirmed);
     let follow = "0 1-2 x:w1; 1 3-4 x:r1; 1 5-6 x:w2";

@@ -9,7 +9,7 @@
 //! Source: Berenson et al. 1995 §4.2; Adya 1999 §4.3; Daudjee & Salem 2006 for the strong forms.
 
 use super::Flaw;
-use super::exhaust::Grow;
+use super::exhaust::Appendable;
 use crate::explain::mops::{Mop, Txn, is_list, values_seen};
 use crate::history::{OpId, Point, SessionId, Value};
 use crate::level::Level;
@@ -182,7 +182,7 @@ impl Key<'_> {
     }
 }
 
-impl Grow for Commits<'_> {
+impl Appendable for Commits<'_> {
     fn grow(&mut self, at: usize) -> bool {
         self.commit(&self.txns[at]).is_ok()
     }

@@ -5,7 +5,7 @@
 //! specification.
 
 use super::operations::Operations;
-use super::{Objection, Why};
+use super::{NotConfirmed, Why};
 use crate::history::{OpId, SessionId};
 use crate::limits::Budget;
 use crate::model::{Item, Objects};
@@ -16,7 +16,7 @@ const MAX_TRIES: u64 = 1 << 20;
 const MAX_OPS: usize = 64;
 
 /// A sequence to which operations are appended.
-pub trait Grow: Clone {
+pub trait Appendable: Clone {
     /// Appends the operation with this number. Returns false if it cannot come next.
     fn grow(&mut self, at: usize) -> bool;
 }
@@ -36,7 +36,7 @@ impl Shape {
         count: usize,
         precedes: impl Fn(usize, usize) -> bool,
         is_required: impl Fn(usize) -> bool,
-    ) -> Result<Shape, Objection> {
+    ) -> Result<Shape, NotConfirmed> {
         if count > MAX_OPS {
             return Err(Why::TooMany.into());
         }
@@ -51,19 +51,19 @@ impl Shape {
     ///
     /// # Errors
     /// If there are too many orders.
-    pub fn some_order<G: Grow>(&self, start: &G, budget: &Budget<'_>) -> Result<bool, Objection> {
+    pub fn some_order<G: Appendable>(&self, start: &G, budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
         let mut tries = 0;
         self.place(0, start, &mut tries, budget)
     }
 
     /// The recursion depth is at most [`MAX_OPS`].
-    fn place<G: Grow>(
+    fn place<G: Appendable>(
         &self,
         placed: u64,
         grown: &G,
         tries: &mut u64,
         budget: &Budget<'_>,
-    ) -> Result<bool, Objection> {
+    ) -> Result<bool, NotConfirmed> {
         if placed & self.required == self.required {
             return Ok(true);
         }
@@ -93,7 +93,7 @@ pub fn some_order_of_objects(
     precedes: &dyn Fn(OpId, OpId) -> bool,
     observer: Option<SessionId>,
     budget: &Budget<'_>,
-) -> Result<bool, Objection> {
+) -> Result<bool, NotConfirmed> {
     let items = ops.iter().map(|id| operations.item(*id)).collect::<Result<Vec<_>, _>>()?;
     let is_mine = |item: &Item| observer.is_none_or(|session| session == item.session);
     let shape = Shape::new(
@@ -118,7 +118,7 @@ impl Clone for Replay<'_> {
     }
 }
 
-impl Grow for Replay<'_> {
+impl Appendable for Replay<'_> {
     fn grow(&mut self, at: usize) -> bool {
         let item = self.items[at];
         let seen = item.certain && self.observer.is_none_or(|session| session == item.session);
@@ -130,9 +130,9 @@ impl Grow for Replay<'_> {
 pub fn some_order_passes(
     ops: &[OpId],
     precedes: &dyn Fn(OpId, OpId) -> bool,
-    check: &dyn Fn(&[OpId]) -> Result<(), Objection>,
+    check: &dyn Fn(&[OpId]) -> Result<(), NotConfirmed>,
     budget: &Budget<'_>,
-) -> Result<bool, Objection> {
+) -> Result<bool, NotConfirmed> {
     let shape = Shape::new(ops.len(), |a, b| precedes(ops[a], ops[b]), |_| true)?;
     if ops.is_empty() {
         return Ok(check(&[]).is_ok());
@@ -143,11 +143,11 @@ pub fn some_order_passes(
 #[derive(Clone)]
 struct Whole<'o> {
     ops: &'o [OpId],
-    check: &'o dyn Fn(&[OpId]) -> Result<(), Objection>,
+    check: &'o dyn Fn(&[OpId]) -> Result<(), NotConfirmed>,
     order: Vec<OpId>,
 }
 
-impl Grow for Whole<'_> {
+impl Appendable for Whole<'_> {
     fn grow(&mut self, at: usize) -> bool {
         self.order.push(self.ops[at]);
         self.order.len() < self.ops.len() || (self.check)(&self.order).is_ok()

@@ -13,9 +13,9 @@
 //!
 //! Source: Terry et al. 1994, with one view per session as in `level.rs`.
 
-use super::facts::{Cell, Facts, Sessions};
 use super::operations::Operations;
-use super::{Flaw, Objection, Why};
+use super::rw_sets::{Cell, ReadWriteSets, Sessions};
+use super::{Flaw, NotConfirmed, Why};
 use crate::history::{OpId, SessionId};
 use crate::level::Level;
 use crate::limits::Budget;
@@ -32,7 +32,7 @@ pub fn is_guarantee(level: Level) -> bool {
 pub struct Guarantees<'o, 'h> {
     operations: &'o Operations<'h>,
     sessions: Sessions,
-    facts: Facts,
+    rw_sets: ReadWriteSets,
     level: Level,
 }
 
@@ -41,16 +41,20 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     ///
     /// # Errors
     /// If values do not determine this.
-    pub fn of(operations: &'o Operations<'h>, level: Level, budget: &Budget<'_>) -> Result<Self, Objection> {
-        let facts = Facts::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
-        Ok(Guarantees { operations, sessions: Sessions::of(operations), facts, level })
+    pub fn of(
+        operations: &'o Operations<'h>,
+        level: Level,
+        budget: &Budget<'_>,
+    ) -> Result<Self, NotConfirmed> {
+        let rw_sets = ReadWriteSets::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
+        Ok(Guarantees { operations, sessions: Sessions::of(operations), rw_sets, level })
     }
 
     /// Checks that the view of each session satisfies the guarantee.
     ///
     /// # Errors
     /// If a view does not, or if the budget is exhausted.
-    pub fn views(&self, views: &[View], budget: &Budget<'_>) -> Result<(), Objection> {
+    pub fn views(&self, views: &[View], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let mut has_view = vec![false; self.sessions.ops.len()];
         for view in views {
             let slot = has_view.get_mut(view.session.0 as usize).ok_or(Flaw::WrongForm(self.level))?;
@@ -67,12 +71,12 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     ///
     /// # Errors
     /// If it does not, or if the budget is exhausted.
-    pub fn view(&self, session: SessionId, order: &[OpId], budget: &Budget<'_>) -> Result<(), Objection> {
-        let places = self.places(order)?;
-        self.keeps_order(session, order, &places, budget)?;
+    pub fn view(&self, session: SessionId, order: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+        let positions = self.positions(order)?;
+        self.keeps_order(session, order, &positions, budget)?;
         let mut seen: FxHashSet<OpId> = FxHashSet::default();
         for id in &self.sessions.ops[session.0 as usize] {
-            let reads = &self.facts.reads[id.at()];
+            let reads = &self.rw_sets.reads[id.at()];
             let sources = reads.iter().filter_map(|(_, source)| *source);
             match self.level {
                 Level::MonotonicReads => seen.extend(sources),
@@ -84,16 +88,16 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 budget.step((seen.len() + reads.len()) as u64)?;
                 let newest = seen.iter().chain(own).filter(|write| self.writes(**write, *cell));
                 let newest =
-                    newest.filter(|write| **write != *id).filter_map(|write| places[write.at()]).max();
+                    newest.filter(|write| **write != *id).filter_map(|write| positions[write.at()]).max();
                 let is_own_later = source.is_some_and(|from| {
                     let of = self.operations.history.op(from).session;
-                    of == session && self.sessions.places[from.at()] >= self.sessions.places[id.at()]
+                    of == session && self.sessions.positions[from.at()] >= self.sessions.positions[id.at()]
                 });
-                if newest != source.and_then(|from| places[from.at()]) || is_own_later {
+                if newest != source.and_then(|from| positions[from.at()]) || is_own_later {
                     return Err(Flaw::Illegal(*id).into());
                 }
             }
-            if self.level == Level::ReadYourWrites && !self.facts.writes[id.at()].is_empty() {
+            if self.level == Level::ReadYourWrites && !self.rw_sets.writes[id.at()].is_empty() {
                 seen.insert(*id);
             }
         }
@@ -102,26 +106,26 @@ impl<'o, 'h> Guarantees<'o, 'h> {
 
     pub fn all_writes(&self) -> Vec<OpId> {
         let items = self.operations.items.iter().map(|item| item.id);
-        items.filter(|id| !self.facts.writes[id.at()].is_empty()).collect()
+        items.filter(|id| !self.rw_sets.writes[id.at()].is_empty()).collect()
     }
 
     fn writes(&self, id: OpId, cell: Cell) -> bool {
-        self.facts.writes[id.at()].contains(&cell)
+        self.rw_sets.writes[id.at()].contains(&cell)
     }
 
     /// For each operation, its position in the order. The order must contain all writes.
-    fn places(&self, order: &[OpId]) -> Result<Vec<Option<usize>>, Flaw> {
-        let mut places: Vec<Option<usize>> = vec![None; self.operations.history.ops.len()];
-        for (place, id) in order.iter().enumerate() {
+    fn positions(&self, order: &[OpId]) -> Result<Vec<Option<usize>>, Flaw> {
+        let mut positions: Vec<Option<usize>> = vec![None; self.operations.history.ops.len()];
+        for (position, id) in order.iter().enumerate() {
             self.operations.item(*id)?;
-            if places[id.at()].replace(place).is_some() {
+            if positions[id.at()].replace(position).is_some() {
                 return Err(Flaw::Twice(*id));
             }
         }
         let mut items = self.operations.items.iter();
-        let missing =
-            items.find(|item| !self.facts.writes[item.id.at()].is_empty() && places[item.id.at()].is_none());
-        missing.map_or(Ok(places), |item| Err(Flaw::Missing(item.id)))
+        let missing = items
+            .find(|item| !self.rw_sets.writes[item.id.at()].is_empty() && positions[item.id.at()].is_none());
+        missing.map_or(Ok(positions), |item| Err(Flaw::Missing(item.id)))
     }
 
     /// Checks the order that the guarantee requires for all writes.
@@ -129,17 +133,17 @@ impl<'o, 'h> Guarantees<'o, 'h> {
         &self,
         session: SessionId,
         order: &[OpId],
-        places: &[Option<usize>],
+        positions: &[Option<usize>],
         budget: &Budget<'_>,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), NotConfirmed> {
         let mut last: Vec<Option<OpId>> = vec![None; self.sessions.ops.len()];
         for id in order {
             let of = self.operations.item(*id)?.session.0 as usize;
-            let place = self.sessions.places[id.at()];
+            let position = self.sessions.positions[id.at()];
             budget.step(1)?;
             let is_own = self.level == Level::ReadYourWrites && of == session.0 as usize;
             if is_own || self.level == Level::MonotonicWrites {
-                if let Some(first) = last[of].filter(|last| self.sessions.places[last.at()] > place) {
+                if let Some(first) = last[of].filter(|last| self.sessions.positions[last.at()] > position) {
                     let relation = Relation::Session;
                     return Err(Flaw::OutOfOrder { first, second: *id, relation }.into());
                 }
@@ -152,10 +156,10 @@ impl<'o, 'h> Guarantees<'o, 'h> {
         for ops in &self.sessions.ops {
             let mut newest: Option<OpId> = None;
             for id in ops {
-                let sources = self.facts.reads[id.at()].iter().filter_map(|(_, source)| *source);
-                newest = newest.into_iter().chain(sources).max_by_key(|from| places[from.at()]);
+                let sources = self.rw_sets.reads[id.at()].iter().filter_map(|(_, source)| *source);
+                newest = newest.into_iter().chain(sources).max_by_key(|from| positions[from.at()]);
                 if let Some(second) = newest.filter(|from| {
-                    !self.facts.writes[id.at()].is_empty() && places[from.at()] > places[id.at()]
+                    !self.rw_sets.writes[id.at()].is_empty() && positions[from.at()] > positions[id.at()]
                 }) {
                     return Err(Flaw::OutOfOrder { first: *id, second, relation: Relation::WriteRead }.into());
                 }
@@ -165,7 +169,7 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     }
 
     /// All writes that are visible to an operation that sees `sources`.
-    fn closure(&self, sources: Vec<OpId>, budget: &Budget<'_>) -> Result<FxHashSet<OpId>, Objection> {
+    fn closure(&self, sources: Vec<OpId>, budget: &Budget<'_>) -> Result<FxHashSet<OpId>, NotConfirmed> {
         let mut seen = FxHashSet::default();
         let mut next = sources;
         // For each session, how many of its operations were followed.
@@ -176,13 +180,13 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 continue;
             }
             let of = self.operations.item(write)?.session.0 as usize;
-            let until = self.sessions.places[write.at()] as usize + 1;
+            let until = self.sessions.positions[write.at()] as usize + 1;
             for id in self.sessions.ops[of].iter().take(until).skip(followed[of]) {
                 budget.step(1)?;
                 match self.level {
-                    Level::MonotonicWrites if !self.facts.writes[id.at()].is_empty() => next.push(*id),
+                    Level::MonotonicWrites if !self.rw_sets.writes[id.at()].is_empty() => next.push(*id),
                     Level::WritesFollowReads => {
-                        next.extend(self.facts.reads[id.at()].iter().filter_map(|(_, source)| *source));
+                        next.extend(self.rw_sets.reads[id.at()].iter().filter_map(|(_, source)| *source));
                     }
                     _ => {}
                 }

@@ -9,7 +9,7 @@
 //! | `operations.rs` | nothing: it parses a history as operations on objects |
 //! | `replay.rs` | one order of operations on objects: linearizable, sequential |
 //! | `views.rs` | one order per session: PRAM and causal memory |
-//! | `facts.rs` | nothing: it determines which write each operation read, and the causes of each operation |
+//! | `rw_sets.rs` | nothing: it determines which write each operation read, and the causes of each operation |
 //! | `causes.rs` | causal consistency and convergence |
 //! | `guarantees.rs` | one order of writes per session: the session guarantees |
 //! | `commits.rs` | an order of commits: serializability and snapshot isolation, plain and strong |
@@ -23,11 +23,11 @@
 mod causes;
 mod commits;
 mod exhaust;
-mod facts;
 mod guarantees;
 mod objects;
 mod operations;
 mod replay;
+mod rw_sets;
 mod txns;
 mod views;
 mod visible;
@@ -123,35 +123,35 @@ pub enum Flaw {
 
 /// Why a result is not confirmed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Objection {
+enum NotConfirmed {
     Unconfirmed(Why),
     Flaw(Flaw),
 }
 
-impl From<Flaw> for Objection {
+impl From<Flaw> for NotConfirmed {
     fn from(flaw: Flaw) -> Self {
-        Objection::Flaw(flaw)
+        NotConfirmed::Flaw(flaw)
     }
 }
 
-impl From<Why> for Objection {
+impl From<Why> for NotConfirmed {
     fn from(why: Why) -> Self {
-        Objection::Unconfirmed(why)
+        NotConfirmed::Unconfirmed(why)
     }
 }
 
-impl From<Exhausted> for Objection {
+impl From<Exhausted> for NotConfirmed {
     fn from(what: Exhausted) -> Self {
-        Objection::Unconfirmed(Why::Exhausted(what))
+        NotConfirmed::Unconfirmed(Why::Exhausted(what))
     }
 }
 
-impl From<Result<(), Objection>> for Check {
-    fn from(result: Result<(), Objection>) -> Self {
+impl From<Result<(), NotConfirmed>> for Check {
+    fn from(result: Result<(), NotConfirmed>) -> Self {
         match result {
             Ok(()) => Check::Confirmed,
-            Err(Objection::Unconfirmed(why)) => Check::Unconfirmed(why),
-            Err(Objection::Flaw(flaw)) => Check::Flawed(flaw),
+            Err(NotConfirmed::Unconfirmed(why)) => Check::Unconfirmed(why),
+            Err(NotConfirmed::Flaw(flaw)) => Check::Flawed(flaw),
         }
     }
 }
@@ -169,7 +169,7 @@ fn report(report: &Report, confirm: &dyn Fn(Level, &Verdict) -> Check) -> Vec<(L
             };
             let (same, first) =
                 (&report.levels[at].1, report.levels.iter().find(|(other, _)| *other == start));
-            if first.is_some_and(|(_, first)| first.answer() != same.answer()) {
+            if first.is_some_and(|(_, first)| first.kind() != same.kind()) {
                 return Check::Flawed(Flaw::NoSuchVerdict(level));
             }
             match own[at].1 {
@@ -183,7 +183,7 @@ fn report(report: &Report, confirm: &dyn Fn(Level, &Verdict) -> Check) -> Vec<(L
 }
 
 /// Verifies a result that follows from the result of another level.
-fn implied(level: Level, verdict: &Verdict) -> Option<Result<(), Objection>> {
+fn implied(level: Level, verdict: &Verdict) -> Option<Result<(), NotConfirmed>> {
     let (by, follows) = match verdict {
         Verdict::Holds(Witness::Implied(by)) => (*by, by.is_at_least(level)),
         Verdict::Violated(violation) => match violation.refutation {

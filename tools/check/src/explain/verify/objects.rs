@@ -9,7 +9,7 @@ use super::causes;
 use super::exhaust::{some_order_of_objects, some_order_passes};
 use super::guarantees::{Guarantees, is_guarantee};
 use super::operations::Operations;
-use super::{Check, Flaw, Objection, Why, implied, replay, views};
+use super::{Check, Flaw, NotConfirmed, Why, implied, replay, views};
 use crate::explain::keep::Keep;
 use crate::history::{History, OpId, Order, Point};
 use crate::level::Level;
@@ -42,9 +42,9 @@ impl<'h> Objects<'h> {
         self.confirm(level, verdict, budget).into()
     }
 
-    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), Objection> {
-        if let Some(answer) = implied(level, verdict) {
-            return answer;
+    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+        if let Some(result) = implied(level, verdict) {
+            return result;
         }
         match verdict {
             Verdict::Unknown(_) => Err(Why::Undecided.into()),
@@ -63,7 +63,12 @@ impl<'h> Objects<'h> {
         }
     }
 
-    fn violation(&self, level: Level, violation: &Violation, budget: &Budget<'_>) -> Result<(), Objection> {
+    fn violation(
+        &self,
+        level: Level,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         violation.ops.iter().try_for_each(|op| self.0.known(*op))?;
         match &violation.refutation {
             Refutation::Cycle(edges) => {
@@ -88,12 +93,12 @@ impl<'h> Objects<'h> {
                 stuck.order.iter().try_for_each(|op| self.0.known(*op))?;
                 self.exhaust(level, &violation.ops, budget)
             }
-            Refutation::Fact | Refutation::Implied(_) => self.exhaust(level, &violation.ops, budget),
+            Refutation::Direct | Refutation::Implied(_) => self.exhaust(level, &violation.ops, budget),
         }
     }
 
     /// Verifies an edge with the history. Returns false if this is not possible.
-    fn edge(&self, level: Level, edge: &Edge) -> Result<bool, Objection> {
+    fn edge(&self, level: Level, edge: &Edge) -> Result<bool, NotConfirmed> {
         let (from, to, relation) = (edge.from, edge.to, edge.relation);
         let no_such_edge = || Err(Flaw::NoSuchEdge { from, to, relation }.into());
         let (first, second) = (self.0.item(from)?, self.0.item(to)?);
@@ -149,7 +154,7 @@ impl<'h> Objects<'h> {
     /// Checks that no order explains the operations, and that the rest of the history does not matter. For
     /// linearizability, it is sufficient to consider the history until the last of them returned ([`History::until`]),
     /// which contains fewer dependencies.
-    fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), Objection> {
+    fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let returns = ops.iter().map(|op| self.0.history.op(*op).ret).filter(|ret| *ret != Point::NEVER);
         let (Level::Linearizable, Some(last)) = (level, returns.max()) else {
             return self.exhaust_closed(level, ops, budget);
@@ -161,7 +166,7 @@ impl<'h> Objects<'h> {
     }
 
     /// Like [`Self::exhaust`], for the whole history. Adds the operations that the given ones depend on.
-    fn exhaust_closed(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), Objection> {
+    fn exhaust_closed(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let happened = |ops: &[OpId]| -> Vec<OpId> {
             ops.iter().copied().filter(|op| self.0.may_have_happened(*op)).collect()
         };
@@ -178,7 +183,7 @@ impl<'h> Objects<'h> {
     }
 
     /// Whether the level permits a history that consists of only these operations.
-    fn is_explained(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, Objection> {
+    fn is_explained(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
         let mut ops = ops.to_vec();
         ops.sort_unstable();
         ops.dedup();
@@ -186,7 +191,7 @@ impl<'h> Objects<'h> {
         let Ok(calls) = self.0.model.parse(history) else { return Err(Why::NoMethod(level).into()) };
         let part = Operations::new(calls, history);
         let in_session = |a: OpId, b: OpId| history.op(a).session == history.op(b).session && a < b;
-        let answer = match level {
+        let result = match level {
             Level::Linearizable if history.order != Order::RealTime => return Err(Flaw::NoRealTime.into()),
             Level::Linearizable => return some_order(&part, &|a, b| history.precedes(a, b), budget),
             Level::Sequential => return some_order(&part, &in_session, budget),
@@ -195,14 +200,14 @@ impl<'h> Objects<'h> {
             Level::CausalConvergence => converges(&part, budget),
             Level::CausalMemory => match causes::Known::of(&part, level, budget) {
                 Ok(known) => return each_session(&part, &|a, b| known.is_cause(a, b), budget),
-                Err(objection) => Err(objection),
+                Err(not_confirmed) => Err(not_confirmed),
             },
             level if is_guarantee(level) => is_guaranteed(&part, level, budget),
             _ => return Err(Why::NoMethod(level).into()),
         };
-        match answer {
+        match result {
             Ok(()) => Ok(true),
-            Err(Objection::Flaw(_)) => Ok(false),
+            Err(NotConfirmed::Flaw(_)) => Ok(false),
             Err(unconfirmed) => Err(unconfirmed),
         }
     }
@@ -213,7 +218,7 @@ fn some_order(
     part: &Operations<'_>,
     precedes: &dyn Fn(OpId, OpId) -> bool,
     budget: &Budget<'_>,
-) -> Result<bool, Objection> {
+) -> Result<bool, NotConfirmed> {
     let ops: Vec<OpId> = part.items.iter().map(|item| item.id).collect();
     some_order_of_objects(part, &ops, precedes, None, budget)
 }
@@ -223,7 +228,7 @@ fn each_session(
     part: &Operations<'_>,
     precedes: &dyn Fn(OpId, OpId) -> bool,
     budget: &Budget<'_>,
-) -> Result<bool, Objection> {
+) -> Result<bool, NotConfirmed> {
     let ops: Vec<OpId> = part.items.iter().map(|item| item.id).collect();
     let mut sessions: Vec<_> = part.items.iter().map(|item| item.session).collect();
     sessions.sort_unstable();
@@ -237,12 +242,12 @@ fn each_session(
 }
 
 /// Tries every order of all operations.
-fn converges(part: &Operations<'_>, budget: &Budget<'_>) -> Result<(), Objection> {
+fn converges(part: &Operations<'_>, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
     let ops: Vec<OpId> = part.items.iter().map(|item| item.id).collect();
     let in_session = |a: OpId, b: OpId| part.history.op(a).session == part.history.op(b).session && a < b;
     let check = |order: &[OpId]| causes::convergence(part, order, budget);
     // If a problem affects every order, such as values that do not determine the causes, it affects the first one.
-    if let Err(Objection::Unconfirmed(why)) = check(&ops) {
+    if let Err(NotConfirmed::Unconfirmed(why)) = check(&ops) {
         return Err(why.into());
     }
     let exists = some_order_passes(&ops, &in_session, &check, budget)?;
@@ -250,7 +255,7 @@ fn converges(part: &Operations<'_>, budget: &Budget<'_>) -> Result<(), Objection
 }
 
 /// Tries every order of all writes for each session.
-fn is_guaranteed(part: &Operations<'_>, level: Level, budget: &Budget<'_>) -> Result<(), Objection> {
+fn is_guaranteed(part: &Operations<'_>, level: Level, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
     let guarantees = Guarantees::of(part, level, budget)?;
     let writes = guarantees.all_writes();
     for item in &part.items {

@@ -11,7 +11,7 @@ pub struct Operations<'h> {
     /// The operations that happened or may have happened, by call.
     pub items: Vec<Item>,
     /// For each operation, its position in `items`.
-    places: Vec<Option<u32>>,
+    positions: Vec<Option<u32>>,
     /// Whether an operation uses more than one object. Then the whole history is a single object.
     is_whole: bool,
 }
@@ -20,21 +20,21 @@ impl<'h> Operations<'h> {
     /// `calls` must be the calls of `history`.
     pub fn new(calls: Calls, history: &'h History) -> Self {
         let Calls { model, items } = calls;
-        let mut places = vec![None; history.ops.len()];
-        items.iter().enumerate().for_each(|(at, item)| places[item.id.at()] = Some(at as u32));
+        let mut positions = vec![None; history.ops.len()];
+        items.iter().enumerate().for_each(|(at, item)| positions[item.id.at()] = Some(at as u32));
         let is_whole = items.iter().any(|item| model.object(item.call).is_none());
-        Operations { history, model, items, places, is_whole }
+        Operations { history, model, items, positions, is_whole }
     }
 
     /// Whether the operation happened or may have happened.
     pub fn may_have_happened(&self, id: OpId) -> bool {
-        self.places[id.at()].is_some()
+        self.positions[id.at()].is_some()
     }
 
     pub fn item(&self, id: OpId) -> Result<&Item, Flaw> {
         self.known(id)?;
-        let place = self.places[id.at()].ok_or(Flaw::Failed(id))?;
-        Ok(&self.items[place as usize])
+        let position = self.positions[id.at()].ok_or(Flaw::Failed(id))?;
+        Ok(&self.items[position as usize])
     }
 
     /// The object of an operation. 0 if the whole history is a single object.

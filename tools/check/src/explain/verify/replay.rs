@@ -1,7 +1,7 @@
 //! Verifies an order of operations by applying them one by one.
 
 use super::operations::Operations;
-use super::{Flaw, Objection};
+use super::{Flaw, NotConfirmed};
 use crate::history::{OpId, Order, Point};
 use crate::level::Level;
 use crate::limits::Budget;
@@ -16,7 +16,7 @@ pub fn orders(
     level: Level,
     sequences: &[Sequence],
     budget: &Budget<'_>,
-) -> Result<(), Objection> {
+) -> Result<(), NotConfirmed> {
     if level == Level::Linearizable && operations.history.order != Order::RealTime {
         return Err(Flaw::NoRealTime.into());
     }
@@ -47,7 +47,7 @@ pub fn orders(
 }
 
 /// Checks that no operation comes after one that was called after it had returned.
-fn real_time(operations: &Operations<'_>, order: &[OpId]) -> Result<(), Objection> {
+fn real_time(operations: &Operations<'_>, order: &[OpId]) -> Result<(), NotConfirmed> {
     let mut latest: Option<&Item> = None;
     for id in order {
         let item = operations.item(*id)?;
@@ -64,7 +64,7 @@ fn real_time(operations: &Operations<'_>, order: &[OpId]) -> Result<(), Objectio
 }
 
 /// Checks that the operations of each session are in the order of their calls.
-fn session_order(operations: &Operations<'_>, order: &[OpId]) -> Result<(), Objection> {
+fn session_order(operations: &Operations<'_>, order: &[OpId]) -> Result<(), NotConfirmed> {
     let mut latest: FxHashMap<u32, (Point, OpId)> = FxHashMap::default();
     for id in order {
         let item = operations.item(*id)?;
@@ -81,7 +81,7 @@ pub fn legal(
     operations: &Operations<'_>,
     order: &[OpId],
     is_seen: &dyn Fn(&Item) -> bool,
-) -> Result<(), Objection> {
+) -> Result<(), NotConfirmed> {
     let mut objects = operations.model.objects();
     for id in order {
         let item = operations.item(*id)?;

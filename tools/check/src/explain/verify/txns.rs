@@ -10,7 +10,7 @@ use super::commits::{Commits, is_by_session, is_by_time, is_serial, is_snapshot}
 use super::exhaust::Shape;
 use super::objects::named;
 use super::visible::{Visible, is_weak};
-use super::{Check, Flaw, Objection, Why, implied};
+use super::{Check, Flaw, NotConfirmed, Why, implied};
 use crate::explain::keep::Keep;
 use crate::explain::mops::{self, Mop, Txn, values_seen};
 use crate::history::{History, OpId, Order, Outcome, Value};
@@ -24,7 +24,7 @@ pub struct Txns<'h> {
     history: &'h History,
     txns: Vec<Txn<'h>>,
     /// For each operation, its position in `txns`.
-    places: Vec<Option<u32>>,
+    positions: Vec<Option<u32>>,
     /// The transactions that wrote each value to a key, including aborted ones.
     writers: FxHashMap<(&'h Value, &'h Value), Vec<u32>>,
     /// The transactions that read each key.
@@ -35,11 +35,11 @@ impl<'h> Txns<'h> {
     /// Parses a history. Operations that are not transactions are omitted.
     pub fn new(history: &'h History) -> Self {
         let txns = mops::txns(history);
-        let mut places = vec![None; history.ops.len()];
+        let mut positions = vec![None; history.ops.len()];
         let mut writers: FxHashMap<_, Vec<u32>> = FxHashMap::default();
         let mut readers: FxHashMap<_, Vec<u32>> = FxHashMap::default();
         for (at, txn) in txns.iter().enumerate() {
-            places[txn.id.at()] = Some(at as u32);
+            positions[txn.id.at()] = Some(at as u32);
             for mop in &txn.mops {
                 match mop.written() {
                     Some(written) => writers.entry(written).or_default().push(at as u32),
@@ -47,7 +47,7 @@ impl<'h> Txns<'h> {
                 }
             }
         }
-        Txns { history, txns, places, writers, readers }
+        Txns { history, txns, positions, writers, readers }
     }
 
     /// Verifies all results of a report.
@@ -60,9 +60,9 @@ impl<'h> Txns<'h> {
         self.confirm(level, verdict, budget).into()
     }
 
-    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), Objection> {
-        if let Some(answer) = implied(level, verdict) {
-            return answer;
+    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+        if let Some(result) = implied(level, verdict) {
+            return result;
         }
         if is_by_time(level)
             && self.history.order != Order::RealTime
@@ -79,7 +79,7 @@ impl<'h> Txns<'h> {
         }
     }
 
-    fn order(&self, level: Level, sequences: &[Sequence], budget: &Budget<'_>) -> Result<(), Objection> {
+    fn order(&self, level: Level, sequences: &[Sequence], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let [sequence] = sequences else { return Err(Flaw::WrongForm(level).into()) };
         budget.step(sequence.ops.len() as u64)?;
         let mut is_in = vec![false; self.history.ops.len()];
@@ -109,7 +109,12 @@ impl<'h> Txns<'h> {
         Ok(())
     }
 
-    fn violation(&self, level: Level, violation: &Violation, budget: &Budget<'_>) -> Result<(), Objection> {
+    fn violation(
+        &self,
+        level: Level,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         violation.ops.iter().try_for_each(|op| self.txn(*op).map(|_| ()))?;
         let Refutation::Cycle(edges) = &violation.refutation else {
             return self.exhaust(level, &violation.ops, budget);
@@ -141,7 +146,7 @@ impl<'h> Txns<'h> {
     }
 
     /// Verifies an edge with the history. Returns false if this is not possible.
-    fn edge(&self, level: Level, edge: &Edge, budget: &Budget<'_>) -> Result<bool, Objection> {
+    fn edge(&self, level: Level, edge: &Edge, budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
         let (from, to) = (self.txn(edge.from)?, self.txn(edge.to)?);
         let shown = match edge.relation {
             Relation::Session => Some(from.op.session == to.op.session && from.op.ret < to.op.call),
@@ -181,7 +186,7 @@ impl<'h> Txns<'h> {
         from: &Txn<'h>,
         to: &Txn<'h>,
         budget: &Budget<'_>,
-    ) -> Result<Option<bool>, Objection> {
+    ) -> Result<Option<bool>, NotConfirmed> {
         let mut shares_key = false;
         for (key, value) in from.last_writes() {
             if !to.writes_key(key) || from.id == to.id {
@@ -205,7 +210,7 @@ impl<'h> Txns<'h> {
         from: &Txn<'h>,
         to: &Txn<'h>,
         budget: &Budget<'_>,
-    ) -> Result<Option<bool>, Objection> {
+    ) -> Result<Option<bool>, NotConfirmed> {
         let mut shares_key = false;
         for mop in &from.mops {
             let Mop::Read(key, seen) = *mop else { continue };
@@ -246,7 +251,7 @@ impl<'h> Txns<'h> {
         value: &'h Value,
         to: &Txn<'h>,
         budget: &Budget<'_>,
-    ) -> Result<bool, Objection> {
+    ) -> Result<bool, NotConfirmed> {
         let readers = self.readers.get(key).map_or(&[][..], Vec::as_slice);
         let (mut reached, mut next) = (vec![value], 0);
         while let Some(value) = reached.get(next).copied() {
@@ -287,7 +292,7 @@ impl<'h> Txns<'h> {
 
     /// Checks that no order explains these transactions, and that the rest of the history does not matter. Adds the
     /// transactions that they depend on.
-    fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), Objection> {
+    fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let named = ops.iter().filter_map(|op| self.txn(*op).ok());
         if named.filter(|txn| txn.is_certain()).any(|txn| txn.contradicts_itself()) {
             return Ok(());
@@ -304,7 +309,7 @@ impl<'h> Txns<'h> {
     }
 
     /// Whether there is an order that explains these transactions.
-    fn some_order(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, Objection> {
+    fn some_order(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
         let txns: Vec<Txn<'h>> = ops
             .iter()
             .filter_map(|op| self.txn(*op).ok())
@@ -363,8 +368,8 @@ impl<'h> Txns<'h> {
     }
 
     fn txn(&self, id: OpId) -> Result<&Txn<'h>, Flaw> {
-        let place = self.places.get(id.at()).copied().flatten().ok_or(Flaw::NoSuchOp(id))?;
-        Ok(&self.txns[place as usize])
+        let position = self.positions.get(id.at()).copied().flatten().ok_or(Flaw::NoSuchOp(id))?;
+        Ok(&self.txns[position as usize])
     }
 }
 

@@ -10,10 +10,10 @@
 //! with unique values, a smaller set of causes is sufficient: the session's earlier operations, the writes that they
 //! read, and their causes (Ahamad et al. 1995).
 
-use super::facts::{Causes, Facts, Sessions};
 use super::operations::Operations;
 use super::replay::legal;
-use super::{Flaw, Objection, Why};
+use super::rw_sets::{Causes, ReadWriteSets, Sessions};
+use super::{Flaw, NotConfirmed, Why};
 use crate::history::{OpId, SessionId};
 use crate::level::Level;
 use crate::limits::Budget;
@@ -25,7 +25,7 @@ pub fn views(
     level: Level,
     views: &[View],
     budget: &Budget<'_>,
-) -> Result<(), Objection> {
+) -> Result<(), NotConfirmed> {
     match level {
         Level::Pram | Level::CausalMemory => {}
         Level::Linearizable | Level::Sequential => return Err(Flaw::WrongForm(level).into()),
@@ -57,9 +57,9 @@ pub fn views(
     if respected.is_ok() {
         return Ok(());
     }
-    let facts = Facts::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
+    let rw_sets = ReadWriteSets::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
     let session_of = |id: OpId| operations.history.op(id).session.0 as usize;
-    match facts.causes(&sessions, &session_of) {
+    match rw_sets.causes(&sessions, &session_of) {
         Some(causes) => Ok(sessions.respect(operations, &whole, &causes, budget)??),
         None => Ok(respected?),
     }
@@ -78,19 +78,19 @@ impl Sessions {
         for id in order {
             let item = operations.item(*id)?;
             let of = item.session.0 as usize;
-            let place = self.places[id.at()] as usize;
-            if place + 1 == shown[of] {
+            let position = self.positions[id.at()] as usize;
+            if position + 1 == shown[of] {
                 return Err(Flaw::Twice(*id));
             }
-            if place < shown[of] {
+            if position < shown[of] {
                 let first = self.ops[of][shown[of] - 1];
                 return Err(Flaw::OutOfOrder { first, second: *id, relation: Relation::Session });
             }
-            if item.session == session && place != shown[of] {
+            if item.session == session && position != shown[of] {
                 return Err(Flaw::Missing(self.ops[of][shown[of]]));
             }
-            whole.extend(&self.ops[of][shown[of]..=place]);
-            shown[of] = place + 1;
+            whole.extend(&self.ops[of][shown[of]..=position]);
+            shown[of] = position + 1;
         }
         let own = session.0 as usize;
         for id in &self.ops[own][shown[own]..] {
@@ -111,7 +111,7 @@ impl Sessions {
                 if of == session {
                     causes[id.at()] = shown.clone();
                 }
-                shown[of] = self.places[id.at()] + 1;
+                shown[of] = self.positions[id.at()] + 1;
             }
         }
         Ok(causes)
@@ -124,7 +124,7 @@ impl Sessions {
         views: &[Vec<OpId>],
         causes: &Causes,
         budget: &Budget<'_>,
-    ) -> Result<Result<(), Flaw>, Objection> {
+    ) -> Result<Result<(), Flaw>, NotConfirmed> {
         for view in views {
             let mut shown = vec![0; self.ops.len()];
             budget.step((view.len() * self.ops.len()) as u64)?;
@@ -135,7 +135,7 @@ impl Sessions {
                     let relation = Relation::Derived;
                     return Ok(Err(Flaw::OutOfOrder { first: *id, second, relation }));
                 }
-                shown[operations.item(*id)?.session.0 as usize] = self.places[id.at()] + 1;
+                shown[operations.item(*id)?.session.0 as usize] = self.positions[id.at()] + 1;
             }
         }
         Ok(Ok(()))

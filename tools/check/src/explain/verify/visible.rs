@@ -8,8 +8,8 @@
 //!
 //! Source: Biswas & Enea 2019, Fig. 2. A list shows the order of its appends, and the commit order must agree with it.
 
-use super::exhaust::Grow;
-use super::{Flaw, Objection, Why};
+use super::exhaust::Appendable;
+use super::{Flaw, NotConfirmed, Why};
 use crate::explain::mops::{Mop, Txn, is_list, values_seen};
 use crate::history::{OpId, Point, SessionId, Value};
 use crate::level::Level;
@@ -54,7 +54,7 @@ impl<'t> Visible<'t> {
     ///
     /// # Errors
     /// If two transactions wrote the same value to a register, because then a read does not identify its version.
-    pub fn new(level: Level, txns: &'t [Txn<'t>]) -> Result<Self, Objection> {
+    pub fn new(level: Level, txns: &'t [Txn<'t>]) -> Result<Self, NotConfirmed> {
         let is_list = is_list(txns);
         let mut writers: FxHashMap<(&Value, &Value), OpId> = FxHashMap::default();
         for txn in txns.iter().filter(|_| !is_list) {
@@ -89,17 +89,17 @@ impl<'t> Visible<'t> {
             let read_before = if self.level == Level::ReadCommitted { &sources[..at] } else { &sources[..] };
             if self.later_makers(source).any(|maker| match self.level {
                 Level::TransactionalCausal => {
-                    let (of, place, _) = &self.causes[maker];
-                    known.get(of).is_some_and(|count| place < count)
+                    let (of, position, _) = &self.causes[maker];
+                    known.get(of).is_some_and(|count| position < count)
                 }
                 _ => read_before.iter().any(|other| self.maker(other) == Some(maker)),
             }) {
                 return Err(Flaw::Illegal(txn.id));
             }
         }
-        let place = before.map_or(0, |(_, _, commit)| self.causes[commit].1 + 1);
-        known.insert(session, place + 1);
-        self.causes.push((session, place, known));
+        let position = before.map_or(0, |(_, _, commit)| self.causes[commit].1 + 1);
+        known.insert(session, position + 1);
+        self.causes.push((session, position, known));
         self.last.insert(session, (txn.id, txn.op.call, self.count));
         self.write(txn);
         self.count += 1;
@@ -182,7 +182,7 @@ impl Key<'_> {
     }
 }
 
-impl Grow for Visible<'_> {
+impl Appendable for Visible<'_> {
     fn grow(&mut self, at: usize) -> bool {
         self.commit(&self.txns[at]).is_ok()
     }

@@ -15,7 +15,7 @@
 //! Source: Lee & Mathur 2024 for sets. Deviation: reads return all elements instead of one.
 
 use super::Decided;
-use super::elements_blame::{Blame, Read, UNSEEN};
+use super::elements_blame::{Read, UNSEEN, ViolationBuilder};
 use super::gather::{Action, Event};
 use super::numbers::{NOTHING, Numbers};
 use crate::limits::{Budget, Exhausted};
@@ -45,16 +45,16 @@ pub(super) fn decide(
     }
     let mut reads: Vec<Read<'_>> = Vec::with_capacity(contents.len());
     for (at, event) in events.iter().enumerate() {
-        if let Action::Saw(place) = event.action {
-            reads.push(Read { event: at as u32, values: &contents[place as usize] });
+        if let Action::Saw(position) = event.action {
+            reads.push(Read { event: at as u32, values: &contents[position as usize] });
         }
     }
     reads.sort_by_key(|read| read.values.len());
-    let blame = Blame { events, adds: &adds, reads: &reads, ordered };
+    let blame = ViolationBuilder { events, adds: &adds, reads: &reads, ordered };
     Some(run(&blame, budget))
 }
 
-fn run(blame: &Blame<'_>, budget: &Budget<'_>) -> Decided {
+fn run(blame: &ViolationBuilder<'_>, budget: &Budget<'_>) -> Decided {
     let events = blame.events;
     let elements: usize = blame.reads.iter().map(|read| read.values.len()).sum();
     let _held = budget.hold((events.len() * (size_of::<Event>() + 24) + elements * 4) as u64)?;
@@ -86,7 +86,10 @@ fn run(blame: &Blame<'_>, budget: &Budget<'_>) -> Decided {
 }
 
 /// For each event, twice its level, plus 1 for a read.
-fn ranks(blame: &Blame<'_>, budget: &Budget<'_>) -> Result<Result<Vec<u32>, Box<Violation>>, Exhausted> {
+fn ranks(
+    blame: &ViolationBuilder<'_>,
+    budget: &Budget<'_>,
+) -> Result<Result<Vec<u32>, Box<Violation>>, Exhausted> {
     let mut ranks = vec![UNSEEN; blame.events.len()];
     let mut before: &[u32] = &[];
     let mut last: Option<&Read<'_>> = None;
@@ -98,8 +101,9 @@ fn ranks(blame: &Blame<'_>, budget: &Budget<'_>) -> Result<Result<Vec<u32>, Box<
             return Ok(Err(violation));
         }
         let mut old = before.iter().peekable();
-        for (place, value) in read.values.iter().enumerate() {
-            let is_old = if blame.ordered { place < before.len() } else { old.next_if_eq(&value).is_some() };
+        for (position, value) in read.values.iter().enumerate() {
+            let is_old =
+                if blame.ordered { position < before.len() } else { old.next_if_eq(&value).is_some() };
             if is_old {
                 continue;
             }
@@ -110,7 +114,7 @@ fn ranks(blame: &Blame<'_>, budget: &Budget<'_>) -> Result<Result<Vec<u32>, Box<
             if *rank != UNSEEN {
                 return Ok(Err(blame.duplicate(read, add)));
             }
-            let level = if blame.ordered { place + 1 } else { read.values.len() };
+            let level = if blame.ordered { position + 1 } else { read.values.len() };
             *rank = 2 * level as u32;
         }
         ranks[read.event as usize] = 2 * read.values.len() as u32 + 1;

@@ -16,7 +16,7 @@ pub(super) struct Read<'e> {
 }
 
 /// The data for building violations.
-pub(super) struct Blame<'e> {
+pub(super) struct ViolationBuilder<'e> {
     pub events: &'e [Event],
     /// The position of the addition of each element.
     pub adds: &'e Numbers,
@@ -42,7 +42,7 @@ fn missing(from: &[u32], within: &[u32]) -> Option<u32> {
     })
 }
 
-impl<'e> Blame<'e> {
+impl<'e> ViolationBuilder<'e> {
     fn at(&self, event: u32) -> &'e Event {
         &self.events[event as usize]
     }
@@ -53,12 +53,12 @@ impl<'e> Blame<'e> {
 
     pub fn never_added(&self, read: &Read<'_>) -> Box<Violation> {
         let reason = "It saw an element that no operation added.";
-        violation("read of a value that was never written", [self.at(read.event)], reason, Refutation::Fact)
+        violation("read of a value that was never written", [self.at(read.event)], reason, Refutation::Direct)
     }
 
     pub fn duplicate(&self, read: &Read<'_>, add: u32) -> Box<Violation> {
         let reason = "It saw an element twice, which was added once.";
-        violation("duplicate element", [self.at(add), self.at(read.event)], reason, Refutation::Fact)
+        violation("duplicate element", [self.at(add), self.at(read.event)], reason, Refutation::Direct)
     }
 
     /// The smaller read is not part of the larger one.
@@ -72,7 +72,7 @@ impl<'e> Blame<'e> {
                 "incompatible order",
                 adds.chain([first, second]),
                 reason,
-                Refutation::Fact,
+                Refutation::Direct,
             ));
         }
         let mine = missing(small.values, large.values)?;
@@ -106,7 +106,7 @@ impl<'e> Blame<'e> {
                 let add = value.and_then(|value| self.add_of(value));
                 let reason = "It saw less than a read that had returned before it was called.";
                 let edges = add.map(|add| vec![time, missed(first, add), saw(add, last)]);
-                let cycle = edges.map_or(Refutation::Fact, Refutation::Cycle);
+                let cycle = edges.map_or(Refutation::Direct, Refutation::Cycle);
                 violation("new-old inversion", [first, last].into_iter().chain(add), reason, cycle)
             }
             (Action::Saw(_), _) => {
@@ -128,12 +128,12 @@ impl<'e> Blame<'e> {
 
     /// `last` had returned before `first` was called, but a read contains only `first`, or `first` before `last`.
     fn reordered(&self, first: &Event, last: &Event, rank: u32) -> Box<Violation> {
-        let place = self.reads.partition_point(|read| 2 * (read.values.len() as u32) < rank);
-        let read = &self.reads[place];
+        let position = self.reads.partition_point(|read| 2 * (read.values.len() as u32) < rank);
+        let read = &self.reads[position];
         let sees_both = matches!(last.action, Action::Add(value) if read.values.contains(&value));
         let read = self.at(read.event);
         let refutation = if sees_both {
-            Refutation::Fact
+            Refutation::Direct
         } else {
             Refutation::Cycle(vec![by_time(last, first), saw(first, read), missed(read, last)])
         };

@@ -72,13 +72,13 @@ fn take_all(values: &[Stored], budget: &Budget<'_>) -> Result<Result<Vec<u32>, [
     let mut taken = vec![false; values.len()];
     // The number of its two orders in which a value has no predecessor left.
     let mut free = vec![0_u8; values.len()];
-    let mut places = [[0_usize; 2]; 2];
+    let mut positions = [[0_usize; 2]; 2];
     let (mut ready, mut order) = (Vec::new(), Vec::with_capacity(values.len()));
     while order.len() < values.len() {
         budget.step(1)?;
         let mut earliest = [0_u32; 2];
         for (kind, [calls, returns]) in [&inserts, &removes].into_iter().enumerate() {
-            let [called, returned] = &mut places[kind];
+            let [called, returned] = &mut positions[kind];
             while taken[returns[*returned].1 as usize] {
                 *returned += 1;
             }
@@ -108,9 +108,9 @@ fn take_all(values: &[Stored], budget: &Budget<'_>) -> Result<Result<Vec<u32>, [
 fn schedule(values: &[Stored], order: &[u32], events: &[Event]) -> Vec<OpId> {
     let mut steps: Vec<(u64, u32)> = Vec::with_capacity(2 * order.len());
     let (mut last_insert, mut last_remove) = (0_u32, 0_u32);
-    for (place, value) in order.iter().enumerate() {
+    for (position, value) in order.iter().enumerate() {
         let value = &values[*value as usize];
-        let key = |at: u32, kind: u64| (u64::from(at) << 32) | (2 * place as u64 + kind);
+        let key = |at: u32, kind: u64| (u64::from(at) << 32) | (2 * position as u64 + kind);
         last_insert = last_insert.max(value.insert_from);
         if value.insert == value.remove {
             last_insert = last_insert.max(last_remove);
@@ -129,11 +129,11 @@ fn schedule(values: &[Stored], order: &[u32], events: &[Event]) -> Vec<OpId> {
 
 /// The first value was added before the second one, and removed after it or never.
 fn reordered([first, second]: &[Stored; 2], events: &[Event]) -> Box<Violation> {
-    let event = |place: u32| &events[place as usize];
+    let event = |position: u32| &events[position as usize];
     let involved = first.events(events).chain(second.events(events));
     if first.remove_from == NEVER {
         let reason = "A value was inserted before another one and never removed, although the other one was.";
-        return violation("lost element", involved, reason, Refutation::Fact);
+        return violation("lost element", involved, reason, Refutation::Direct);
     }
     let why = "first in, first out: its value had been inserted before the insertion of the other's value was called";
     let edges = vec![

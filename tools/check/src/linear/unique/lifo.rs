@@ -171,7 +171,7 @@ impl Runs {
 /// From the start of the first span to the end of the last one, at least one of these values is always on the stack,
 /// but none can be at the bottom.
 fn crossed(values: &[Stored], events: &[Event]) -> Box<Violation> {
-    let event = |place: u32| &events[place as usize];
+    let event = |position: u32| &events[position as usize];
     let involved = values.iter().flat_map(|value| value.events(events));
     if let [below, above] = values {
         if below.remove != NOTHING && above.remove != NOTHING {
@@ -186,9 +186,9 @@ fn crossed(values: &[Stored], events: &[Event]) -> Box<Violation> {
             return violation("reordered pop", involved, reason, Refutation::Cycle(edges));
         }
         let reason = "A value was pushed on top of another one and never popped, although the lower one was.";
-        return violation("lost element", involved, reason, Refutation::Fact);
+        return violation("lost element", involved, reason, Refutation::Direct);
     }
     let reason = "From the first of these pushes to the last of these pops the stack was never empty, so one value lay at the \
                   bottom all the time; but each was pushed after or popped before another one.";
-    violation("reordered pop", involved, reason, Refutation::Fact)
+    violation("reordered pop", involved, reason, Refutation::Direct)
 }

@@ -9,7 +9,7 @@ use rustc_hash::FxHashMap;
 pub(super) const NOTHING: u32 = u32::MAX;
 
 pub(super) enum Numbers {
-    Close { base: u32, places: Vec<u32> },
+    Close { base: u32, positions: Vec<u32> },
     Apart(FxHashMap<u32, u32>),
 }
 
@@ -25,7 +25,7 @@ impl Numbers {
         }
         let width = (most - least) as usize + 1;
         if width <= 4 * count + 64 {
-            Numbers::Close { base: least, places: vec![NOTHING; width] }
+            Numbers::Close { base: least, positions: vec![NOTHING; width] }
         } else {
             Numbers::Apart(FxHashMap::with_capacity_and_hasher(count, Default::default()))
         }
@@ -34,21 +34,21 @@ impl Numbers {
     /// The position, or [`NOTHING`].
     pub fn get(&self, number: u32) -> u32 {
         match self {
-            Numbers::Close { base, places } => {
-                let at = number.checked_sub(*base).and_then(|at| places.get(at as usize));
+            Numbers::Close { base, positions } => {
+                let at = number.checked_sub(*base).and_then(|at| positions.get(at as usize));
                 at.copied().unwrap_or(NOTHING)
             }
-            Numbers::Apart(places) => places.get(&number).copied().unwrap_or(NOTHING),
+            Numbers::Apart(positions) => positions.get(&number).copied().unwrap_or(NOTHING),
         }
     }
 
     /// Sets a position and returns the previous one.
-    pub fn put(&mut self, number: u32, place: u32) -> u32 {
+    pub fn put(&mut self, number: u32, position: u32) -> u32 {
         match self {
-            Numbers::Close { base, places } => {
-                std::mem::replace(&mut places[(number - *base) as usize], place)
+            Numbers::Close { base, positions } => {
+                std::mem::replace(&mut positions[(number - *base) as usize], position)
             }
-            Numbers::Apart(places) => places.insert(number, place).unwrap_or(NOTHING),
+            Numbers::Apart(positions) => positions.insert(number, position).unwrap_or(NOTHING),
         }
     }
 }

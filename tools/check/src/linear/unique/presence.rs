@@ -94,7 +94,7 @@ pub(super) fn place_empties(
             let involved = values.iter().flat_map(|value| value.events(events)).chain([event]);
             let reason = "It found the container empty, although at each moment it held some value whose insertion had \
                           returned and whose removal had not been called.";
-            return Err(violation("empty although not empty", involved, reason, Refutation::Fact));
+            return Err(violation("empty although not empty", involved, reason, Refutation::Direct));
         }
         placed.push((at, *empty));
     }

@@ -37,16 +37,16 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
     let mut steps: Vec<Step> = Vec::with_capacity(events.len());
     let mut start = 0;
     for group in values.chunk_by(|a, b| a.priority == b.priority) {
-        for (value, place) in group.iter().zip(start as u32..) {
+        for (value, position) in group.iter().zip(start as u32..) {
             budget.step(1)?;
             let moment = spans.free_from(value.remove_from.max(value.insert_from));
             if moment > value.remove_until {
                 return Ok(Err(overtaken(value, &values[..start], events)));
             }
             // At equal times, sort by priority and then by value. This keeps the two operations of a value together.
-            steps.push((value.insert_until.min(moment), place, false, value.insert));
+            steps.push((value.insert_until.min(moment), position, false, value.insert));
             if value.remove != NOTHING {
-                steps.push((moment, place, true, value.remove));
+                steps.push((moment, position, true, value.remove));
             }
         }
         group.iter().filter_map(Stored::presence).for_each(|span| spans.add(span));
@@ -95,5 +95,5 @@ fn overtaken(value: &Stored, smaller: &[Stored], events: &[Event]) -> Box<Violat
     let involved = cover.iter().copied().chain([value]).flat_map(|value| value.events(events));
     let reason = "It removed a value although another one with a lower priority number was always present: its insertion \
                   had returned and its removal had not been called.";
-    violation("priority inversion", involved, reason, Refutation::Fact)
+    violation("priority inversion", involved, reason, Refutation::Direct)
 }

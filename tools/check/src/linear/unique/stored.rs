@@ -94,7 +94,7 @@ fn pair(events: &[Event]) -> Option<Result<Contents, Box<Violation>>> {
                         "removal of a value never inserted",
                         [event],
                         reason,
-                        Refutation::Fact,
+                        Refutation::Direct,
                     )));
                 };
                 if let Some(wrong) = remove(stored, at as u32, events) {
@@ -113,7 +113,7 @@ fn remove(stored: &mut Stored, at: u32, events: &[Event]) -> Option<Box<Violatio
     let (insert, remove) = (&events[stored.insert as usize], &events[at as usize]);
     if let Some(before) = events.get(stored.remove as usize) {
         let reason = "Two operations removed the same value, which was inserted once.";
-        return Some(violation("duplicate dequeue", [insert, before, remove], reason, Refutation::Fact));
+        return Some(violation("duplicate dequeue", [insert, before, remove], reason, Refutation::Direct));
     }
     if remove.precedes(insert) {
         let given = edge(insert, remove, Relation::WriteRead, "the other removed the value that it inserted");

@@ -37,7 +37,7 @@ pub fn decide(included: &Included<'_>, history: &History, budget: &Budget<'_>) -
     })?;
     let forced = match graph::sort(&causes, None, budget)? {
         Sorted::Order(order) => {
-            let mut past = Past::new(included, &causes, budget)?;
+            let mut past = CausalPast::new(included, &causes, budget)?;
             past.forced(&order, &reads, budget)?
         }
         // `conclude` will find the cycle again, because all commit orders contain its edges.
@@ -55,11 +55,11 @@ struct Writer {
     /// Its number in its session, starting at 1.
     number: u32,
     txn: u32,
-    place: u32,
+    index: u32,
 }
 
 /// The transactions that each transaction knows.
-struct Past<'c, 'b, 'a> {
+struct CausalPast<'c, 'b, 'a> {
     included: &'c Included<'c>,
     /// By key, then session, then number.
     writers: Rows<Writer>,
@@ -74,7 +74,7 @@ struct Past<'c, 'b, 'a> {
     held: Held<'b, 'a>,
 }
 
-impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
+impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
     fn new(
         included: &'c Included<'c>,
         causes: &Rows<u32>,
@@ -85,10 +85,10 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
         for (key, known) in included.versions.iter().enumerate() {
             let chain = known.chain.iter().enumerate().map(|(at, writer)| (*writer, at as u32 + 1));
             let loose = known.loose.iter().map(|writer| (*writer, NONE));
-            for (writer, place) in chain.chain(loose).filter(|writer| included.has(writer.0.0)) {
+            for (writer, index) in chain.chain(loose).filter(|writer| included.has(writer.0.0)) {
                 let txn = writer.0;
                 let session = included.txns.txns[txn as usize].session.0;
-                all.push((key as u32, Writer { session, number: included.number(txn) + 1, txn, place }));
+                all.push((key as u32, Writer { session, number: included.number(txn) + 1, txn, index }));
             }
         }
         let bytes = 24 * all.len() as u64;
@@ -98,7 +98,7 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
             all.iter().for_each(|(key, writer)| emit(*key, *writer));
         })?;
         held.shrink(bytes);
-        Ok(Past {
+        Ok(CausalPast {
             included,
             writers,
             clock: vec![NONE; included.len()],
@@ -133,7 +133,7 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
                 if !is_repeated.into_iter().any(|other| other == source) {
                     budget.step(1 + self.writers.row(source.key).len() as u64 / 8)?;
                     let before_rule = forced.len();
-                    self.use_rule(reader, source.key, source.writer, source.place, &known, &mut forced);
+                    self.use_rule(reader, source.key, source.writer, source.index, &known, &mut forced);
                     count(&mut self.held, before_rule, &forced)?;
                 }
             }
@@ -164,7 +164,7 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
         reader: u32,
         key: u32,
         later: u32,
-        place: u32,
+        index: u32,
         known: &[u32],
         forced: &mut Vec<Forced>,
     ) {
@@ -178,7 +178,7 @@ impl<'c, 'b, 'a> Past<'c, 'b, 'a> {
             let count = of_session.partition_point(|writer| writer.number <= known[session]);
             let Some(last) = count.checked_sub(1).map(|at| of_session[at]) else { continue };
             let is_known = source_knows.is_some_and(|knows| last.number <= knows[session]);
-            let is_in_chain = last.place != NONE && place != NONE && last.place < place;
+            let is_in_chain = last.index != NONE && index != NONE && last.index < index;
             if last.txn != later && !is_known && !is_in_chain {
                 forced.push(Forced { earlier: last.txn, later, reader, key });
             }

@@ -10,7 +10,7 @@ use super::rows::Rows;
 use crate::limits::{Budget, Exhausted};
 
 /// Enumerates edges with their reasons, always in the same order.
-pub type Each<'a> = dyn Fn(&mut dyn FnMut(u32, u32, Why)) + 'a;
+pub type EdgeSource<'a> = dyn Fn(&mut dyn FnMut(u32, u32, Why)) + 'a;
 
 /// Why a node precedes another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +61,7 @@ const PLAINNESS_MAX: u8 = 5;
 pub fn plainest(
     graph: &Rows<u32>,
     stuck: &[u32],
-    each: &Each<'_>,
+    each: &EdgeSource<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<(u32, u32, Why)>, Exhausted> {
     let members = graph::component(graph, stuck, budget)?.expect("what cannot be sorted holds a cycle");

@@ -36,7 +36,7 @@ pub struct Live<'g, 'b, 'a> {
     came: Vec<(u32, u32)>,
     ahead: Vec<u32>,
     behind: Vec<u32>,
-    places: Vec<u32>,
+    indexes: Vec<u32>,
     effort: u64,
     budget: &'b Budget<'a>,
     held: Held<'b, 'a>,
@@ -66,7 +66,7 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
             came: vec![(NONE, NONE); order.len()],
             ahead: Vec::new(),
             behind: Vec::new(),
-            places: Vec::new(),
+            indexes: Vec::new(),
             effort: 0,
             budget,
             held,
@@ -190,14 +190,14 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
     /// Reassigns the positions of all collected nodes: first to those in `behind`, then to those in `ahead`.
     fn reorder(&mut self) {
         let position = &mut self.position;
-        self.places.clear();
+        self.indexes.clear();
         for nodes in [&mut self.behind, &mut self.ahead] {
             nodes.sort_unstable_by_key(|node| position[*node as usize]);
-            self.places.extend(nodes.iter().map(|node| position[*node as usize]));
+            self.indexes.extend(nodes.iter().map(|node| position[*node as usize]));
         }
-        self.places.sort_unstable();
-        for (node, place) in self.behind.iter().chain(&self.ahead).zip(&self.places) {
-            position[*node as usize] = *place;
+        self.indexes.sort_unstable();
+        for (node, index) in self.behind.iter().chain(&self.ahead).zip(&self.indexes) {
+            position[*node as usize] = *index;
         }
     }
 

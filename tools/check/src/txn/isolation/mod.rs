@@ -39,7 +39,7 @@ use crate::limits::{Budget, Exhausted};
 use crate::verdict::{Cause, Unknown, Verdict};
 use included::Included;
 use polygraph::Shape;
-use strong::Respects;
+use strong::RequiredOrder;
 
 /// Why a decision was stopped, and its progress.
 struct Halted {
@@ -92,11 +92,11 @@ fn try_decide(
     let strong = |shape, respects| strong::decide(shape, respects, &included, history, budget);
     match level {
         Level::StrictSerializable => in_time(history, |respects| strong(Shape::Serial, respects)),
-        Level::StrongSessionSerializable => strong(Shape::Serial, Respects::Sessions),
-        Level::Serializable => strong(Shape::Serial, Respects::Nothing),
+        Level::StrongSessionSerializable => strong(Shape::Serial, RequiredOrder::Sessions),
+        Level::Serializable => strong(Shape::Serial, RequiredOrder::Nothing),
         Level::StrongSnapshotIsolation => in_time(history, |respects| strong(Shape::Snapshot, respects)),
-        Level::StrongSessionSnapshotIsolation => strong(Shape::Snapshot, Respects::Sessions),
-        Level::SnapshotIsolation => strong(Shape::Snapshot, Respects::Nothing),
+        Level::StrongSessionSnapshotIsolation => strong(Shape::Snapshot, RequiredOrder::Sessions),
+        Level::SnapshotIsolation => strong(Shape::Snapshot, RequiredOrder::Nothing),
         Level::TransactionalCausal => Ok(causal::decide(&included, history, budget)?),
         Level::ReadAtomic => Ok(weak::read_atomic(&included, history, budget)?),
         Level::ReadCommitted => Ok(weak::read_committed(&included, history, budget)?),
@@ -111,12 +111,12 @@ fn try_decide(
 /// violated with session order only, and otherwise unknown.
 fn in_time(
     history: &History,
-    decide: impl Fn(Respects) -> Result<Verdict, Halted>,
+    decide: impl Fn(RequiredOrder) -> Result<Verdict, Halted>,
 ) -> Result<Verdict, Halted> {
     if history.order == Order::RealTime {
-        return decide(Respects::RealTime);
+        return decide(RequiredOrder::RealTime);
     }
-    match decide(Respects::Sessions)? {
+    match decide(RequiredOrder::Sessions)? {
         Verdict::Holds(_) => {
             let progress = "it holds if only the order within sessions counts".to_owned();
             Ok(Verdict::Unknown(Unknown { cause: Cause::NoRealTime, progress }))

@@ -158,31 +158,31 @@ impl<'a> Polygraph<'a> {
 
     /// The edges between the versions of a run, and to their readers.
     fn each_of_run(&self, key: u32, run: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
-        let places = self.segments.places(run);
-        for place in places.clone() {
-            let writer = self.segments.writer(place);
-            for reader in self.segments.readers(place) {
+        let indexes = self.segments.indexes(run);
+        for index in indexes.clone() {
+            let writer = self.segments.writer(index);
+            for reader in self.segments.readers(index) {
                 self.depends(writer, *reader, Why::WriteRead { key }, emit);
             }
-            if place + 1 < places.end {
-                self.each_of_neighbours(key, place, self.segments.writer(place + 1), emit);
+            if index + 1 < indexes.end {
+                self.each_of_neighbours(key, index, self.segments.writer(index + 1), emit);
             }
         }
     }
 
-    /// The edges if `next` wrote the version directly after the one at `place`.
-    fn each_of_neighbours(&self, key: u32, place: u32, next: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
-        let source = self.segments.writer(place);
+    /// The edges if `next` wrote the version directly after the one at `index`.
+    fn each_of_neighbours(&self, key: u32, index: u32, next: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
+        let source = self.segments.writer(index);
         self.depends(source, next, Why::WriteWrite { key }, emit);
-        for reader in self.segments.readers(place) {
+        for reader in self.segments.readers(index) {
             self.misses(*reader, next, Why::ReadWrite { key, source }, emit);
         }
     }
 
     /// The edges from a key's first run to all others.
     fn each_after_first(&self, key: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
-        let place = self.segments.tail(self.segments.first(key));
-        let source = self.segments.writer(place);
+        let index = self.segments.tail(self.segments.first(key));
+        let source = self.segments.writer(index);
         let gate = self.gates[key as usize];
         let why = Why::ReadWrite { key, source };
         for run in self.segments.others(key) {
@@ -193,7 +193,7 @@ impl<'a> Polygraph<'a> {
             }
         }
         if gate != NONE {
-            for reader in self.segments.readers(place) {
+            for reader in self.segments.readers(index) {
                 emit(self.shape.begin(*reader), gate, why);
             }
         }
@@ -201,9 +201,9 @@ impl<'a> Polygraph<'a> {
 
     /// The edges if the version at `earlier` is older than the one at `later`.
     fn each_of_pair(&self, earlier: u32, later: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
-        let runs = [earlier, later].map(|place| self.segments.run_of(place));
+        let runs = [earlier, later].map(|index| self.segments.run_of(index));
         let key = self.segments.key_of(runs[0]);
-        let writers = [earlier, later].map(|place| self.segments.writer(place));
+        let writers = [earlier, later].map(|index| self.segments.writer(index));
         self.depends(writers[0], writers[1], Why::WriteWrite { key }, emit);
         if runs[0] != runs[1] && runs[0] != self.segments.first(key) {
             self.each_of_choice(runs[0], runs[1], emit);

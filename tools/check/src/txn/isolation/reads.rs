@@ -14,7 +14,7 @@ pub struct Source {
     /// The writer, or [`INITIAL`].
     pub writer: u32,
     /// Position in the key's chain, starting at 1; 0 for the initial version, [`NONE`] if it is not in the chain.
-    pub place: u32,
+    pub index: u32,
 }
 
 pub struct Reads {
@@ -36,20 +36,20 @@ impl Reads {
     ) -> Result<Self, Exhausted> {
         let _held = budget.hold(8 * included.len() as u64)?;
         budget.step(included.len() as u64)?;
-        let mut places: Vec<(u32, u32)> = vec![(NONE, NONE); included.len()];
+        let mut indexes: Vec<(u32, u32)> = vec![(NONE, NONE); included.len()];
         let mut all: Vec<(u32, Source)> = Vec::new();
         for (key, known) in included.versions.iter().enumerate() {
             let key = key as u32;
             for (at, writer) in known.chain.iter().enumerate() {
-                places[writer.0 as usize] = (key, at as u32 + 1);
+                indexes[writer.0 as usize] = (key, at as u32 + 1);
             }
             for (reader, writer) in &known.reads {
                 let source = match writer {
-                    None => Source { key, writer: INITIAL, place: 0 },
+                    None => Source { key, writer: INITIAL, index: 0 },
                     Some(writer) if !included.has(writer.0) || writer == reader => continue,
                     Some(writer) => {
-                        let (of, place) = places[writer.0 as usize];
-                        Source { key, writer: writer.0, place: if of == key { place } else { NONE } }
+                        let (of, index) = indexes[writer.0 as usize];
+                        Source { key, writer: writer.0, index: if of == key { index } else { NONE } }
                     }
                 };
                 if included.has(reader.0) {

@@ -122,7 +122,7 @@ impl Segments {
         readings.sort_unstable();
         readings.dedup();
         let readers = Rows::build(versions.len(), held, |emit| {
-            readings.iter().for_each(|(place, reader)| emit(*place, *reader));
+            readings.iter().for_each(|(index, reader)| emit(*index, *reader));
         })?;
         held.grow(8 * ordered.len() as u64)?;
         Ok(Ok(Segments { versions, starts, keys, readers, ordered }))
@@ -142,18 +142,18 @@ impl Segments {
         self.keys[key as usize] + 1..self.keys[key as usize + 1]
     }
 
-    pub fn places(&self, run: u32) -> std::ops::Range<u32> {
+    pub fn indexes(&self, run: u32) -> std::ops::Range<u32> {
         self.starts[run as usize]..self.starts[run as usize + 1]
     }
 
-    /// The writer of the version at `place`, or [`INITIAL`].
-    pub fn writer(&self, place: u32) -> u32 {
-        self.versions[place as usize]
+    /// The writer of the version at `index`, or [`INITIAL`].
+    pub fn writer(&self, index: u32) -> u32 {
+        self.versions[index as usize]
     }
 
-    /// The readers of the version at `place`.
-    pub fn readers(&self, place: u32) -> &[u32] {
-        self.readers.row(place)
+    /// The readers of the version at `index`.
+    pub fn readers(&self, index: u32) -> &[u32] {
+        self.readers.row(index)
     }
 
     /// The first writer of a run.
@@ -167,8 +167,8 @@ impl Segments {
     }
 
     /// The run that contains a place.
-    pub fn run_of(&self, place: u32) -> u32 {
-        self.starts.partition_point(|start| *start <= place) as u32 - 1
+    pub fn run_of(&self, index: u32) -> u32 {
+        self.starts.partition_point(|start| *start <= index) as u32 - 1
     }
 
     pub fn key_of(&self, run: u32) -> u32 {

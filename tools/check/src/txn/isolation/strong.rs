@@ -27,7 +27,7 @@ use rustc_hash::FxHashMap;
 
 /// The orders that an execution must respect, besides version order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Respects {
+pub enum RequiredOrder {
     Nothing,
     Sessions,
     /// Session order and real time.
@@ -40,7 +40,7 @@ const STEPS_PER_TXN: u64 = 1000;
 /// One of the six levels, for one history.
 struct Problem<'q> {
     shape: Shape,
-    respects: Respects,
+    respects: RequiredOrder,
     included: &'q Included<'q>,
     segments: &'q Segments,
     history: &'q History,
@@ -60,7 +60,7 @@ struct Attempt<'m> {
 /// If the budget is exhausted.
 pub fn decide(
     shape: Shape,
-    respects: Respects,
+    respects: RequiredOrder,
     included: &Included<'_>,
     history: &History,
     budget: &Budget<'_>,
@@ -74,10 +74,10 @@ pub fn decide(
         }
     };
     let problem = Problem { shape, respects, included, segments: &segments, history };
-    let sessions = respects != Respects::Nothing;
+    let sessions = respects != RequiredOrder::Nothing;
     let step_limit = STEPS_PER_TXN * included.len() as u64;
     let mut attempt = Attempt { sessions, moments: None, effort: step_limit / 10 };
-    if respects == Respects::RealTime {
+    if respects == RequiredOrder::RealTime {
         let moments = Moments::new(included, &|txn| problem.span(txn, 0), &mut held, budget)?;
         attempt = Attempt { moments: Some(&moments), effort: u64::MAX, ..attempt };
         return Ok(problem.solve(attempt, budget)?.expect("a search without a step limit always decides"));
@@ -99,7 +99,7 @@ impl Problem<'_> {
         let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds(_));
         let effort = STEPS_PER_TXN * self.included.len() as u64;
         let hinted = Attempt { sessions: true, moments: None, effort };
-        if self.respects == Respects::Nothing
+        if self.respects == RequiredOrder::Nothing
             && let Some(verdict) = self.solve(hinted, budget)?.filter(holds)
         {
             return Ok(Some(verdict));
@@ -109,7 +109,7 @@ impl Problem<'_> {
             let mut held = budget.hold(0)?;
             let tolerance = concurrent.saturating_mul(factor);
             let moments = Moments::new(self.included, &|txn| self.span(txn, tolerance), &mut held, budget)?;
-            let sessions = self.respects != Respects::Nothing;
+            let sessions = self.respects != RequiredOrder::Nothing;
             let hinted = Attempt { sessions, moments: Some(&moments), effort };
             if let Some(verdict) = self.solve(hinted, budget)?.filter(holds) {
                 return Ok(Some(verdict));
@@ -240,9 +240,9 @@ fn name(included: &Included<'_>, steps: &[Step]) -> &'static str {
 /// Readers that prove the order of versions.
 fn evidence(segments: &Segments, steps: &[Step]) -> Vec<u32> {
     let shows = |key: u32, writer: u32| {
-        let places = segments.places(segments.first(key));
-        let mut later = places.skip_while(move |place| segments.writer(*place) != writer);
-        later.find_map(|place| segments.readers(place).first().copied())
+        let indexes = segments.indexes(segments.first(key));
+        let mut later = indexes.skip_while(move |index| segments.writer(*index) != writer);
+        later.find_map(|index| segments.readers(index).first().copied())
     };
     let needed = steps.iter().filter_map(|step| match step.why {
         Why::WriteWrite { key } | Why::ReadWrite { key, .. } => shows(key, step.to),

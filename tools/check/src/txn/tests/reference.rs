@@ -186,9 +186,9 @@ fn check(lines: &[Line], kind: Kind, order: Order, seed: u64) -> BTreeSet<&'stat
         let process = &history.processes[op.process.0 as usize];
         let mut same: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].process == **process).collect();
         same.sort_by_key(|at| lines[*at].from);
-        let place =
+        let position =
             history.ops.iter().filter(|other| other.process == op.process && other.call < op.call).count();
-        same[place]
+        same[position]
     };
     let mut expect = BTreeSet::new();
     for start in 0..lines.len() {

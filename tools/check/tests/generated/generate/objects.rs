@@ -133,7 +133,7 @@ impl<'a> Simulation<'a> {
                 Client::Called(request, outcome) => self.act(process as u32, request, outcome),
                 Client::Done(output, outcome) => {
                     busy -= 1;
-                    self.answer(process, output, outcome);
+                    self.respond(process, output, outcome);
                     Client::Idle
                 }
             };
@@ -185,7 +185,7 @@ impl<'a> Simulation<'a> {
         Client::Done(output, outcome)
     }
 
-    fn answer(&mut self, process: usize, output: Value, outcome: Outcome) {
+    fn respond(&mut self, process: usize, output: Value, outcome: Outcome) {
         let ret = Return { outcome, output, at: Stamp::Next, line: 0, time: None };
         self.builder.ret(&self.names[process], ret).expect("the client has a call open");
     }

@@ -1,7 +1,7 @@
 //! The data that the script of the page draws.
 
 use crate::explain::describe_fault;
-use crate::explain::pick::{Weight, weight};
+use crate::explain::pick::{Importance, weight};
 use crate::scenario::{Fault, FaultKind, Target};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Explanation};
 use quorate_consensus::raft::Role;
@@ -109,7 +109,7 @@ fn lane(actor: Actor) -> (String, u8, Value) {
 
 /// All events, or at most `most`: those that change the cluster, and the latest of the others.
 fn drawn(events: &[Event], most: usize) -> Vec<&Event> {
-    let is_bulk = |event: &Event| weight(&event.what) == Weight::Bulk;
+    let is_bulk = |event: &Event| weight(&event.what) == Importance::Bulk;
     let mut surplus = events.len().saturating_sub(most);
     let mut drop = |event: &Event| {
         let drops = surplus > 0 && is_bulk(event);
@@ -128,7 +128,7 @@ fn row(event: &Event, lane_of: &BTreeMap<Actor, usize>, kinds: &mut Vec<&'static
                 kinds.push(kind);
                 kinds.len() - 1
             });
-            json!([at, lane, 0, number(*message), node(to), kind, number(term.0), cut(description)])
+            json!([at, lane, 0, number(*message), node(to), kind, number(term.0), shortened(description)])
         }
         EventKind::Delivered { message, from } => json!([at, lane, 1, number(*message), node(from)]),
         EventKind::Lost { message, why } => json!([at, lane, 2, number(*message), why]),
@@ -145,21 +145,23 @@ fn row(event: &Event, lane_of: &BTreeMap<Actor, usize>, kinds: &mut Vec<&'static
         EventKind::Persisted { last } => json!([at, lane, 4, number(last.0)]),
         EventKind::Applied { index, term } => json!([at, lane, 5, number(index.0), number(term.0)]),
         EventKind::Installed { index } => json!([at, lane, 6, number(index.0)]),
-        EventKind::Started { description } => json!([at, lane, 7, cut(description)]),
+        EventKind::Started { description } => json!([at, lane, 7, shortened(description)]),
         EventKind::Crashed { how } => json!([at, lane, 8, how]),
-        EventKind::Refused { description } => json!([at, lane, 9, cut(description)]),
-        EventKind::FaultBegan { fault, description } => json!([at, lane, 10, fault, cut(description)]),
+        EventKind::Refused { description } => json!([at, lane, 9, shortened(description)]),
+        EventKind::FaultBegan { fault, description } => json!([at, lane, 10, fault, shortened(description)]),
         EventKind::FaultEnded { fault } => json!([at, lane, 11, fault]),
-        EventKind::Invoked { operation, description } => json!([at, lane, 12, operation, cut(description)]),
+        EventKind::Invoked { operation, description } => {
+            json!([at, lane, 12, operation, shortened(description)])
+        }
         EventKind::Returned { operation, outcome, description } => {
             let outcome = match outcome {
                 CallOutcome::Done => 0,
                 CallOutcome::Failed => 1,
                 CallOutcome::Unknown => 2,
             };
-            json!([at, lane, 13, operation, outcome, cut(description)])
+            json!([at, lane, 13, operation, outcome, shortened(description)])
         }
-        EventKind::Note { description } => json!([at, lane, 14, cut(description)]),
+        EventKind::Note { description } => json!([at, lane, 14, shortened(description)]),
     }
 }
 
@@ -186,7 +188,7 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
                 let description = if description.is_empty() {
                     drawn.map_or_else(String::new, |fault| describe_fault(&fault.kind))
                 } else {
-                    cut(description)
+                    shortened(description)
                 };
                 bands.push(Band {
                     fault: *fault,
@@ -215,7 +217,7 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
 fn struck(kind: &FaultKind, leader: Option<Actor>) -> Vec<Actor> {
     let node = |id: u64| Actor::Node(quorate_types::NodeId(id));
     match kind {
-        FaultKind::Cut { links, .. } | FaultKind::Clog { links } => {
+        FaultKind::Partition { links, .. } | FaultKind::Clog { links } => {
             let ends: BTreeSet<u64> = links.iter().flat_map(|(from, to)| [*from, *to]).collect();
             ends.into_iter().map(node).collect()
         }
@@ -239,7 +241,7 @@ fn number(number: u64) -> Value {
     if number < MAX_EXACT { json!(number) } else { json!(number.to_string()) }
 }
 
-fn cut(text: &str) -> String {
+fn shortened(text: &str) -> String {
     match text.char_indices().nth(MAX_DESCRIPTION_CHARS) {
         Some((at, _)) => format!("{}…", &text[..at]),
         None => text.to_owned(),

@@ -17,7 +17,7 @@ use crate::violation::Violation;
 use counters::Counters;
 use quorate_consensus::raft::LogWrite;
 use quorate_leaderless::Placement;
-use quorate_node::declaration::{Durability, Keyspace, Level, WRITE_COPIES};
+use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Durability, Keyspace, Level};
 use quorate_node::{Effect, RedisResponse, Replica};
 use quorate_redis_data::Request;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, VersionVector};
@@ -30,8 +30,8 @@ use updates::Updates;
 struct Terms {
     level: Level,
     from_memory: bool,
-    write_copies: usize,
-    read_copies: usize,
+    write_quorum: usize,
+    read_quorum: usize,
     nodes: usize,
     /// Whether every node must respond, whatever other nodes it can reach.
     is_available: bool,
@@ -56,8 +56,8 @@ impl LeaderlessOracle {
         let terms = Terms {
             level: keyspace.level,
             from_memory: keyspace.durability == Durability::Memory,
-            write_copies: usize::from(keyspace.writes.unwrap_or(WRITE_COPIES)).min(nodes),
-            read_copies: usize::from(keyspace.reads.unwrap_or(1)).min(nodes),
+            write_quorum: usize::from(keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM)).min(nodes),
+            read_quorum: usize::from(keyspace.reads.unwrap_or(1)).min(nodes),
             nodes,
             is_available: clocks_are_true && keyspace.level == Level::Causal,
         };

@@ -108,8 +108,8 @@ impl Requests {
 
     /// Whether every read must return all acknowledged writes.
     fn reads_are_fresh(&self) -> bool {
-        let Terms { level, from_memory, write_copies, read_copies, nodes, .. } = self.terms;
-        let overlap = read_copies > 1 && write_copies + read_copies > nodes;
+        let Terms { level, from_memory, write_quorum, read_quorum, nodes, .. } = self.terms;
+        let overlap = read_quorum > 1 && write_quorum + read_quorum > nodes;
         level == Level::Eventual && !from_memory && overlap && !self.has_reverted
     }
 
@@ -243,7 +243,7 @@ impl Requests {
 
     fn on_acknowledged(&mut self, dot: Dot, open: &OpenRequest, updates: &Updates) -> Check {
         let copies = updates.copies(dot, self.terms.from_memory);
-        let declared = self.terms.write_copies.min(self.fewest);
+        let declared = self.terms.write_quorum.min(self.fewest);
         let needed = match self.terms.level {
             Level::Eventual => declared,
             _ => declared.min(open.reachable),

@@ -29,8 +29,8 @@ impl<C: Core> World<'_, C> {
         let description = if self.trace.keeps() { describe_fault(&planned.kind) } else { String::new() };
         self.happened(node.map_or(Actor::World, Actor::Node), EventKind::FaultBegan { fault, description });
         let all: Vec<u64> = (1..=self.scenario.nodes).collect();
-        let links = planned.kind.cut_links(node.map(|id| id.0), &all);
-        self.network.cut(&links);
+        let links = planned.kind.blocked_links(node.map(|id| id.0), &all);
+        self.network.partition(&links);
         self.faults.0.insert(fault, (node, links));
         let end = Time(self.now.0 + (1000 * planned.for_us).max(MS));
         self.queue.put(end, Event::EndFault { fault });

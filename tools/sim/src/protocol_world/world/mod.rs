@@ -5,7 +5,7 @@ mod host;
 mod messages;
 mod requests;
 
-use super::agreed::{Agreed, Reply, Wrong, name};
+use super::agreed::{Agreed, Reply, Violated, name};
 use super::clients::{Clients, Request};
 use super::connections::{Connections, MessagePosition};
 use crate::outcome::Counts;
@@ -444,7 +444,7 @@ impl<'a, C: Core> World<'a, C> {
         })
     }
 
-    fn fail(&mut self, (invariant, description): Wrong) {
+    fn fail(&mut self, (invariant, description): Violated) {
         self.violation.get_or_insert(Violation { invariant, description, at: self.now });
     }
 

@@ -9,7 +9,7 @@ use quorate_node::declaration::{Durability, Level};
 fn full() -> Scenario {
     let (all, lost) = (Target::Leader, Target::Node(2));
     let kinds = [
-        FaultKind::Cut { shape: Shape::MajoritiesRing, links: vec![(1, 2), (2, 1)] },
+        FaultKind::Partition { shape: Shape::MajoritiesRing, links: vec![(1, 2), (2, 1)] },
         FaultKind::Isolate { target: Target::Node(2), direction: Direction::Out },
         FaultKind::Clog { links: vec![(3, 1)] },
         FaultKind::Degrade { loss_per_mille: 1000, duplicate_per_mille: 0, slow_us: 7 },
@@ -156,7 +156,7 @@ faulty_ms = 100
 healing_ms = 5000
 core = [1, 3]
 faults = [
-  { at_us = 0, fault = \"cut\", shape = \"majorities-ring\", links = [[1, 2], [2, 1]] },
+  { at_us = 0, fault = \"partition\", shape = \"majorities-ring\", links = [[1, 2], [2, 1]] },
   { at_us = 1, for_us = 1, fault = \"isolate\", target = { node = 2 }, direction = \"out\" },
 ]
 operations = [

@@ -26,9 +26,9 @@ impl WatchHub {
         assert_eq!(self.stream_slots.len(), self.streams.len(), "each stream has an entry for its id");
         let timed = self.watchers.iter().filter(|(_, watcher)| watcher.progress.is_some()).count();
         assert_eq!(timed, self.timers.len(), "a watcher that wants progress has one timer");
-        assert!(self.matcher.iter().all(|(slot, place, range)| {
+        assert!(self.matcher.iter().all(|(slot, position, range)| {
             let watcher = &self.watchers[slot];
-            watcher.phase == Phase::Synced(place) && watcher.range == *range
+            watcher.phase == Phase::Synced(position) && watcher.range == *range
         }));
         let ready = self.streams.iter().filter(|(_, stream)| stream.is_ready()).map(|(slot, _)| slot);
         assert!(ready.eq(self.ready.iter().copied()), "exactly the ready streams take turns");

@@ -50,9 +50,9 @@ impl WatchHub {
                 assert!(self.parked.remove(&(watcher.next, slot)), "a parked watcher is in the queue");
                 stream.parked -= 1;
             }
-            Phase::Synced(place) => {
-                if let Some(moved) = self.matcher.remove(place) {
-                    self.watchers[moved].phase = Phase::Synced(place);
+            Phase::Synced(position) => {
+                if let Some(moved) = self.matcher.remove(position) {
+                    self.watchers[moved].phase = Phase::Synced(position);
                 }
             }
             Phase::Lagging => {

@@ -154,8 +154,8 @@ impl Shape {
                     || (*east < 0 && cell.longitudes().start < longitudes.start)
                     || (*east > 0 && cell.longitudes().end > longitudes.end))
         };
-        let places = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let cells = places.into_iter().filter(is_needed).map(|(east, north)| cell.moved(east, north));
+        let positions = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+        let cells = positions.into_iter().filter(is_needed).map(|(east, north)| cell.moved(east, north));
         let mut ranges: Vec<_> = cells.map(Cell::scores).collect();
         // Around large areas, several neighbors are the same.
         ranges.dedup();

@@ -28,7 +28,7 @@ pub(super) enum Merge {
 
 /// Which scores are better.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Best {
+pub(super) enum ScoreOrder {
     Highest,
     Lowest,
 }
@@ -44,14 +44,14 @@ pub(super) enum Ties {
 
 const MERGES: [(&str, Merge); 4] =
     [("max", Merge::Max), ("min", Merge::Min), ("sum", Merge::Sum), ("last", Merge::Last)];
-const BESTS: [(&str, Best); 2] = [("highest", Best::Highest), ("lowest", Best::Lowest)];
+const BESTS: [(&str, ScoreOrder); 2] = [("highest", ScoreOrder::Highest), ("lowest", ScoreOrder::Lowest)];
 const TIES: [(&str, Ties); 2] = [("member", Ties::Member), ("time", Ties::Time)];
 
 /// A leaderboard's rules.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Rules {
     pub(super) merge: Merge,
-    pub(super) best: Best,
+    pub(super) best: ScoreOrder,
     pub(super) ties: Ties,
     pub(super) period: Period,
     /// The number of past seasons that are kept.
@@ -87,7 +87,7 @@ impl Merge {
     }
 }
 
-impl Best {
+impl ScoreOrder {
     pub(super) fn name(self) -> &'static str {
         name_of(&BESTS, &self)
     }
@@ -103,7 +103,8 @@ impl Rules {
     /// Parses options with their values.
     pub(super) fn parse<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Result<Rules, Failure> {
         let (merge, ties, period) = (Merge::Last, Ties::Member, Period::Ever);
-        let mut rules = Rules { merge, best: Best::Highest, ties, period, keep: KEEP_DEFAULT, shards: None };
+        let mut rules =
+            Rules { merge, best: ScoreOrder::Highest, ties, period, keep: KEEP_DEFAULT, shards: None };
         let mut best = None;
         while let Some(option) = args.next() {
             let value = args.next().ok_or(Failure::SYNTAX)?;
@@ -135,7 +136,8 @@ impl Rules {
         if rules.period == Period::Ever {
             rules.keep = 0;
         }
-        rules.best = best.unwrap_or(if rules.merge == Merge::Min { Best::Lowest } else { Best::Highest });
+        rules.best =
+            best.unwrap_or(if rules.merge == Merge::Min { ScoreOrder::Lowest } else { ScoreOrder::Highest });
         Ok(rules)
     }
 

@@ -3,7 +3,7 @@
 //! The key of such a leaderboard has only its rules. The players are in other leaderboards, one in each shard. They
 //! have the names `weekly@{7}`, `weekly@{12}` and so on.
 
-use super::rules::{Best, Rules};
+use super::rules::{Rules, ScoreOrder};
 use crate::failure::Failure;
 use crate::slot::{has_tag, spread_names};
 use bytes::Bytes;
@@ -38,7 +38,7 @@ impl Spread {
     #[must_use]
     pub fn declared(name: &Bytes, options: &[Bytes], has_shards: bool) -> Option<Spread> {
         let rules = Rules::declared(name, options, has_shards && !has_tag(name)).ok()?;
-        Some(Spread::new(name, rules.shards?, rules.best == Best::Lowest))
+        Some(Spread::new(name, rules.shards?, rules.best == ScoreOrder::Lowest))
     }
 
     fn new(name: &Bytes, count: u16, is_lowest_best: bool) -> Spread {
@@ -49,7 +49,7 @@ impl Spread {
 /// The reply for the key that has only the rules.
 pub(super) fn refusal(rules: &Rules) -> Failure {
     let (order, count) =
-        (if rules.best == Best::Lowest { LOWEST } else { HIGHEST }, rules.shards.unwrap_or(1));
+        (if rules.best == ScoreOrder::Lowest { LOWEST } else { HIGHEST }, rules.shards.unwrap_or(1));
     let text = "the players of this leaderboard are in several shards: use LB commands, outside of MULTI";
     Failure::made([CODE, format!("{order} {count}: {text}").as_bytes()].concat())
 }

@@ -3,7 +3,7 @@
 //! The best player has rank 1. If ties are broken by time, the members of the sorted set have the time as prefix, so
 //! that they are sorted correctly. A separate hash contains the time for each player.
 
-use super::rules::{Best, Rules, Ties};
+use super::rules::{Rules, ScoreOrder, Ties};
 use super::season::Season;
 use super::sharded;
 use crate::context::View;
@@ -22,7 +22,7 @@ pub(super) const RULES_FIELD: &[u8] = b"leaderboard";
 /// The suffix of the key for the hash with the times.
 const TIMES: &str = ":times";
 /// Distinguishes cached replies of leaderboards from those of sorted sets, by the rule for ties.
-const FORMS: [u8; 2] = [2, 3];
+const REPLY_FORMATS: [u8; 2] = [2, 3];
 /// The length of the time prefix.
 const MOMENT_LEN_BYTES: usize = 8;
 const NAME_LEN_MAX_BYTES: usize = 1024;
@@ -141,8 +141,8 @@ impl<'a> Standing<'a> {
     pub(super) fn ahead_of(&self, player: &[u8]) -> Option<usize> {
         let rank = self.scores?.rank(&self.stored(player)?)?;
         Some(match self.rules.best {
-            Best::Highest => self.players() - 1 - rank,
-            Best::Lowest => rank,
+            ScoreOrder::Highest => self.players() - 1 - rank,
+            ScoreOrder::Lowest => rank,
         })
     }
 
@@ -150,10 +150,10 @@ impl<'a> Standing<'a> {
     pub(super) fn ahead_of_new(&self, score: Score, player: &[u8]) -> usize {
         let Some(scores) = self.scores else { return 0 };
         match (self.rules.ties, self.rules.best) {
-            (Ties::Member, Best::Highest) => scores.len() - scores.count_before((score, player), true),
-            (Ties::Member, Best::Lowest) => scores.count_before((score, player), false),
-            (Ties::Time, Best::Highest) => scores.len() - scores.count_below(score, false),
-            (Ties::Time, Best::Lowest) => scores.count_below(score, true),
+            (Ties::Member, ScoreOrder::Highest) => scores.len() - scores.count_before((score, player), true),
+            (Ties::Member, ScoreOrder::Lowest) => scores.count_before((score, player), false),
+            (Ties::Time, ScoreOrder::Highest) => scores.len() - scores.count_below(score, false),
+            (Ties::Time, ScoreOrder::Lowest) => scores.count_below(score, true),
         }
     }
 
@@ -161,8 +161,8 @@ impl<'a> Standing<'a> {
     pub(super) fn better(&self, score: Score) -> usize {
         let Some(scores) = self.scores else { return 0 };
         match self.rules.best {
-            Best::Highest => scores.len() - scores.count_below(score, true),
-            Best::Lowest => scores.count_below(score, false),
+            ScoreOrder::Highest => scores.len() - scores.count_below(score, true),
+            ScoreOrder::Lowest => scores.count_below(score, false),
         }
     }
 
@@ -170,10 +170,10 @@ impl<'a> Standing<'a> {
     pub(super) fn top(&self, skipped: usize, count: usize) -> CommandResult {
         let Some(scores) = self.scores else { return Ok(Reply::Array(Vec::new())) };
         let (start, end) = (skipped.min(scores.len()), skipped.saturating_add(count).min(scores.len()));
-        let from_end = self.rules.best == Best::Highest;
-        let form = FORMS[usize::from(self.rules.ties == Ties::Time)];
+        let from_end = self.rules.best == ScoreOrder::Highest;
+        let reply_format = REPLY_FORMATS[usize::from(self.rules.ties == Ties::Time)];
         let ranks = if from_end { scores.len() - end..scores.len() - start } else { start..end };
-        scores.reply_to(ranks, RankQuery { skipped, count, from_end, form }, |_| {
+        scores.reply_to(ranks, RankQuery { skipped, count, from_end, reply_format }, |_| {
             self.rows(skipped, count).map(Reply::Array)
         })
     }
@@ -197,22 +197,22 @@ impl<'a> Standing<'a> {
         };
         let ranks = skipped + 1..;
         match self.rules.best {
-            Best::Highest => {
+            ScoreOrder::Highest => {
                 let ranked = scores.range(len - skipped - count..len - skipped).rev();
                 ranks.zip(ranked).map(row).collect()
             }
-            Best::Lowest => ranks.zip(scores.range(skipped..skipped + count)).map(row).collect(),
+            ScoreOrder::Lowest => ranks.zip(scores.range(skipped..skipped + count)).map(row).collect(),
         }
     }
 }
 
 /// The time prefix for a player who gets a score at `now`. It sorts earlier players first.
-pub(super) fn moment(best: Best, now: UnixMs) -> [u8; MOMENT_LEN_BYTES] {
+pub(super) fn moment(best: ScoreOrder, now: UnixMs) -> [u8; MOMENT_LEN_BYTES] {
     let ms = u64::try_from(now.0).unwrap_or(0);
     // With the highest score as the best, members are read from the end.
     match best {
-        Best::Highest => u64::MAX - ms,
-        Best::Lowest => ms,
+        ScoreOrder::Highest => u64::MAX - ms,
+        ScoreOrder::Lowest => ms,
     }
     .to_be_bytes()
 }

@@ -11,7 +11,7 @@ use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::number::parse_score;
 use crate::spec::CommandResult;
-use crate::value::{Form, digest};
+use crate::value::{StringEncoding, digest};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
@@ -27,7 +27,7 @@ const ONCE_MS: i64 = 24 * 60 * 60 * MS;
 pub const OTHER_SCORES: &str = "ERR this id was used with ONCE for other scores";
 
 /// The result of adding scores.
-pub(super) struct Given {
+pub(super) struct AddResult {
     /// The resulting scores, in the order of the arguments.
     pub(super) scores: Vec<Score>,
     /// The number of new players.
@@ -35,13 +35,13 @@ pub(super) struct Given {
 }
 
 /// A player's score before and after a command.
-struct Turn {
+struct ScoreChange {
     before: Option<Score>,
     after: Score,
 }
 
 /// If a player occurs several times in a command, the log gets only the last score.
-type Turns<'a> = IndexMap<&'a Bytes, Turn, FxBuildHasher>;
+type ScoreChanges<'a> = IndexMap<&'a Bytes, ScoreChange, FxBuildHasher>;
 
 /// `LB.CREATE`. Repeating it with the same rules has no effect. Only `KEEP` can be changed.
 pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
@@ -169,24 +169,24 @@ fn add_once(edit: &mut Edit<'_>) -> CommandResult {
     let args = std::iter::once(digest).chain(scores.clone().map(double_text));
     let value = args.collect::<Vec<_>>().join(" ").into();
     let expiry = Expiry::At(edit.now.0.saturating_add(ONCE_MS));
-    edit.make(Change::PutString { key, value, form: Form::Whole, expiry });
+    edit.make(Change::PutString { key, value, encoding: StringEncoding::Auto, expiry });
     Ok(Reply::Array(scores.map(Reply::Double).collect()))
 }
 
 /// Adds scores. The arguments from `first` on are pairs of score and player.
-pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<Given, Failure> {
+pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<AddResult, Failure> {
     let pairs = edit.arguments[first..].chunks_exact(2);
     let pairs = pairs.map(|pair| Ok((&pair[1], parse_score(&pair[0]).ok_or(Failure::NOT_FLOAT)?)));
     let pairs = pairs.collect::<Result<Vec<(&Bytes, Score)>, Failure>>()?;
     let view = edit.view();
     let standing = Standing::open(&view, edit.argument(1), 0)?;
-    let mut turns = Turns::default();
+    let mut turns = ScoreChanges::default();
     let mut scores = Vec::with_capacity(pairs.len());
     for (player, given) in pairs {
         let turn = turns.get(player);
         let before = turn.map_or_else(|| standing.score(player), |turn| turn.before);
         let after = standing.rules.merge.next(turn.map_or(before, |turn| Some(turn.after)), given)?;
-        turns.insert(player, Turn { before, after });
+        turns.insert(player, ScoreChange { before, after });
         scores.push(after);
     }
     turns.retain(|_, turn| turn.before != Some(turn.after));
@@ -198,11 +198,15 @@ pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<Given, Failure> 
     for change in changes(&view, &standing, &turns)? {
         edit.make(change);
     }
-    Ok(Given { scores, new })
+    Ok(AddResult { scores, new })
 }
 
 /// The changes for the log that set these scores.
-fn changes(view: &View<'_>, standing: &Standing<'_>, turns: &Turns<'_>) -> Result<Vec<Change>, Failure> {
+fn changes(
+    view: &View<'_>,
+    standing: &Standing<'_>,
+    turns: &ScoreChanges<'_>,
+) -> Result<Vec<Change>, Failure> {
     let (key, rules) = (standing.key.clone(), &standing.rules);
     let mut changes = Vec::new();
     if turns.is_empty() {

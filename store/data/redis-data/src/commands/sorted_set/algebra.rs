@@ -105,7 +105,7 @@ struct Combination<'a> {
 
 /// The options that a command supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum Variant {
     Read,
     Store,
     Count,
@@ -116,7 +116,7 @@ impl<'a> Combination<'a> {
         view: &View<'a>,
         arguments: &'a [Bytes],
         operation: Operation,
-        usage: Use,
+        usage: Variant,
     ) -> Result<Combination<'a>, Failure> {
         let name = view.argument(0).to_ascii_lowercase();
         let parts = [b"ERR at least 1 input key is needed for '", &name[..], b"' command"];
@@ -130,7 +130,7 @@ impl<'a> Combination<'a> {
         let sources = sources.collect::<Result<Vec<_>, Failure>>()?;
         let (budget, limit) = (view.budget(), usize::MAX);
         let mut found = Combination { budget, sources, aggregate: Aggregate::Sum, with_scores: false, limit };
-        let takes_weights = operation != Operation::Diff && usage != Use::Count;
+        let takes_weights = operation != Operation::Diff && usage != Variant::Count;
         while let [arg, behind @ ..] = rest {
             rest = match behind {
                 _ if takes_weights && behind.len() >= number && is(arg, "weights") => {
@@ -142,11 +142,11 @@ impl<'a> Combination<'a> {
                     found.aggregate = aggregate(kind)?;
                     behind
                 }
-                _ if usage == Use::Read && is(arg, "withscores") => {
+                _ if usage == Variant::Read && is(arg, "withscores") => {
                     found.with_scores = true;
                     behind
                 }
-                [limit, behind @ ..] if usage == Use::Count && is(arg, "limit") => {
+                [limit, behind @ ..] if usage == Variant::Count && is(arg, "limit") => {
                     let limit = at_least(limit, 0, Failure::fixed("ERR LIMIT can't be negative"))?;
                     found.limit = if limit == 0 { usize::MAX } else { limit };
                     behind
@@ -230,18 +230,18 @@ fn aggregate(arg: &Bytes) -> Result<Aggregate, Failure> {
 }
 
 pub(crate) fn read(view: &View<'_>, operation: Operation) -> CommandResult {
-    let found = Combination::parse(view, &view.arguments[1..], operation, Use::Read)?;
+    let found = Combination::parse(view, &view.arguments[1..], operation, Variant::Read)?;
     Ok(listed(found.members(operation)?.into_iter(), found.with_scores))
 }
 
 pub(crate) fn keep(edit: &mut Edit<'_>, operation: Operation) -> CommandResult {
-    let found = Combination::parse(&edit.view(), &edit.arguments[2..], operation, Use::Store)?;
+    let found = Combination::parse(&edit.view(), &edit.arguments[2..], operation, Variant::Store)?;
     let members = found.members(operation)?;
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 
 pub(crate) fn zintercard(view: &View<'_>) -> CommandResult {
-    let found = Combination::parse(view, &view.arguments[1..], Operation::Inter, Use::Count)?;
+    let found = Combination::parse(view, &view.arguments[1..], Operation::Inter, Variant::Count)?;
     let count = found.common().take(found.limit).count();
     view.budget().check().map(|()| Reply::count(count))
 }

@@ -2,10 +2,10 @@
 
 use super::{copied, listed, remove, score_reply};
 use crate::argument::count;
-use crate::commands::pop::{Several, several, timeout, tried};
+use crate::commands::pop::{MultiPopArgs, several, timeout, tried};
 use crate::context::Edit;
 use crate::failure::Failure;
-use crate::spec::{CommandResult, Tried};
+use crate::spec::{BlockingResult, CommandResult};
 use crate::value::End;
 use bytes::Bytes;
 use quorate_ranking::Score;
@@ -56,7 +56,7 @@ fn first_sorted_set<'a>(edit: &Edit<'_>, keys: &'a [Bytes]) -> Result<Option<&'a
     Ok(None)
 }
 
-fn pop_several(edit: &mut Edit<'_>, wanted: &Several<'_>) -> Result<Option<Reply>, Failure> {
+fn pop_several(edit: &mut Edit<'_>, wanted: &MultiPopArgs<'_>) -> Result<Option<Reply>, Failure> {
     let Some(key) = first_sorted_set(edit, wanted.keys)? else { return Ok(None) };
     let taken = take(edit, key, wanted.end, wanted.count)?;
     // The reply has pairs in both protocol versions.
@@ -70,18 +70,18 @@ pub(crate) fn zmpop(edit: &mut Edit<'_>) -> CommandResult {
     Ok(pop_several(edit, &wanted)?.unwrap_or(Reply::NullArray))
 }
 
-pub(crate) fn bzmpop(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn bzmpop(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let wanted = several(&edit.arguments[2..], ENDS)?;
     let timeout_ms = timeout(edit.argument(1))?;
     Ok(tried(pop_several(edit, &wanted)?, timeout_ms, Reply::NullArray))
 }
 
-pub(crate) fn blocking_pop(edit: &mut Edit<'_>, end: End) -> Result<Tried, Failure> {
+pub(crate) fn blocking_pop(edit: &mut Edit<'_>, end: End) -> Result<BlockingResult, Failure> {
     let (last, before) = edit.arguments.split_last().expect("a command has a name");
     let timeout_ms = timeout(last)?;
     let Some(key) = first_sorted_set(edit, &before[1..])? else {
         return Ok(tried(None, timeout_ms, Reply::NullArray));
     };
     let taken = flat(take(edit, key, end, 1)?);
-    Ok(Tried::Done(Reply::Array(std::iter::once(Reply::Bulk(key.clone())).chain(taken).collect())))
+    Ok(BlockingResult::Done(Reply::Array(std::iter::once(Reply::Bulk(key.clone())).chain(taken).collect())))
 }

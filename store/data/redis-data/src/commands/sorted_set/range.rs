@@ -3,7 +3,7 @@
 //! Every range is converted to ranks, so that all commands can use the same code.
 
 use super::{copied, listed, store};
-use crate::argument::{integer, is, range as places};
+use crate::argument::{integer, is, range as resolve_range};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
 use crate::number::parse_bound;
@@ -16,7 +16,7 @@ use std::ops::Range;
 
 /// The type of a range.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum By {
+pub(crate) enum RangeKind {
     Rank,
     Score,
     Lex,
@@ -54,11 +54,11 @@ fn lex_bound(text: &[u8], is_upper: bool) -> Result<LexBound<'_>, Failure> {
 }
 
 impl<'a> Ends<'a> {
-    fn parse(by: By, low: &'a [u8], high: &'a [u8]) -> Result<Ends<'a>, Failure> {
+    fn parse(by: RangeKind, low: &'a [u8], high: &'a [u8]) -> Result<Ends<'a>, Failure> {
         Ok(match by {
-            By::Rank => Ends::Ranks(integer(low)?, integer(high)?),
-            By::Score => Ends::Scores(edge(low, false)?, edge(high, true)?),
-            By::Lex => Ends::Lex(lex_bound(low, false)?, lex_bound(high, true)?),
+            RangeKind::Rank => Ends::Ranks(integer(low)?, integer(high)?),
+            RangeKind::Score => Ends::Scores(edge(low, false)?, edge(high, true)?),
+            RangeKind::Lex => Ends::Lex(lex_bound(low, false)?, lex_bound(high, true)?),
         })
     }
 
@@ -66,7 +66,7 @@ impl<'a> Ends<'a> {
     /// the last member, as do ranks in the arguments.
     fn ranks(&self, set: &SortedSet, from_end: bool, skipped: usize, limit: usize) -> Range<usize> {
         let (steps, count) = match *self {
-            Ends::Ranks(start, end) => places(start, end, set.len()),
+            Ends::Ranks(start, end) => resolve_range(start, end, set.len()),
             Ends::Scores(low, high) => {
                 let rank = |edge: Edge| set.count_below(edge.score, edge.is_behind);
                 let (start, end) = (rank(low), rank(high));
@@ -89,7 +89,7 @@ impl<'a> Ends<'a> {
 }
 
 /// The arguments of `ZRANGE` and similar commands after the key.
-struct Wanted<'a> {
+struct RangeArgs<'a> {
     ends: Ends<'a>,
     from_end: bool,
     skipped: usize,
@@ -99,14 +99,14 @@ struct Wanted<'a> {
 
 /// The options that the command's name implies.
 #[derive(Clone, Copy)]
-struct Given {
-    by: Option<By>,
+struct ImpliedOptions {
+    by: Option<RangeKind>,
     from_end: Option<bool>,
     stores: bool,
 }
 
-impl<'a> Wanted<'a> {
-    fn parse(arguments: &'a [Bytes], given: Given) -> Result<Wanted<'a>, Failure> {
+impl<'a> RangeArgs<'a> {
+    fn parse(arguments: &'a [Bytes], given: ImpliedOptions) -> Result<RangeArgs<'a>, Failure> {
         let (mut by, mut from_end, mut with_scores) = (given.by, given.from_end, false);
         let (mut offset, mut limit) = (0, -1);
         let mut at = 2;
@@ -118,27 +118,27 @@ impl<'a> Wanted<'a> {
                     at += 2;
                 }
                 () if is(arg, "rev") && from_end.is_none() => from_end = Some(true),
-                () if is(arg, "bylex") && by.is_none() => by = Some(By::Lex),
-                () if is(arg, "byscore") && by.is_none() => by = Some(By::Score),
+                () if is(arg, "bylex") && by.is_none() => by = Some(RangeKind::Lex),
+                () if is(arg, "byscore") && by.is_none() => by = Some(RangeKind::Score),
                 () => return Err(Failure::SYNTAX),
             }
             at += 1;
         }
-        let (by, from_end) = (by.unwrap_or(By::Rank), from_end.unwrap_or(false));
-        if limit != -1 && by == By::Rank {
+        let (by, from_end) = (by.unwrap_or(RangeKind::Rank), from_end.unwrap_or(false));
+        if limit != -1 && by == RangeKind::Rank {
             return Err(Failure::fixed(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if with_scores && by == By::Lex {
+        if with_scores && by == RangeKind::Lex {
             return Err(Failure::fixed(
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
         let (first, second) = (&arguments[0], &arguments[1]);
-        let is_turned = from_end && by != By::Rank;
+        let is_turned = from_end && by != RangeKind::Rank;
         let (low, high) = if is_turned { (second, first) } else { (first, second) };
-        Ok(Wanted {
+        Ok(RangeArgs {
             ends: Ends::parse(by, low, high)?,
             from_end,
             // A negative offset is beyond the end, and a negative limit means no limit.
@@ -152,8 +152,8 @@ impl<'a> Wanted<'a> {
     fn query(&self) -> Option<RankQuery> {
         let Ends::Ranks(start, end) = self.ends else { return None };
         let (skipped, last) = (usize::try_from(start).ok()?, usize::try_from(end).ok()?);
-        let (count, form) = (last.checked_sub(skipped)?.checked_add(1)?, u8::from(self.with_scores));
-        Some(RankQuery { skipped, count, from_end: self.from_end, form })
+        let (count, reply_format) = (last.checked_sub(skipped)?.checked_add(1)?, u8::from(self.with_scores));
+        Some(RankQuery { skipped, count, from_end: self.from_end, reply_format })
     }
 
     fn ranks(&self, set: &SortedSet) -> Range<usize> {
@@ -161,8 +161,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> CommandResult {
-    let wanted = Wanted::parse(&view.arguments[2..], Given { by, from_end, stores: false })?;
+pub(crate) fn read(view: &View<'_>, by: Option<RangeKind>, from_end: Option<bool>) -> CommandResult {
+    let wanted = RangeArgs::parse(&view.arguments[2..], ImpliedOptions { by, from_end, stores: false })?;
     let set = view.sorted_set(view.argument(1))?;
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
     let build = |ranks| {
@@ -181,19 +181,20 @@ pub(crate) fn read(view: &View<'_>, by: Option<By>, from_end: Option<bool>) -> C
 }
 
 pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> CommandResult {
-    let wanted = Wanted::parse(&edit.arguments[3..], Given { by: None, from_end: None, stores: true })?;
+    let wanted =
+        RangeArgs::parse(&edit.arguments[3..], ImpliedOptions { by: None, from_end: None, stores: true })?;
     let set = edit.view().sorted_set(edit.argument(2))?;
     let members = set.map(|set| copied(edit.budget(), set.range(wanted.ranks(set))).map(Vec::from_iter));
     let members = members.transpose()?.unwrap_or_default();
     store(edit, edit.argument(1), members).map(Reply::count)
 }
 
-pub(crate) fn count(view: &View<'_>, by: By) -> CommandResult {
+pub(crate) fn count(view: &View<'_>, by: RangeKind) -> CommandResult {
     let ends = Ends::parse(by, view.argument(2), view.argument(3))?;
     Ok(Reply::count(ends.all(view.sorted_set(view.argument(1))?).len()))
 }
 
-pub(crate) fn remove(edit: &mut Edit<'_>, by: By) -> CommandResult {
+pub(crate) fn remove(edit: &mut Edit<'_>, by: RangeKind) -> CommandResult {
     let (key, ends) = (edit.argument(1), Ends::parse(by, edit.argument(2), edit.argument(3))?);
     let ranks = ends.all(edit.view().sorted_set(key)?);
     super::remove(edit, key, ranks.clone())?;

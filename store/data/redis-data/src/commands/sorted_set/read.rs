@@ -2,7 +2,7 @@
 
 use super::{copied, listed, score_reply};
 use crate::argument::{is, negatable};
-use crate::commands::draw::places;
+use crate::commands::draw::random_positions;
 use crate::context::View;
 use crate::failure::Failure;
 use crate::spec::CommandResult;
@@ -53,7 +53,7 @@ pub(crate) fn zrandmember(view: &View<'_>) -> CommandResult {
         return Err(Failure::OUT_OF_RANGE);
     }
     let Some(set) = view.sorted_set(key)? else { return Ok(Reply::Array(Vec::new())) };
-    let places = places(view, wanted, set.len())?;
+    let positions = random_positions(view, wanted, set.len())?;
     let member = |rank| set.range(rank..rank + 1).next().expect("ranks that are there have members");
-    Ok(listed(copied(view.budget(), places.into_iter().map(member))?, with_scores))
+    Ok(listed(copied(view.budget(), positions.into_iter().map(member))?, with_scores))
 }

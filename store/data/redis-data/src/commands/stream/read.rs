@@ -6,7 +6,7 @@ use super::{all_shown, change_group, charge_delivery, naming, pending_from, show
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::spec::{CommandResult, Tried};
+use crate::spec::{BlockingResult, CommandResult};
 use crate::value::{GroupChange, Stream, StreamGroup, StreamId};
 use bytes::Bytes;
 use quorate_resp::Reply;
@@ -38,7 +38,7 @@ pub(crate) fn xrevrange(view: &View<'_>) -> CommandResult {
     all_shown(view.budget(), entries).map(Reply::Array)
 }
 
-pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let wanted = ReadArguments::parse(edit.arguments)?;
     let view = edit.view();
     let mut streams: Vec<(&Bytes, Option<&Stream>, StreamId)> = Vec::with_capacity(wanted.keys.len());
@@ -66,25 +66,25 @@ pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
     Ok(tried(found, &wanted))
 }
 
-fn tried(found: Vec<(Reply, Reply)>, wanted: &ReadArguments<'_>) -> Tried {
+fn tried(found: Vec<(Reply, Reply)>, wanted: &ReadArguments<'_>) -> BlockingResult {
     match wanted.block {
-        _ if !found.is_empty() => Tried::Done(Reply::Table(found)),
-        None => Tried::Done(Reply::NullArray),
-        Some(timeout_ms) => Tried::Empty { timeout_ms, otherwise: Reply::NullArray },
+        _ if !found.is_empty() => BlockingResult::Done(Reply::Table(found)),
+        None => BlockingResult::Done(Reply::NullArray),
+        Some(timeout_ms) => BlockingResult::Empty { timeout_ms, otherwise: Reply::NullArray },
     }
 }
 
 /// The entries that a consumer reads from a stream.
-enum Wanted {
+enum ReadFrom {
     /// Entries that no consumer of the group has got.
     New,
     /// Entries after this one that the consumer has not acknowledged.
     Pending(StreamId),
 }
 
-fn wanted_id(text: &Bytes) -> Result<Wanted, Failure> {
+fn wanted_id(text: &Bytes) -> Result<ReadFrom, Failure> {
     match &text[..] {
-        b">" => Ok(Wanted::New),
+        b">" => Ok(ReadFrom::New),
         text if text == LAST.as_bytes() => Err(Failure::fixed(
             "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
              by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result \
@@ -92,13 +92,13 @@ fn wanted_id(text: &Bytes) -> Result<Wanted, Failure> {
         )),
         text => Ok(match id(text, 0)? {
             // This is how Redis stores `>`.
-            StreamId::MAX => Wanted::New,
-            after => Wanted::Pending(after),
+            StreamId::MAX => ReadFrom::New,
+            after => ReadFrom::Pending(after),
         }),
     }
 }
 
-pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
+pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let arguments = ReadArguments::parse(edit.arguments)?;
     let [group, consumer] = arguments.group.ok_or(Failure::SYNTAX)?;
     let mut wanted = Vec::with_capacity(arguments.keys.len());
@@ -116,8 +116,8 @@ pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<Tried, Failure> {
         let mut found = Vec::new();
         for (key, wanted) in wanted {
             let read = match wanted {
-                Wanted::New => read_new(edit, key, group, consumer, &arguments)?,
-                Wanted::Pending(after) => {
+                ReadFrom::New => read_new(edit, key, group, consumer, &arguments)?,
+                ReadFrom::Pending(after) => {
                     Some(read_pending(edit, key, group, consumer, after, arguments.count)?)
                 }
             };

@@ -15,16 +15,16 @@ const TOUCHED_MAX: usize = 256 * STEP_LEN_BYTES;
 
 /// What is wrong with a pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Wrong(&'static str);
+pub(super) struct PatternError(&'static str);
 
-impl From<Spent> for Wrong {
-    fn from(_: Spent) -> Wrong {
-        Wrong(Spent::TEXT)
+impl From<Spent> for PatternError {
+    fn from(_: Spent) -> PatternError {
+        PatternError(Spent::TEXT)
     }
 }
 
-impl From<Wrong> for Raised {
-    fn from(wrong: Wrong) -> Raised {
+impl From<PatternError> for Raised {
+    fn from(wrong: PatternError) -> Raised {
         Raised::Here(wrong.0.to_owned())
     }
 }
@@ -54,11 +54,11 @@ pub(super) struct Found {
 
 impl Found {
     /// The range of a capture, or the position that it captured. Without captures, the first is the whole match.
-    pub(super) fn capture(&self, index: usize) -> Result<Result<Range<usize>, usize>, Wrong> {
+    pub(super) fn capture(&self, index: usize) -> Result<Result<Range<usize>, usize>, PatternError> {
         match self.captures.get(index) {
             None if index == 0 => Ok(Ok(self.start..self.end)),
-            None => Err(Wrong("invalid capture index")),
-            Some(Capture { end: End::Open, .. }) => Err(Wrong("unfinished capture")),
+            None => Err(PatternError("invalid capture index")),
+            Some(Capture { end: End::Open, .. }) => Err(PatternError("unfinished capture")),
             Some(Capture { end: End::Position, start }) => Ok(Err(start + 1)),
             Some(Capture { end: End::At(end), start }) => Ok(Ok(*start..*end)),
         }
@@ -83,7 +83,7 @@ impl<'a> Pattern<'a> {
     }
 
     /// Counts bytes that are read. Every step that can take long calls this.
-    fn touch(&self, count: usize) -> Result<(), Wrong> {
+    fn touch(&self, count: usize) -> Result<(), PatternError> {
         let touched = self.touched.get() + count;
         if touched < TOUCHED_MAX {
             self.touched.set(touched);
@@ -98,7 +98,7 @@ impl<'a> Pattern<'a> {
     }
 
     /// The first match that starts at `from` or later; an anchored one starts there.
-    pub(super) fn search(&self, text: &[u8], from: usize) -> Result<Option<Found>, Wrong> {
+    pub(super) fn search(&self, text: &[u8], from: usize) -> Result<Option<Found>, PatternError> {
         let last = if self.is_anchored { from } else { text.len() };
         for start in from..=last {
             self.touch(1)?;
@@ -116,15 +116,15 @@ impl<'a> Pattern<'a> {
     }
 
     /// The end of the single character class that starts at `at`.
-    fn class_end(&self, at: usize) -> Result<usize, Wrong> {
+    fn class_end(&self, at: usize) -> Result<usize, PatternError> {
         match self.item(at) {
-            b'%' if at + 1 >= self.items.len() => Err(Wrong("malformed pattern (ends with '%')")),
+            b'%' if at + 1 >= self.items.len() => Err(PatternError("malformed pattern (ends with '%')")),
             b'%' => Ok(at + 2),
             b'[' => {
                 let mut at = at + 1 + usize::from(self.item(at + 1) == b'^');
                 loop {
                     if at >= self.items.len() {
-                        return Err(Wrong("malformed pattern (missing ']')"));
+                        return Err(PatternError("malformed pattern (missing ']')"));
                     }
                     at += 1 + usize::from(self.items[at] == b'%' && at + 1 < self.items.len());
                     if self.item(at) == b']' {
@@ -192,14 +192,14 @@ struct Attempt<'a> {
     depth: usize,
 }
 
-type Matched = Result<Option<usize>, Wrong>;
+type Matched = Result<Option<usize>, PatternError>;
 
 impl Attempt<'_> {
     /// Matches the pattern from `item` on with the text from `at` on. Returns the end of the match.
     fn matches(&mut self, at: usize, item: usize) -> Matched {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(Wrong("pattern too complex"));
+            return Err(PatternError("pattern too complex"));
         }
         let end = self.matches_items(at, item);
         self.depth -= 1;
@@ -256,7 +256,7 @@ impl Attempt<'_> {
     }
 
     /// Whether the byte at `at` exists and is in the class from `item` to `end`.
-    fn is_match(&self, at: usize, item: usize, end: usize) -> Result<bool, Wrong> {
+    fn is_match(&self, at: usize, item: usize, end: usize) -> Result<bool, PatternError> {
         self.pattern.touch(end - item)?;
         Ok(self.text.get(at).is_some_and(|byte| self.pattern.contains(item, end, *byte)))
     }
@@ -288,7 +288,7 @@ impl Attempt<'_> {
 
     fn open(&mut self, at: usize, item: usize, end: End) -> Matched {
         if self.captures.len() >= CAPTURES_MAX {
-            return Err(Wrong("too many captures"));
+            return Err(PatternError("too many captures"));
         }
         self.captures.push(Capture { start: at, end });
         let result = self.matches(at, item)?;
@@ -300,7 +300,7 @@ impl Attempt<'_> {
 
     fn close(&mut self, at: usize, item: usize) -> Matched {
         let open = self.captures.iter().rposition(|capture| capture.end == End::Open);
-        let open = open.ok_or(Wrong("invalid pattern capture"))?;
+        let open = open.ok_or(PatternError("invalid pattern capture"))?;
         self.captures[open].end = End::At(at);
         let result = self.matches(at, item)?;
         if result.is_none() {
@@ -313,7 +313,7 @@ impl Attempt<'_> {
     fn balanced(&self, at: usize, item: usize) -> Matched {
         let [open, close] = [item, item + 1].map(|item| self.pattern.item(item));
         if close == 0 {
-            return Err(Wrong("unbalanced pattern"));
+            return Err(PatternError("unbalanced pattern"));
         }
         if self.text.get(at) != Some(&open) {
             return Ok(None);
@@ -336,7 +336,7 @@ impl Attempt<'_> {
     /// `%f[set]`: between a byte outside of the set and one in it. Returns the end of the set.
     fn frontier(&self, at: usize, item: usize) -> Matched {
         if self.pattern.item(item) != b'[' {
-            return Err(Wrong("missing '[' after '%f' in pattern"));
+            return Err(PatternError("missing '[' after '%f' in pattern"));
         }
         let end = self.pattern.class_end(item)?;
         self.pattern.touch(2 * (end - item))?;
@@ -350,7 +350,7 @@ impl Attempt<'_> {
     fn repeated(&self, at: usize, digit: u8) -> Matched {
         let capture = usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.captures.get(at));
         let Some(Capture { start, end }) = capture.filter(|capture| capture.end != End::Open) else {
-            return Err(Wrong("invalid capture index"));
+            return Err(PatternError("invalid capture index"));
         };
         let End::At(end) = *end else { return Ok(None) };
         let part = &self.text[*start..end];
@@ -361,10 +361,10 @@ impl Attempt<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Pattern, Wrong};
+    use super::{Pattern, PatternError};
     use crate::lua::budget::{Budget, Spent};
 
-    fn find(text: &str, pattern: &str) -> Result<Option<(usize, usize)>, Wrong> {
+    fn find(text: &str, pattern: &str) -> Result<Option<(usize, usize)>, PatternError> {
         let budget = Budget::new(None);
         budget.spend(budget.left() - 100_000).unwrap();
         let found = Pattern::new(pattern.as_bytes(), true, &budget).search(text.as_bytes(), 0)?;
@@ -388,7 +388,7 @@ mod tests {
         for (text, pattern) in too_long {
             assert_eq!(find(text, &pattern), Err(Spent.into()), "{}", &pattern[..4]);
         }
-        assert_eq!(find(&text, &"a?".repeat(300)), Err(Wrong("pattern too complex")));
+        assert_eq!(find(&text, &"a?".repeat(300)), Err(PatternError("pattern too complex")));
         assert_eq!(find(&text, &"a".repeat(1000)), Ok(Some((0, 1000))));
     }
 }

@@ -1,7 +1,7 @@
 //! Changes of sorted sets, and how to undo them. Each change returns what it replaced.
 
 use super::packed::{Packed, is_packable};
-use super::{Members, Ranked, SortedSet, share};
+use super::{Members, Ranked, SortedSet, element_digest};
 use crate::incarnation::Incarnation;
 use bytes::Bytes;
 use quorate_ranking::{Ranking, Score};
@@ -41,7 +41,8 @@ impl SortedSet {
             assert!(is_new, "no member is there twice");
         } else {
             let items = items.iter().map(|(member, score)| (&member[..], *score));
-            set.digest = items.clone().map(|(member, score)| share(member, score)).fold(0, u64::wrapping_add);
+            set.digest =
+                items.clone().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add);
             let ranking = Ranking::from_sorted(SEED, items);
             let ranking = ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
             set.members = Members::ranked(incarnation(), ranking);
@@ -98,8 +99,8 @@ impl SortedSet {
             // In packed form, a zero has no sign.
             let score = if self.is_packed() { packed_score(score) } else { score };
             old.into_iter().chain([score]).for_each(|score| self.top.change(score));
-            let before = old.map_or(0, |old| share(member, old));
-            self.digest = self.digest.wrapping_add(share(member, score)).wrapping_sub(before);
+            let before = old.map_or(0, |old| element_digest(member, old));
+            self.digest = self.digest.wrapping_add(element_digest(member, score)).wrapping_sub(before);
         }
     }
 
@@ -109,7 +110,7 @@ impl SortedSet {
             Members::Packed(packed) => packed.remove(member),
             Members::Ranked(ranked) => ranked.ranking.remove(member),
         }?;
-        self.digest = self.digest.wrapping_sub(share(member, score));
+        self.digest = self.digest.wrapping_sub(element_digest(member, score));
         self.top.change(score);
         Some(score)
     }
@@ -125,7 +126,7 @@ impl SortedSet {
         }
         let (mut gone, mut digest) = (Vec::new(), self.digest);
         for (member, score) in self.range(ranks.clone()) {
-            digest = digest.wrapping_sub(share(member, score));
+            digest = digest.wrapping_sub(element_digest(member, score));
             gone.extend(is_wanted.then(|| (Bytes::copy_from_slice(member), score)));
         }
         self.digest = digest;

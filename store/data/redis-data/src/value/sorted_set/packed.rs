@@ -85,7 +85,7 @@ impl Packed {
     }
 
     /// The offset of the first entry after this score and member.
-    fn place(&self, score: Score, member: &[u8]) -> usize {
+    fn position_of(&self, score: Score, member: &[u8]) -> usize {
         let mut iter = self.iter();
         loop {
             let at = self.entries.len() - iter.entries.len();
@@ -100,7 +100,7 @@ impl Packed {
     pub(super) fn put(&mut self, member: &[u8], score: Score) -> Result<Option<Score>, Unpackable> {
         let Some((from, old)) = self.find(member) else { return self.insert(member, score).map(|()| None) };
         if old != score {
-            let (to, len) = (self.place(score, member), FRAME_BYTES + member.len());
+            let (to, len) = (self.position_of(score, member), FRAME_BYTES + member.len());
             let at = if to <= from {
                 self.entries[to..from + len].rotate_right(len);
                 to
@@ -117,7 +117,8 @@ impl Packed {
         if !is_packable(self.count + 1, member.len()) {
             return Err(Unpackable);
         }
-        let (at, end, len) = (self.place(score, member), self.entries.len(), FRAME_BYTES + member.len());
+        let (at, end, len) =
+            (self.position_of(score, member), self.entries.len(), FRAME_BYTES + member.len());
         if self.entries.capacity() < end + len {
             // Reserves a quarter more. Doubling would waste half of the memory.
             self.entries.reserve_exact(len + end / 4);

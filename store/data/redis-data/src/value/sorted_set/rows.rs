@@ -2,7 +2,7 @@
 
 use super::change::SEED;
 use super::top::Top;
-use super::{Members, Ranked, SortedSet, share};
+use super::{Members, Ranked, SortedSet, element_digest};
 use crate::incarnation::Incarnation;
 use crate::value::{Parts, PutRow};
 use bytes::Bytes;
@@ -89,7 +89,7 @@ impl Parts for SortedSet {
         let scored = scored.collect::<Result<Vec<_>, DecodeError>>()?;
         let mut digest = self.digest;
         let ranking = &mut self.ranked_mut().ranking;
-        ranking.gather(&scored, |member, score| digest = digest.wrapping_add(share(member, score)));
+        ranking.gather(&scored, |member, score| digest = digest.wrapping_add(element_digest(member, score)));
         self.digest = digest;
         Ok(())
     }

@@ -19,7 +19,7 @@ pub(crate) struct RankQuery {
     /// Whether it is the end with the highest scores.
     pub(crate) from_end: bool,
     /// Identifies the format of the reply.
-    pub(crate) form: u8,
+    pub(crate) reply_format: u8,
 }
 
 struct CachedReply {
@@ -112,7 +112,7 @@ mod tests {
                 skipped: rng.below(3) as usize * 10,
                 count: 20,
                 from_end: rng.chance(1, 2),
-                form: 0,
+                reply_format: 0,
             };
             for _ in 0..2_000 {
                 let member = rng.below(members).to_string();

@@ -136,13 +136,13 @@ impl StreamGroup {
 
     fn count(&mut self, entry: &PendingEntry, is_added: bool) {
         let consumer = self.consumers.get_mut(&entry.consumer).expect("entries belong to consumers");
-        let share = of_pending(entry);
+        let element_digest = of_pending(entry);
         if is_added {
             consumer.pending += 1;
-            self.digest = self.digest.wrapping_add(share);
+            self.digest = self.digest.wrapping_add(element_digest);
         } else {
             consumer.pending -= 1;
-            self.digest = self.digest.wrapping_sub(share);
+            self.digest = self.digest.wrapping_sub(element_digest);
         }
     }
 

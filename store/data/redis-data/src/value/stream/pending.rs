@@ -85,15 +85,15 @@ impl PendingEntries {
 
     pub fn get(&self, id: StreamId) -> Option<&PendingEntry> {
         match self.find(id)? {
-            (at, Ok(place)) => self.blocks.at(at).0.get(place),
+            (at, Ok(position)) => self.blocks.at(at).0.get(position),
             _ => None,
         }
     }
 
     pub fn iter_from(&self, start: StreamId) -> impl Iterator<Item = &PendingEntry> {
-        let (at, place) = self.find(start).unwrap_or((self.blocks.len(), Ok(0)));
-        let (Ok(place) | Err(place)) = place;
-        self.blocks.iter_from(at).flat_map(|block| &block.0).skip(place).inspect(|_| note_read())
+        let (at, position) = self.find(start).unwrap_or((self.blocks.len(), Ok(0)));
+        let (Ok(position) | Err(position)) = position;
+        self.blocks.iter_from(at).flat_map(|block| &block.0).skip(position).inspect(|_| note_read())
     }
 
     pub fn last(&self) -> Option<&PendingEntry> {
@@ -103,26 +103,26 @@ impl PendingEntries {
     /// Adds or replaces an entry. Returns the old one.
     pub fn set(&mut self, entry: PendingEntry) -> Option<PendingEntry> {
         let id = entry.id;
-        let (at, place) = match self.find(id) {
-            Some((at, Ok(place))) => {
-                return Some(std::mem::replace(&mut self.blocks.at_mut(at).0[place], entry));
+        let (at, position) = match self.find(id) {
+            Some((at, Ok(position))) => {
+                return Some(std::mem::replace(&mut self.blocks.at_mut(at).0[position], entry));
             }
-            Some((at, Err(place))) => (at, place),
+            Some((at, Err(position))) => (at, position),
             None => (0, 0),
         };
         self.len += 1;
         let is_full = self.blocks.len() == 0 || self.blocks.at(at).0.len() >= BLOCK_LEN_MAX;
-        if is_full && at + 1 >= self.blocks.len() && (self.blocks.len() == 0 || place == BLOCK_LEN_MAX) {
+        if is_full && at + 1 >= self.blocks.len() && (self.blocks.len() == 0 || position == BLOCK_LEN_MAX) {
             self.blocks.insert(self.blocks.len(), NameTable::new(id, PendingBlock(vec![entry])));
             return None;
         }
-        if at == 0 && place == 0 {
+        if at == 0 && position == 0 {
             // The name of a block is not higher than the ids in it.
             let block = self.blocks.remove(0).block;
             self.blocks.insert(0, NameTable::new(id, block));
         }
         let block = self.blocks.at_mut(at);
-        block.0.insert(place, entry);
+        block.0.insert(position, entry);
         if block.0.len() > BLOCK_LEN_MAX {
             let upper = PendingBlock(block.0.split_off(BLOCK_LEN_MAX / 2));
             self.blocks.insert(at + 1, NameTable::new(upper.0[0].id, upper));
@@ -131,10 +131,10 @@ impl PendingEntries {
     }
 
     pub fn remove(&mut self, id: StreamId) -> Option<PendingEntry> {
-        let (at, Ok(place)) = self.find(id)? else { return None };
+        let (at, Ok(position)) = self.find(id)? else { return None };
         self.len -= 1;
         let block = self.blocks.at_mut(at);
-        let entry = block.0.remove(place);
+        let entry = block.0.remove(position);
         if block.0.is_empty() {
             self.blocks.remove(at);
         }

@@ -35,7 +35,7 @@ struct Unsynced {
 }
 
 /// A sector whose sync failed.
-struct Stuck {
+struct FailedSector {
     /// The content at its last successful sync, then after each later write up to the failed sync, except for the last
     /// one.
     versions: Vec<Sector>,
@@ -50,7 +50,7 @@ pub(super) struct SectorFile {
     durable_len: usize,
     unsynced: Vec<Unsynced>,
     replaced: Vec<u8>,
-    stuck: BTreeMap<usize, Stuck>,
+    stuck: BTreeMap<usize, FailedSector>,
     /// Sectors that the disk cannot read. After a write, they are read from memory, and they are repaired once the
     /// write is durable.
     broken: BTreeSet<usize>,
@@ -130,7 +130,7 @@ impl SectorFile {
     /// Handles a failed sync: the kernel considers every unsynced sector as written.
     pub(super) fn forget(&mut self) {
         for (sector, versions) in self.take_versions() {
-            self.stuck.insert(sector, Stuck { versions, forgotten: true });
+            self.stuck.insert(sector, FailedSector { versions, forgotten: true });
         }
     }
 

@@ -174,7 +174,7 @@ mod tests {
 
     const LIBRARIES: u16 = 16;
 
-    fn answered(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, Response) {
+    fn responded(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, Response) {
         let args = args.iter().map(|arg| Bytes::from_static(arg)).collect();
         let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
         (
@@ -200,11 +200,11 @@ mod tests {
         let incr: &[&'static [u8]] = &[b"INCR", b"a"];
         let long = Reply::Bulk(vec![b'x'; 20_000].into());
         let responses = [
-            answered(Origin::Member(me, 7), incr, Reply::Integer(1)),
-            answered(Origin::Member(other, 8), incr, Reply::Integer(2)),
-            answered(Origin::Here(9), incr, Reply::Integer(3)),
-            answered(Origin::Member(me, 10), &[b"GET", b"a"], Reply::Null),
-            answered(Origin::Member(me, 11), &[b"GETDEL", b"a"], long),
+            responded(Origin::Member(me, 7), incr, Reply::Integer(1)),
+            responded(Origin::Member(other, 8), incr, Reply::Integer(2)),
+            responded(Origin::Here(9), incr, Reply::Integer(3)),
+            responded(Origin::Member(me, 10), &[b"GET", b"a"], Reply::Null),
+            responded(Origin::Member(me, 11), &[b"GETDEL", b"a"], long),
         ];
         let mut kept = KeptResponses::new(me, false);
         assert_eq!(kept.enter(Term(1)), Some((Outcomes::default(), None)));
@@ -225,7 +225,7 @@ mod tests {
         let (me, other) = (NodeId(2), NodeId(3));
         let mut kept = KeptResponses::new(me, true);
         let mut check = |miss: bool, term: u64, since: u64| {
-            let response = answered(Origin::Member(other, 10 * term), &[b"INCR", b"a"], Reply::OK);
+            let response = responded(Origin::Member(other, 10 * term), &[b"INCR", b"a"], Reply::OK);
             kept.take(LIBRARIES, &mut vec![effect(LIBRARIES, &[response])]);
             if miss {
                 kept.miss_some();
@@ -252,7 +252,7 @@ mod tests {
         let unknown = Outcomes { unknown_upto: u64::MAX, ..Outcomes::default() };
         assert_eq!(kept.enter(Term(1)), Some((unknown, None)), "an entry lacks the responses");
         for number in 0..KEPT_MAX as u64 + 5 {
-            let response = answered(Origin::Member(NodeId(2), number), &[b"INCR", b"a"], Reply::OK);
+            let response = responded(Origin::Member(NodeId(2), number), &[b"INCR", b"a"], Reply::OK);
             kept.take(LIBRARIES, &mut vec![effect(LIBRARIES, &[response])]);
         }
         let (outcomes, _) = kept.enter(Term(2)).unwrap();

@@ -10,7 +10,7 @@
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Command, Request};
-use quorate_types::{Bytes, LogIndex, Time, UNANSWERED};
+use quorate_types::{Bytes, LogIndex, NO_WAITER, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ impl UsedKeys {
             Command::parse(args, keys[0].0).expect("TOUCH takes any number of keys")
         };
         let commands = all.chunk_by(|one, next| one.0 == next.0).map(touch).collect();
-        let (origin, deadline) = (Origin::Here(UNANSWERED), now + INTERVAL);
+        let (origin, deadline) = (Origin::Here(NO_WAITER), now + INTERVAL);
         Some(RedisRequest {
             origin,
             body: Request::Commands(commands),

@@ -12,8 +12,8 @@ impl Register<'_> {
             Action::Read(_) => self.read_from[event as usize],
             _ => {
                 // Clusters are numbered in the order of their writes.
-                let place = self.clusters[1..].partition_point(|cluster| cluster.writer < event);
-                place as u32 + 1
+                let position = self.clusters[1..].partition_point(|cluster| cluster.writer < event);
+                position as u32 + 1
             }
         }
     }
@@ -99,7 +99,7 @@ impl Register<'_> {
         }
         let after = writers.iter().cycle().skip(1);
         let edges = writers.iter().zip(after).map(|(from, to)| self.step(*from, *to)).collect();
-        let refutation = if writers.len() == 1 { Refutation::Fact } else { Refutation::Cycle(edges) };
+        let refutation = if writers.len() == 1 { Refutation::Direct } else { Refutation::Cycle(edges) };
         let reason = "Each compare-and-set read what only the previous one wrote, in a cycle.";
         violation("read from the future", writers.iter().map(|writer| self.at(*writer)), reason, refutation)
     }

@@ -153,7 +153,7 @@ impl Register<'_> {
             let Some(cluster) = self.clusters.get_mut(number as usize) else {
                 let reason = "It read a value that no operation wrote.";
                 let anomaly = "read of a value that was never written";
-                return Reading::Wrong(violation(anomaly, [event], reason, Refutation::Fact));
+                return Reading::Wrong(violation(anomaly, [event], reason, Refutation::Direct));
             };
             self.read_from[at] = number;
             if let Action::Swap { .. } = event.action {

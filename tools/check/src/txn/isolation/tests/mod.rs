@@ -8,7 +8,7 @@ use crate::history::{History, Order};
 use crate::level::{Level, TXN_LEVELS};
 use crate::limits::Budget;
 use crate::txn::Kind;
-use crate::verdict::{Answer, Refutation, Relation, Verdict, Violation, Witness};
+use crate::verdict::{Refutation, Relation, Verdict, VerdictKind, Violation, Witness};
 use quorate_types::Rng;
 use small::{Do::R, Do::W, Input, Recipe, Small, random};
 
@@ -74,7 +74,7 @@ fn agree(seeds: std::ops::Range<u64>, recipe: impl Fn(&mut Rng) -> Recipe) {
         for (at, level) in TXN_LEVELS.into_iter().enumerate() {
             let verdict = verdict(level, &input);
             let expect = reference::holds(level, &small, &input.history);
-            let holds = verdict.answer() == Answer::Holds;
+            let holds = verdict.kind() == VerdictKind::Holds;
             assert_eq!(holds, expect, "{level}, seed {seed}: {verdict:#?} for {small:#?}");
             confirm(level, &small, &input.history, &verdict, seed);
             counts[at][usize::from(holds)] += 1;
@@ -105,10 +105,10 @@ fn confirm_without_time(small: &Small, violated: &[Level], seed: u64) {
         (Level::StrictSerializable, Level::StrongSessionSerializable),
         (Level::StrongSnapshotIsolation, Level::StrongSessionSnapshotIsolation),
     ] {
-        let expect = if violated.contains(&instead) { Answer::Violated } else { Answer::Unknown };
-        assert_eq!(verdict(level, &input).answer(), expect, "{level}, seed {seed}");
+        let expect = if violated.contains(&instead) { VerdictKind::Violated } else { VerdictKind::Unknown };
+        assert_eq!(verdict(level, &input).kind(), expect, "{level}, seed {seed}");
         assert_eq!(
-            verdict(instead, &input).answer() == Answer::Violated,
+            verdict(instead, &input).kind() == VerdictKind::Violated,
             violated.contains(&instead),
             "seed {seed}"
         );
@@ -156,19 +156,23 @@ fn blind_writes_agree_with_the_definitions() {
 }
 
 #[test]
-fn a_small_budget_gives_no_wrong_answer() {
+fn a_small_budget_gives_no_wrong_verdict() {
     let mut unknown = 0;
     for seed in 0..200 {
         let mut rng = Rng::new(seed);
         let recipe = Recipe { keys: 2, ..small_recipe(Kind::RwRegister, 12)(&mut rng) };
         let input = random(&mut rng, recipe).input();
         for level in TXN_LEVELS {
-            let expect = verdict(level, &input).answer();
+            let expect = verdict(level, &input).kind();
             for steps in [1, 30, 100, 300] {
                 let budget = Budget::of_steps(steps);
-                let answer = decide(level, &input.txns, &input.versions, &input.history, &budget).answer();
-                assert!(answer == expect || answer == Answer::Unknown, "{level}, seed {seed}, {steps} steps");
-                unknown += u32::from(answer == Answer::Unknown);
+                let verdict_kind =
+                    decide(level, &input.txns, &input.versions, &input.history, &budget).kind();
+                assert!(
+                    verdict_kind == expect || verdict_kind == VerdictKind::Unknown,
+                    "{level}, seed {seed}, {steps} steps"
+                );
+                unknown += u32::from(verdict_kind == VerdictKind::Unknown);
             }
         }
     }
@@ -197,7 +201,7 @@ fn names_do_not_matter() {
         }
         let [before, after] = [small.input(), renamed.input()];
         for level in TXN_LEVELS {
-            let [before, after] = [&before, &after].map(|input| verdict(level, input).answer());
+            let [before, after] = [&before, &after].map(|input| verdict(level, input).kind());
             assert_eq!(before, after, "{level}, seed {seed}");
         }
     }
@@ -213,7 +217,7 @@ fn large_histories_that_keep_a_level_are_found_to() {
             let input = small.input();
             for level in TXN_LEVELS {
                 let verdict = verdict(level, &input);
-                assert_eq!(verdict.answer(), Answer::Holds, "{level}, seed {seed}");
+                assert_eq!(verdict.kind(), VerdictKind::Holds, "{level}, seed {seed}");
                 confirm(level, &small, &input.history, &verdict, seed);
             }
         }

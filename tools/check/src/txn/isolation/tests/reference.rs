@@ -66,11 +66,11 @@ fn in_snapshots(
     serial: bool,
     must_see: &dyn Fn(usize, usize) -> bool,
 ) -> bool {
-    order.iter().enumerate().all(|(place, at)| {
+    order.iter().enumerate().all(|(index, at)| {
         let seen_at_least =
             (0..order.len()).rev().find(|other| must_see(order[*other], *at)).map_or(0, |last| last + 1);
-        (if serial { place } else { 0 }..=place).any(|snapshot| {
-            let meanwhile = order[snapshot..place].iter().flat_map(|other| writes(&small.steps[*other].does));
+        (if serial { index } else { 0 }..=index).any(|snapshot| {
+            let meanwhile = order[snapshot..index].iter().flat_map(|other| writes(&small.steps[*other].does));
             let is_alone =
                 meanwhile.into_iter().all(|(key, _)| writes(&small.steps[*at].does).all(|own| own.0 != key));
             snapshot >= seen_at_least && is_alone && reads_fit(small, &order[..snapshot], *at)
@@ -102,7 +102,7 @@ fn reads_fit(small: &Small, before: &[usize], at: usize) -> bool {
 
 /// The axioms of Biswas & Enea. In addition, lists must match the commit order.
 fn by_axiom(level: Level, small: &Small, order: &[usize], so: &dyn Fn(usize, usize) -> bool) -> bool {
-    let place = |at: usize| order.iter().position(|other| *other == at);
+    let index = |at: usize| order.iter().position(|other| *other == at);
     let has_written = |at: usize, key: u32| writes(&small.steps[at].does).any(|write| write.0 == key);
     let mut reads: Vec<(usize, u32, Option<usize>)> = Vec::new();
     for at in order.iter().copied().filter(|at| small.steps[*at].outcome == Outcome::Ok) {
@@ -124,7 +124,7 @@ fn by_axiom(level: Level, small: &Small, order: &[usize], so: &dyn Fn(usize, usi
         }
     }
     let comes_before =
-        |a: usize, b: Option<usize>| b.is_some_and(|b| place(a).is_some() && place(a) < place(b));
+        |a: usize, b: Option<usize>| b.is_some_and(|b| index(a).is_some() && index(a) < index(b));
     let respects_reads = reads
         .iter()
         .all(|(reader, _, source)| source.is_none_or(|source| comes_before(source, Some(*reader))));

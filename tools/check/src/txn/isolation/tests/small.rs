@@ -64,8 +64,8 @@ impl Small {
                 builder.call(call).unwrap();
             }
         }
-        let place = |at: usize| OpId(called.iter().position(|other| *other == at).unwrap() as u32);
-        (builder.finish().unwrap(), (0..self.steps.len()).map(place).collect())
+        let index = |at: usize| OpId(called.iter().position(|other| *other == at).unwrap() as u32);
+        (builder.finish().unwrap(), (0..self.steps.len()).map(index).collect())
     }
 
     /// Sorts the transactions by call. The other functions expect this order.
@@ -258,9 +258,9 @@ pub fn random(rng: &mut Rng, recipe: Recipe) -> Small {
             Kind::RwRegister => values.last().copied().into_iter().collect(),
         }
     };
-    for (place, at) in commits.iter().copied().enumerate() {
+    for (index, at) in commits.iter().copied().enumerate() {
         let stale = rng.chance(recipe.stale, 10);
-        let snapshot = if stale { rng.below(place as u64 + 1) as usize } else { place };
+        let snapshot = if stale { rng.below(index as u64 + 1) as usize } else { index };
         let mut own: Vec<(u32, u32)> = Vec::new();
         for does in &mut small.steps[at].does {
             match does {
@@ -268,9 +268,9 @@ pub fn random(rng: &mut Rng, recipe: Recipe) -> Small {
                 Do::R(key, seen) => {
                     let is_own = own.iter().any(|write| write.0 == *key);
                     let until = match recipe.kind {
-                        Kind::ListAppend if is_own => place,
+                        Kind::ListAppend if is_own => index,
                         // A transaction does not read its own write before it happens.
-                        _ if rng.chance(recipe.wild, 10) => rng.below(place as u64 + 1) as usize,
+                        _ if rng.chance(recipe.wild, 10) => rng.below(index as u64 + 1) as usize,
                         _ => snapshot,
                     };
                     *seen = state(until, *key);

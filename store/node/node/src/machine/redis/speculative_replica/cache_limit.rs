@@ -10,7 +10,7 @@ use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Eviction, Request};
-use quorate_types::{LogIndex, Time, UNANSWERED};
+use quorate_types::{LogIndex, NO_WAITER, Time};
 use std::time::Duration;
 
 /// How many keys one entry evicts.
@@ -66,7 +66,7 @@ impl SpeculativeReplica {
         cache.checked_at = now;
         if may_report && own < CacheShare::FULL {
             let report = RedisRequest {
-                origin: Origin::Here(UNANSWERED),
+                origin: Origin::Here(NO_WAITER),
                 body: Request::Shrink(own),
                 deadline: now + IDLE_INTERVAL,
                 seen: LogIndex(0),

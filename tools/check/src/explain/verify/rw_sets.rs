@@ -10,7 +10,7 @@
 //! (Bouajjani et al. 2017, §4).
 
 use super::operations::Operations;
-use super::{Flaw, Objection};
+use super::{Flaw, NotConfirmed};
 use crate::history::OpId;
 use crate::limits::Budget;
 use crate::model::{Access, Item};
@@ -21,20 +21,20 @@ pub struct Sessions {
     /// By session.
     pub ops: Vec<Vec<OpId>>,
     /// For each operation, its position within the session.
-    pub places: Vec<u32>,
+    pub positions: Vec<u32>,
 }
 
 impl Sessions {
     /// All operations that happened or may have happened.
     pub fn of(operations: &Operations<'_>) -> Sessions {
         let mut ops = vec![Vec::new(); operations.history.sessions.len()];
-        let mut places = vec![0; operations.history.ops.len()];
+        let mut positions = vec![0; operations.history.ops.len()];
         for item in &operations.items {
             let session: &mut Vec<OpId> = &mut ops[item.session.0 as usize];
-            places[item.id.at()] = session.len() as u32;
+            positions[item.id.at()] = session.len() as u32;
             session.push(item.id);
         }
-        Sessions { ops, places }
+        Sessions { ops, positions }
     }
 }
 
@@ -42,7 +42,7 @@ impl Sessions {
 pub type Cell = (u32, Option<u32>);
 
 /// The reads and writes of each operation.
-pub struct Facts {
+pub struct ReadWriteSets {
     /// For each operation, what it read and from which write. `None` is the initial value.
     pub reads: Vec<Vec<(Cell, Option<OpId>)>>,
     /// For each operation, what it wrote.
@@ -52,16 +52,19 @@ pub struct Facts {
 /// For each operation, the number of operations of each session among its causes.
 pub type Causes = Vec<Vec<u32>>;
 
-impl Facts {
+impl ReadWriteSets {
     /// Derives the facts. `None` if values do not determine them.
     ///
     /// # Errors
     /// If an operation read a value that nobody wrote, or if the budget is exhausted.
-    pub fn of(operations: &Operations<'_>, budget: &Budget<'_>) -> Result<Option<Facts>, Objection> {
+    pub fn of(
+        operations: &Operations<'_>,
+        budget: &Budget<'_>,
+    ) -> Result<Option<ReadWriteSets>, NotConfirmed> {
         let count = operations.history.ops.len();
         let mut writers: FxHashMap<(Cell, u32), Option<OpId>> = FxHashMap::default();
         let mut elements: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
-        let mut facts = Facts { reads: vec![Vec::new(); count], writes: vec![Vec::new(); count] };
+        let mut rw_sets = ReadWriteSets { reads: vec![Vec::new(); count], writes: vec![Vec::new(); count] };
         let mut found = Vec::with_capacity(operations.items.len());
         for item in &operations.items {
             let Some(accesses) = sure_accesses(operations, item) else { return Ok(None) };
@@ -77,12 +80,12 @@ impl Facts {
                 if let (object, Some(element)) = cell {
                     elements.entry(object).or_default().push(element);
                 }
-                facts.writes[item.id.at()].push(cell);
+                rw_sets.writes[item.id.at()].push(cell);
             }
             found.push((item.id, accesses));
         }
         for (id, accesses) in found {
-            let reads = &mut facts.reads[id.at()];
+            let reads = &mut rw_sets.reads[id.at()];
             for access in accesses {
                 match access {
                     Access::Read { object, value: None } => reads.push(((object, None), None)),
@@ -111,7 +114,7 @@ impl Facts {
                 }
             }
         }
-        Ok(Some(facts))
+        Ok(Some(rw_sets))
     }
 
     /// The causes of each operation. `None` if an operation is among its own causes.
@@ -133,7 +136,7 @@ impl Facts {
                         let pairs = all.iter_mut().zip(&causes[cause.at()]);
                         pairs.for_each(|(a, b)| *a = (*a).max(*b));
                         let of = session_of(cause);
-                        all[of] = all[of].max(sessions.places[cause.at()] + 1);
+                        all[of] = all[of].max(sessions.positions[cause.at()] + 1);
                     }
                     causes[id.at()] = all;
                     *done += 1;

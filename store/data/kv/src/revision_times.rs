@@ -1,12 +1,13 @@
 //! Records which revision the store had at which time, for compaction by age.
 //!
 //! **Problem.** A record in memory starts anew with the process, so nodes that restart often would never compact.
-//! **Idea.** The record is a row that follows from the log. It uses the cluster time, so it holds on other members.
+//! **Idea.** The record is a row that follows from the log. It uses the clock that the log carries
+//! (the *log time*), so it holds on other members.
 //! Old points are thinned out, so some hundred points cover any retention. **Invariant.** At the time of a point, the
 //! store had reached its revision.
 //!
 //! ```text
-//! count | cluster ns | revision | cluster ns | revision | …
+//! count | log time ns | revision | log time ns | revision | …
 //! ```
 
 use crate::row;
@@ -16,23 +17,24 @@ use quorate_types::{Bytes, Revision};
 use std::sync::Arc;
 
 /// The key of the row in the table `meta`.
-pub(crate) const TIMELINE_KEY: &[u8] = b"timeline";
+pub(crate) const REVISION_TIMES_KEY: &[u8] = b"times";
 /// There is at most one new point in this time.
 const INTERVAL_NS: u64 = 1_000_000_000;
 /// A point is removed if the time between its neighbors is at most their age divided by this.
 const AGE_SHARE: u64 = 4;
 
-/// Cluster times and revisions, oldest first. A copy costs O(1).
+/// Log times and revisions, oldest first. A copy costs O(1).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Timeline(Arc<[(u64, Revision)]>);
+pub(crate) struct RevisionTimes(Arc<[(u64, Revision)]>);
 
-impl Timeline {
+impl RevisionTimes {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
-        let Some(row) = rows.get(row::META, TIMELINE_KEY)? else { return Ok(Timeline::default()) };
+        let Some(row) = rows.get(row::META, REVISION_TIMES_KEY)? else { return Ok(RevisionTimes::default()) };
         let point =
             |reader: &mut Reader| Ok::<_, DecodeError>((reader.varint()?, Revision(reader.signed()?)));
-        let points = Reader::new(row).list(point).map_err(|_| row::corrupt("meta row", TIMELINE_KEY))?;
-        Ok(Timeline(points.into()))
+        let points =
+            Reader::new(row).list(point).map_err(|_| row::corrupt("meta row", REVISION_TIMES_KEY))?;
+        Ok(RevisionTimes(points.into()))
     }
 
     /// The store had `revision` at `then_ns`, and the time advances to `now_ns`. Returns the row if it changes.
@@ -68,18 +70,19 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use super::{INTERVAL_NS, Revision, Timeline};
+    use super::{INTERVAL_NS, Revision, RevisionTimes};
 
     #[test]
     fn few_points_cover_any_age() {
         const SECONDS: u64 = 20_000;
-        let mut timeline = Timeline::default();
+        let mut revision_times = RevisionTimes::default();
         for second in 2..SECONDS {
-            timeline.advance((second * INTERVAL_NS, Revision(second as i64)), (second + 1) * INTERVAL_NS);
+            revision_times
+                .advance((second * INTERVAL_NS, Revision(second as i64)), (second + 1) * INTERVAL_NS);
         }
-        assert!(timeline.0.len() < 80, "{}", timeline.0.len());
+        assert!(revision_times.0.len() < 80, "{}", revision_times.0.len());
         for age in 1..SECONDS - 2 {
-            let found = timeline.revision_at((SECONDS - age) * INTERVAL_NS).unwrap();
+            let found = revision_times.revision_at((SECONDS - age) * INTERVAL_NS).unwrap();
             assert!((age..=age + age / 4 + 1).contains(&(SECONDS - found.0 as u64)), "{age}: {found:?}");
         }
     }

@@ -1,20 +1,20 @@
-//! Remembers where paginated lists have stopped.
+//! Caches how many keys follow each page of a paginated list.
 //!
 //! **Problem.** Each page of a list reports how many keys are left, at the revision of the first page. Only the newest
 //! revision has counts. Counting an older one for each page would make the list quadratic. **Idea.** A revision never
 //! changes. So after a page, the node remembers how many keys follow, and the next page subtracts from that. This also
-//! works if other nodes have served the pages in between. **Invariant.** Bookmarks change only the cost of a read.
+//! works if other nodes have served the pages in between. **Invariant.** The cache changes only the cost of a read.
 
 use crate::request::KeyRange;
 use quorate_types::{Bytes, Lock, Revision};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-/// A new bookmark then replaces the oldest one.
-const BOOKMARKS_MAX: usize = 512;
+/// A new count then replaces the oldest one.
+const COUNTS_MAX: usize = 512;
 
 #[derive(Clone)]
-pub(crate) struct Bookmark {
+pub(crate) struct CachedCount {
     revision: Revision,
     /// The rest of the list.
     pub(crate) rest: KeyRange,
@@ -22,22 +22,22 @@ pub(crate) struct Bookmark {
     pub(crate) keys: u64,
 }
 
-/// All views of a store share them.
+/// All views of a store share it.
 #[derive(Clone, Default)]
-pub(crate) struct Bookmarks(Arc<Mutex<VecDeque<Bookmark>>>);
+pub(crate) struct CountCache(Arc<Mutex<VecDeque<CachedCount>>>);
 
-impl Bookmarks {
+impl CountCache {
     /// At the committed `revision`, `range` has this many keys after `last`.
     pub(crate) fn add(&self, revision: Revision, range: &KeyRange, last: &[u8], keys: u64) {
         // A copy, because the end may be a slice of a much larger buffer.
         let rest = KeyRange { key: [last, &[0]].concat().into(), end: Bytes::copy_from_slice(&range.end) };
         let mut all = self.0.hold();
-        all.truncate(BOOKMARKS_MAX - 1);
-        all.push_front(Bookmark { revision, rest, keys });
+        all.truncate(COUNTS_MAX - 1);
+        all.push_front(CachedCount { revision, rest, keys });
     }
 
-    /// The nearest bookmark at or before the start of `range`.
-    pub(crate) fn before(&self, revision: Revision, range: &KeyRange) -> Option<Bookmark> {
+    /// The nearest count at or before the start of `range`.
+    pub(crate) fn before(&self, revision: Revision, range: &KeyRange) -> Option<CachedCount> {
         let all = self.0.hold();
         let of_list = all.iter().filter(|one| one.revision == revision && one.rest.end == range.end);
         of_list.filter(|one| one.rest.key <= range.key).max_by_key(|one| &one.rest.key).cloned()
@@ -46,7 +46,7 @@ impl Bookmarks {
 
 #[cfg(test)]
 mod tests {
-    use super::{BOOKMARKS_MAX, Bookmarks, KeyRange, Revision};
+    use super::{COUNTS_MAX, CountCache, KeyRange, Revision};
     use crate::state::StoreState;
     use crate::{Command, DeleteRequest, Kv, PutRequest, RangeRequest, range};
     use quorate_table::{Bounds, Direction, MemoryTables, Read, Rows, TableError, TableId};
@@ -86,12 +86,13 @@ mod tests {
             kv.apply(kv.applied().0.next(), Term(1), Some(&command.into())).unwrap();
         }
         let (view, revision) = (kv.commit().unwrap().view, 2 * KEYS as i64 + 1);
-        let bookmarks: Vec<Bookmarks> = (0..nodes).map(|_| Bookmarks::default()).collect();
+        let count_cache: Vec<CountCache> = (0..nodes).map(|_| CountCache::default()).collect();
         let (range, limit) = (KeyRange::prefix(b"k/"), PAGE_KEYS as i64);
         let mut request = RangeRequest { range, limit, revision, ..RangeRequest::default() };
         for (page, first) in (0..KEYS).step_by(PAGE_KEYS).enumerate() {
             let rows = Counting(&**view.rows(), Cell::new(0));
-            let state = StoreState { rows: &rows, bookmarks: Some(&bookmarks[page % nodes]), ..view.state() };
+            let state =
+                StoreState { rows: &rows, count_cache: Some(&count_cache[page % nodes]), ..view.state() };
             let meter = crate::meter::Meter::new(crate::Cost::ANY);
             let found = range::range(&state, &request, state.at(revision, false).unwrap(), &meter).unwrap();
             let pairs = found.kvs.iter().map(|pair| (pair.key.clone(), pair.version));
@@ -120,10 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_bookmark_is_replaced() {
-        let (bookmarks, range) = (Bookmarks::default(), KeyRange { key: "b".into(), end: "c".into() });
-        (0..=BOOKMARKS_MAX as i64).for_each(|revision| bookmarks.add(Revision(revision), &range, b"a", 7));
-        let keys = |revision| bookmarks.before(Revision(revision), &range).map(|bookmark| bookmark.keys);
+    fn the_oldest_count_is_replaced() {
+        let (count_cache, range) = (CountCache::default(), KeyRange { key: "b".into(), end: "c".into() });
+        (0..=COUNTS_MAX as i64).for_each(|revision| count_cache.add(Revision(revision), &range, b"a", 7));
+        let keys = |revision| count_cache.before(Revision(revision), &range).map(|cached| cached.keys);
         assert_eq!((keys(0), keys(1)), (None, Some(7)));
     }
 }

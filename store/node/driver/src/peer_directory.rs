@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 /// report their addresses again when they connect.
 const INTRODUCED_MAX: usize = 128;
 
-pub struct Roster {
+pub struct PeerDirectory {
     me: NodeId,
     /// Until the first start is complete, this node communicates with no other.
     pub bootstrapping: Bootstrapping,
@@ -35,7 +35,7 @@ struct Peers {
     configured: BTreeMap<NodeId, Member>,
     /// Further addresses in the start options, of unknown members.
     join: Vec<String>,
-    introduced: BTreeMap<NodeId, Introduction>,
+    introduced: BTreeMap<NodeId, AdvertisedAddresses>,
     /// The other members that this node is connected with.
     connected: BTreeSet<NodeId>,
     /// The results of the failure detector.
@@ -44,7 +44,7 @@ struct Peers {
 
 /// The addresses that a node reports when it connects. They are not verified.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Introduction {
+pub struct AdvertisedAddresses {
     /// `host:port` for other nodes; can be empty.
     pub peer_address: String,
     pub client_urls: Vec<String>,
@@ -72,7 +72,7 @@ impl Peers {
     }
 }
 
-impl Roster {
+impl PeerDirectory {
     /// The cluster as node `me` was started. `is_new`: it is an initial member that starts for the first time.
     pub fn new(me: NodeId, members: &[Member], is_new: bool) -> Self {
         let state = Peers {
@@ -83,7 +83,7 @@ impl Roster {
             connected: BTreeSet::new(),
             health: BTreeMap::new(),
         };
-        Roster {
+        PeerDirectory {
             me,
             bootstrapping: Bootstrapping::default(),
             configured_cluster: ClusterId(0),
@@ -99,8 +99,8 @@ impl Roster {
     pub fn with_options(self, config: &NodeConfig) -> Self {
         self.state.hold().join = config.join.clone();
         let redis_address = config.redis_address.clone();
-        self.introduce(self.me, Introduction { redis_address, ..Introduction::default() });
-        Roster { configured_cluster: config.cluster_id(), ..self }
+        self.introduce(self.me, AdvertisedAddresses { redis_address, ..AdvertisedAddresses::default() });
+        PeerDirectory { configured_cluster: config.cluster_id(), ..self }
     }
 
     /// Accesses the known members. Must not change the set of accepted nodes.
@@ -178,7 +178,7 @@ impl Roster {
     }
 
     /// Stores the addresses of a node that was accepted, or of this one when it starts.
-    pub fn introduce(&self, id: NodeId, node: Introduction) {
+    pub fn introduce(&self, id: NodeId, node: AdvertisedAddresses) {
         let Peers { known, introduced, .. } = &mut *self.state.hold();
         if introduced.len() >= INTRODUCED_MAX {
             introduced.retain(|id, _| known.list().present.contains_key(id));
@@ -230,7 +230,7 @@ impl Roster {
 
 #[cfg(test)]
 mod tests {
-    use super::{Introduction, Roster};
+    use super::{AdvertisedAddresses, PeerDirectory};
     use crate::config::NodeConfig;
     use quorate_membership::{GroupNeeds, Member, MemberCommand, Members};
     use quorate_types::NodeId;
@@ -241,46 +241,47 @@ mod tests {
         Member::new(NodeId(id), "", &format!("h{id}:1"))
     }
 
-    fn introduce(roster: &Roster, id: u64, peer_address: &str) {
-        let node = Introduction { peer_address: peer_address.to_owned(), ..Introduction::default() };
-        roster.introduce(NodeId(id), node);
+    fn introduce(peer_directory: &PeerDirectory, id: u64, peer_address: &str) {
+        let node =
+            AdvertisedAddresses { peer_address: peer_address.to_owned(), ..AdvertisedAddresses::default() };
+        peer_directory.introduce(NodeId(id), node);
     }
 
-    fn check(roster: &Roster, expect: &[(u64, &[&str])]) {
+    fn check(peer_directory: &PeerDirectory, expect: &[(u64, &[&str])]) {
         let addresses = |addresses: &[&str]| addresses.iter().map(|address| (*address).to_owned()).collect();
         let expect: BTreeMap<_, Vec<String>> =
             expect.iter().map(|(id, all)| (NodeId(*id), addresses(all))).collect();
-        assert_eq!(roster.addresses(), expect);
+        assert_eq!(peer_directory.addresses(), expect);
     }
 
     #[test]
     fn needed_nodes_are_contacted() {
-        let roster = Roster::new(NodeId(1), &[member(1)], false);
+        let peer_directory = PeerDirectory::new(NodeId(1), &[member(1)], false);
         let need = |ids: Option<&[u64]>| {
             let members = ids.map(|ids| ids.iter().copied().map(NodeId).collect());
-            roster.set_needs(0, GroupNeeds { members, is_led: true });
+            peer_directory.set_needs(0, GroupNeeds { members, is_led: true });
         };
         need(Some(&[1, 2]));
         let list = Members::of([member(1), member(2)], 7);
         let list = list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("there is another voter");
-        roster.set_list(Arc::new(list));
-        check(&roster, &[(2, &["h2:1"])]);
+        peer_directory.set_list(Arc::new(list));
+        check(&peer_directory, &[(2, &["h2:1"])]);
         need(None);
-        introduce(&roster, 3, "h3:1");
-        check(&roster, &[(3, &["h3:1"])]);
+        introduce(&peer_directory, 3, "h3:1");
+        check(&peer_directory, &[(3, &["h3:1"])]);
         need(Some(&[1]));
-        check(&roster, &[]);
+        check(&peer_directory, &[]);
     }
 
     #[test]
     fn a_member_that_has_moved_is_tried_at_all_addresses() {
         let configured = Member::new(NodeId(2), "", "new:1");
-        let roster = Roster::new(NodeId(1), &[member(1), configured], false);
-        roster.set_list(Arc::new(Members::of([member(1), member(2)], 0)));
-        check(&roster, &[(2, &["h2:1", "new:1"])]);
-        introduce(&roster, 2, "newest:1");
-        roster.set_needs(0, GroupNeeds { members: None, is_led: false });
-        check(&roster, &[(2, &["h2:1", "new:1", "newest:1"])]);
+        let peer_directory = PeerDirectory::new(NodeId(1), &[member(1), configured], false);
+        peer_directory.set_list(Arc::new(Members::of([member(1), member(2)], 0)));
+        check(&peer_directory, &[(2, &["h2:1", "new:1"])]);
+        introduce(&peer_directory, 2, "newest:1");
+        peer_directory.set_needs(0, GroupNeeds { members: None, is_led: false });
+        check(&peer_directory, &[(2, &["h2:1", "new:1", "newest:1"])]);
     }
 
     /// Members that joined have random ids, which are not in the start options.
@@ -289,12 +290,13 @@ mod tests {
         let configured = Member::new(NodeId(7), "c", "new-c:1");
         let join = ["new-b:1", "h1:1"].map(str::to_owned).into();
         let options = NodeConfig { join, ..NodeConfig::default() };
-        let roster = Roster::new(NodeId(1), &[member(1), configured], false).with_options(&options);
+        let peer_directory =
+            PeerDirectory::new(NodeId(1), &[member(1), configured], false).with_options(&options);
         let listed = [member(1), Member::new(NodeId(2), "b", "b:1"), Member::new(NodeId(3), "c", "c:1")];
-        roster.set_list(Arc::new(Members::of(listed, 0)));
-        check(&roster, &[(2, &["b:1", "new-b:1"]), (3, &["c:1", "new-c:1", "new-b:1"])]);
+        peer_directory.set_list(Arc::new(Members::of(listed, 0)));
+        check(&peer_directory, &[(2, &["b:1", "new-b:1"]), (3, &["c:1", "new-c:1", "new-b:1"])]);
         assert_eq!(
-            roster.known_addresses(NodeId(2)),
+            peer_directory.known_addresses(NodeId(2)),
             ["b:1"],
             "the other addresses belong to unknown members"
         );
@@ -303,20 +305,21 @@ mod tests {
     #[test]
     fn a_member_with_several_addresses_is_tried_at_each_one() {
         let both = Member::new(NodeId(2), "", "a:1,b:1");
-        let roster = Roster::new(NodeId(1), &[member(1), both.clone()], false);
-        roster.set_list(Arc::new(Members::of([member(1), both], 0)));
-        check(&roster, &[(2, &["a:1", "b:1"])]);
+        let peer_directory = PeerDirectory::new(NodeId(1), &[member(1), both.clone()], false);
+        peer_directory.set_list(Arc::new(Members::of([member(1), both], 0)));
+        check(&peer_directory, &[(2, &["a:1", "b:1"])]);
     }
 
     #[test]
     fn listed_urls_have_priority_over_reported_ones() {
-        let roster = Roster::new(NodeId(1), &[member(2)], false);
+        let peer_directory = PeerDirectory::new(NodeId(1), &[member(2)], false);
         let client_urls = vec!["http://said".to_owned()];
-        roster.introduce(NodeId(2), Introduction { client_urls, ..Introduction::default() });
-        roster.set_list(Arc::new(Members::of([member(2)], 0)));
-        assert_eq!(roster.members()[0].client_urls, ["http://said"]);
+        peer_directory
+            .introduce(NodeId(2), AdvertisedAddresses { client_urls, ..AdvertisedAddresses::default() });
+        peer_directory.set_list(Arc::new(Members::of([member(2)], 0)));
+        assert_eq!(peer_directory.members()[0].client_urls, ["http://said"]);
         let listed = Member { client_urls: vec!["http://listed".to_owned()], ..member(2) };
-        roster.set_list(Arc::new(Members::of([listed], 0)));
-        assert_eq!(roster.members()[0].client_urls, ["http://listed"]);
+        peer_directory.set_list(Arc::new(Members::of([listed], 0)));
+        assert_eq!(peer_directory.members()[0].client_urls, ["http://listed"]);
     }
 }

@@ -4,10 +4,10 @@
 //! set whose elements are added only once is treated as one register per element: adding an element sets its register,
 //! and reading the set reads all registers. So sets need no separate method.
 //!
-//! **Invariant:** with [`Facts::complete`], an order of operations is legal if and only if each read of `x` comes after
-//! its source, without another write of `x` in between. Otherwise, this is necessary only for writes that are `sure`:
-//! an operation such as compare-and-set by another session, whose result is not checked, may have left the object
-//! unchanged.
+//! **Invariant:** with [`ReadWriteSets::complete`], an order of operations is legal if and only if each read of `x`
+//! comes after its source, without another write of `x` in between. Otherwise, this is necessary only for writes that
+//! are `sure`: an operation such as compare-and-set by another session, whose result is not checked, may have left the
+//! object unchanged.
 
 use super::case::Case;
 use crate::limits::{Exhausted, Held};
@@ -26,7 +26,7 @@ pub(super) struct Read {
 }
 
 /// Reads and writes of all operations.
-pub(super) struct Facts {
+pub(super) struct ReadWriteSets {
     /// By operation.
     pub reads: Vec<Vec<Read>>,
     /// By operation: the objects that it writes in any state.
@@ -39,7 +39,7 @@ pub(super) struct Facts {
 
 pub(super) enum Found<'a> {
     /// The facts, and the memory reserved for them.
-    Facts(Facts, Held<'a, 'a>),
+    ReadWriteSets(ReadWriteSets, Held<'a, 'a>),
     /// This operation read a value that was never written.
     Unwritten(u32),
     /// The values do not identify the sources.
@@ -73,17 +73,17 @@ struct Collector {
     objects: FxHashMap<(u32, Option<u32>), u32>,
     /// By set: its added elements.
     elements: FxHashMap<u32, Vec<u32>>,
-    facts: Facts,
+    rw_sets: ReadWriteSets,
 }
 
-impl Facts {
+impl ReadWriteSets {
     /// Collects the reads and writes of all operations.
     ///
     /// # Errors
     /// If the budget is exhausted.
     pub fn find<'a>(case: &Case<'a>, results: Results) -> Result<Found<'a>, Exhausted> {
         let blank = || vec![Vec::new(); case.len()];
-        let facts = Facts {
+        let rw_sets = ReadWriteSets {
             reads: vec![Vec::new(); case.len()],
             writes: blank(),
             writers: Vec::new(),
@@ -93,7 +93,7 @@ impl Facts {
             writers: Writers::default(),
             objects: FxHashMap::default(),
             elements: FxHashMap::default(),
-            facts,
+            rw_sets,
         };
         let mut seen: Vec<Vec<Access>> = Vec::with_capacity(case.len());
         for (at, item) in case.items.iter().enumerate() {
@@ -105,7 +105,7 @@ impl Facts {
             let sure = !item.certain
                 || results == Results::All
                 || case.model.accesses(item.call, false, &mut others);
-            collector.facts.complete &= sure;
+            collector.rw_sets.complete &= sure;
             if !collector.writes(at as u32, &own, sure) {
                 return Ok(Found::Nothing);
             }
@@ -119,14 +119,14 @@ impl Facts {
             if let Some(end) = collector.reads(at as u32, accesses) {
                 return Ok(end);
             }
-            let count = collector.facts.reads[at].len();
+            let count = collector.rw_sets.reads[at].len();
             held.grow((count * size_of::<Read>()) as u64)?;
             total += count;
             if total > MAX_READS {
                 return Ok(Found::Nothing);
             }
         }
-        Ok(Found::Facts(collector.facts, held))
+        Ok(Found::ReadWriteSets(collector.rw_sets, held))
     }
 }
 
@@ -152,7 +152,7 @@ impl Collector {
             if !matches!(writer, Writer::One(first) if *first == op) {
                 *writer = Writer::Several;
             }
-            let writes = &mut self.facts.writes[op as usize];
+            let writes = &mut self.rw_sets.writes[op as usize];
             if writes.contains(&object) {
                 return false;
             }
@@ -168,11 +168,11 @@ impl Collector {
             elements.sort_unstable();
             elements.dedup();
         }
-        self.facts.writers = vec![Vec::new(); self.objects.len()];
+        self.rw_sets.writers = vec![Vec::new(); self.objects.len()];
         for (session, ops) in case.sessions.ops.iter().enumerate() {
             for op in ops {
-                for object in &self.facts.writes[*op as usize] {
-                    let writers = &mut self.facts.writers[*object as usize];
+                for object in &self.rw_sets.writes[*op as usize] {
+                    let writers = &mut self.rw_sets.writers[*object as usize];
                     match writers.last_mut() {
                         Some((last, ops)) if *last == session as u32 => ops.push(*op),
                         _ => writers.push((session as u32, vec![*op])),
@@ -194,7 +194,7 @@ impl Collector {
                         Some(Some(Writer::Several)) => return Some(Found::Nothing),
                         Some(None) => return Some(Found::Unwritten(op)),
                     };
-                    let reads = &self.facts.reads[op as usize];
+                    let reads = &self.rw_sets.reads[op as usize];
                     if reads.iter().any(|read| read.object == object && read.source != source) {
                         return Some(Found::Nothing);
                     }
@@ -223,11 +223,11 @@ impl Collector {
     }
 
     fn note(&mut self, op: u32, object: u32, source: u32) {
-        if object as usize >= self.facts.writers.len() {
-            self.facts.writers.resize(object as usize + 1, Vec::new());
+        if object as usize >= self.rw_sets.writers.len() {
+            self.rw_sets.writers.resize(object as usize + 1, Vec::new());
         }
         let read = Read { object, source };
-        let reads = &mut self.facts.reads[op as usize];
+        let reads = &mut self.rw_sets.reads[op as usize];
         if reads.last() != Some(&read) {
             reads.push(read);
         }

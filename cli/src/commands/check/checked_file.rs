@@ -7,7 +7,7 @@ use quorate_check::history::{History, OpId, Order};
 use quorate_check::judge;
 use quorate_check::level::Level;
 use quorate_check::subject::Subject;
-use quorate_check::verdict::{Answer, Refutation, Report, Verdict, Violation, Witness};
+use quorate_check::verdict::{Refutation, Report, Verdict, VerdictKind, Violation, Witness};
 use quorate_command::output::counted;
 use serde_json::{Value, json};
 use std::fmt::{self, Write as _};
@@ -17,7 +17,7 @@ use std::time::Duration;
 const FINDINGS_SHOWN: usize = 5;
 
 /// The result for one file.
-pub(super) struct Judged {
+pub(super) struct CheckedFile {
     pub(super) name: String,
     pub(super) format: Format,
     pub(super) history: History,
@@ -34,10 +34,10 @@ pub(super) struct Judged {
     pub(super) took: Duration,
 }
 
-impl Judged {
-    /// The answer for the requested level.
-    pub(super) fn answer(&self) -> Answer {
-        self.report.verdict(self.demanded).map_or(Answer::Unknown, Verdict::answer)
+impl CheckedFile {
+    /// The verdict for the requested level.
+    pub(super) fn verdict_kind(&self) -> VerdictKind {
+        self.report.verdict(self.demanded).map_or(VerdictKind::Unknown, Verdict::kind)
     }
 
     /// The levels that hold and are not implied by another one that holds.
@@ -48,8 +48,11 @@ impl Judged {
 
     /// One line, for many files.
     pub(super) fn line(&self) -> String {
-        let (answer, model, strongest) = (self.answer(), self.subject.name(), self.strongest());
-        format!("{answer:<9} {:<24} {model:<14} strongest: {strongest:<24} {}", self.demanded, self.name)
+        let (verdict_kind, model, strongest) = (self.verdict_kind(), self.subject.name(), self.strongest());
+        format!(
+            "{verdict_kind:<9} {:<24} {model:<14} strongest: {strongest:<24} {}",
+            self.demanded, self.name
+        )
     }
 
     /// The full report as text.
@@ -66,10 +69,10 @@ impl Judged {
         let mut levels: Vec<&(Level, Verdict)> = self.report.levels.iter().collect();
         levels.sort_by_key(|(level, _)| *level != self.demanded);
         for (level, verdict) in levels {
-            let line = format!("  {level:<36}{:<10}{}", verdict.answer(), remark(verdict));
+            let line = format!("  {level:<36}{:<10}{}", verdict.kind(), remark(verdict));
             writeln!(out, "{}", line.trim_end())?;
         }
-        for (name, value) in &self.report.facts {
+        for (name, value) in &self.report.statistics {
             writeln!(out, "  {name:<36}{value}")?;
         }
         let strongest = if self.report.levels.len() == judge::levels(self.subject).len() {
@@ -119,7 +122,7 @@ impl Judged {
     /// The results of the independent verifier.
     fn proofs(&self, out: &mut String) -> fmt::Result {
         let decided = self.confirmed.iter().filter(|(level, _)| {
-            self.report.verdict(*level).is_some_and(|verdict| verdict.answer() != Answer::Unknown)
+            self.report.verdict(*level).is_some_and(|verdict| verdict.kind() != VerdictKind::Unknown)
         });
         let confirmed = decided.clone().filter(|(_, check)| *check == Check::Confirmed).count();
         writeln!(out, "\nIndependently verified proofs: {confirmed} of {}.", decided.clone().count())?;
@@ -183,8 +186,12 @@ impl Judged {
             let rules_out: Vec<&str> = finding.rules_out.iter().map(|level| level.name()).collect();
             json!({ "violation": self.violation(&finding.violation), "rules_out": rules_out })
         });
-        let facts: serde_json::Map<String, Value> =
-            self.report.facts.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+        let statistics: serde_json::Map<String, Value> = self
+            .report
+            .statistics
+            .iter()
+            .map(|(name, value)| (name.clone(), value.as_str().into()))
+            .collect();
         let strongest: Vec<&str> = self.report.strongest().into_iter().map(Level::name).collect();
         json!({
             "file": self.name,
@@ -196,11 +203,11 @@ impl Judged {
             "sessions": self.history.sessions.len(),
             "real_time": self.history.order == Order::RealTime,
             "demanded": self.demanded.name(),
-            "answer": self.answer().to_string(),
+            "verdict": self.verdict_kind().to_string(),
             "strongest": strongest,
             "levels": levels,
             "findings": findings.collect::<Vec<_>>(),
-            "facts": facts,
+            "statistics": statistics,
             "read_ms": self.read.as_millis() as u64,
             "took_ms": self.took.as_millis() as u64,
             "peak_memory_bytes": peak_memory_bytes(),
@@ -220,32 +227,32 @@ impl Judged {
     }
 
     fn verdict(&self, level: Level, verdict: &Verdict) -> Value {
-        let answer = verdict.answer().to_string();
+        let verdict_kind = verdict.kind().to_string();
         match verdict {
             Verdict::Holds(Witness::Implied(stronger)) => {
-                json!({ "level": level.name(), "answer": answer, "because": stronger.name() })
+                json!({ "level": level.name(), "verdict": verdict_kind, "because": stronger.name() })
             }
             Verdict::Holds(Witness::Orders(orders)) => {
                 let orders = orders
                     .iter()
                     .map(|order| json!({ "scope": order.scope, "operations": self.ids(&order.ops) }));
-                json!({ "level": level.name(), "answer": answer, "orders": orders.collect::<Vec<_>>() })
+                json!({ "level": level.name(), "verdict": verdict_kind, "orders": orders.collect::<Vec<_>>() })
             }
             Verdict::Holds(Witness::Views(views)) => {
                 let views = views.iter().map(|view| {
                     let session = &*self.history.sessions[view.session.0 as usize];
                     json!({ "session": session, "for": view.op.map(|id| id.0), "operations": self.ids(&view.order) })
                 });
-                json!({ "level": level.name(), "answer": answer, "views": views.collect::<Vec<_>>() })
+                json!({ "level": level.name(), "verdict": verdict_kind, "views": views.collect::<Vec<_>>() })
             }
             Verdict::Holds(Witness::Argument(argument)) => {
-                json!({ "level": level.name(), "answer": answer, "argument": argument })
+                json!({ "level": level.name(), "verdict": verdict_kind, "argument": argument })
             }
             Verdict::Violated(violation) => {
-                json!({ "level": level.name(), "answer": answer, "violation": self.violation(violation) })
+                json!({ "level": level.name(), "verdict": verdict_kind, "violation": self.violation(violation) })
             }
             Verdict::Unknown(unknown) => {
-                json!({ "level": level.name(), "answer": answer, "why": unknown.to_string() })
+                json!({ "level": level.name(), "verdict": verdict_kind, "why": unknown.to_string() })
             }
         }
     }
@@ -259,7 +266,7 @@ impl Judged {
                 "scope": stuck.scope, "order": self.ids(&stuck.order), "state": stuck.state,
                 "blocked": stuck.blocked.iter().map(|(id, why)| json!({ "operation": id.0, "why": why })).collect::<Vec<_>>(),
             } }),
-            Refutation::Fact => json!("fact"),
+            Refutation::Direct => json!("direct"),
             Refutation::Implied(weaker) => json!({ "because": weaker.name() }),
         };
         let ops: Vec<Value> = violation.ops.iter().map(|id| self.op(*id)).collect();
