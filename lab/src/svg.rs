@@ -2,6 +2,9 @@
 
 use std::fmt::{Display, Write};
 
+/// x and y, from the top left corner.
+type Point = (f64, f64);
+
 /// A chart that is being drawn. `style` has further attributes of an element.
 pub(crate) struct Svg(String);
 
@@ -17,17 +20,17 @@ impl Svg {
         writeln!(self.0, "{element}").expect("a string takes everything");
     }
 
-    pub(crate) fn text(&mut self, (x, y): (f64, f64), style: &str, text: impl Display) {
+    pub(crate) fn text(&mut self, (x, y): Point, style: &str, text: impl Display) {
         self.put(format_args!("<text x=\"{x:.1}\" y=\"{y:.1}\" {style}>{text}</text>"));
     }
 
-    pub(crate) fn rect(&mut self, (x, y): (f64, f64), (width, height): (f64, f64), color: &str) {
+    pub(crate) fn rect(&mut self, (x, y): Point, width: f64, height: f64, color: &str) {
         self.put(format_args!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" fill=\"{color}\"/>"
         ));
     }
 
-    pub(crate) fn dot(&mut self, (x, y): (f64, f64), color: &str) {
+    pub(crate) fn dot(&mut self, (x, y): Point, color: &str) {
         self.put(format_args!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2\" fill=\"{color}\"/>"));
     }
 
@@ -39,17 +42,17 @@ impl Svg {
     }
 
     /// A horizontal line with its label to the left.
-    pub(crate) fn grid_line(&mut self, (from, to): (f64, f64), y: f64, label: impl Display) {
+    pub(crate) fn grid_line(&mut self, from: f64, to: f64, y: f64, label: impl Display) {
         self.put(format_args!("<path d=\"M{from} {y:.1}H{to:.1}\" stroke=\"#ddd\"/>"));
         self.text((from - 8.0, y + 4.0), "text-anchor=\"end\" fill=\"#555\"", label);
     }
 
     /// A dashed vertical line.
-    pub(crate) fn moment(&mut self, x: f64, (top, bottom): (f64, f64)) {
+    pub(crate) fn moment(&mut self, x: f64, top: f64, bottom: f64) {
         self.put(format_args!("<path d=\"M{x:.1} {top}V{bottom}\" stroke=\"#555\" stroke-dasharray=\"4\"/>"));
     }
 
-    pub(crate) fn curve(&mut self, points: impl Iterator<Item = (f64, f64)>, color: &str) {
+    pub(crate) fn curve(&mut self, points: impl Iterator<Item = Point>, color: &str) {
         let points: Vec<String> = points.map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
         let points = points.join(" ");
         self.put(format_args!(

@@ -36,7 +36,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         _ => return Err(USAGE.to_owned()),
     };
     packages::need(&["ca-certificates", "dpkg-dev", "umoci"])?;
-    let [deb, list] = [("cargo-deb", "3.8.0"), ("cargo-cyclonedx", "0.5.10")].map(|tool| install(root, tool));
+    let [deb, list] = [("cargo-deb", "3.8.0"), ("cargo-cyclonedx", "0.5.10")]
+        .map(|(name, version)| install(root, name, version));
 
     let files = empty(root.join("target/release-files"))?;
     let name = format!("quorate-{VERSION}-linux-{ARCH}");
@@ -58,7 +59,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 }
 
 /// Installs a tool of cargo below `target/tools`, unless it is there.
-fn install(root: &Path, (name, version): (&str, &str)) -> Result<PathBuf, String> {
+fn install(root: &Path, name: &str, version: &str) -> Result<PathBuf, String> {
     let dir = root.join("target/tools").join(format!("{name}-{version}"));
     let program = dir.join("bin").join(name);
     if !program.exists() {

@@ -17,7 +17,7 @@ pub(crate) fn run(input: &[u8]) {
     std::fs::write(file.path(), pages(input)).expect("the disk has space");
     let Ok(backup) = Backup::open(file.path(), true) else { return };
     drop((backup.status(), backup.keyspace()));
-    if let Ok((kv, _)) = backup.fill(Box::new(MemoryTables::new()), None, None, (LogIndex(1), Term(1))) {
+    if let Ok((kv, _)) = backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1)) {
         quorate_kv::verify(&kv.view()).expect("a restored store is intact");
     }
 }

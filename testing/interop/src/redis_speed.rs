@@ -179,7 +179,8 @@ type Measured = [f64; 3];
 
 impl Column {
     fn start(
-        (subject, title): (Subject, &'static str),
+        subject: Subject,
+        title: &'static str,
         options: &Options,
         binary: &Path,
         dir: &Path,
@@ -214,10 +215,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         None => compare::build(root)?,
     };
     let dir = root.join("target/redis-speed");
-    let started = options
-        .subjects()
-        .enumerate()
-        .map(|(at, subject)| Column::start(subject, &options, &binary, &dir.join(at.to_string())));
+    let started = options.subjects().enumerate().map(|(at, (subject, title))| {
+        Column::start(subject, title, &options, &binary, &dir.join(at.to_string()))
+    });
     let mut columns = started.collect::<Result<Vec<_>, _>>()?;
     for round in 0..options.rounds {
         for (at, row) in options.rows().into_iter().enumerate() {

@@ -38,7 +38,7 @@ pub(super) fn draw(shops: [&[Second]; 2], phases: &Phases) -> String {
     let x = |second: f64| LEFT + (WIDTH - LEFT - RIGHT) * second / phases.end as f64;
     let (slow, repaired) = (x(phases.slow as f64), x(phases.repaired as f64));
     let mut svg = Svg::new(WIDTH, height);
-    svg.rect((slow, 34.0), (repaired - slow, height - 60.0), "#f4f4f4");
+    svg.rect((slow, 34.0), repaired - slow, height - 60.0, "#f4f4f4");
     svg.text((slow + 6.0, 48.0), "fill=\"#555\"", "one query is slow");
     svg.text((20.0, 22.0), "font-size=\"16\"", "One slow query, and what it does to six services");
     for (shop, (name, color)) in NAMES.iter().zip(COLORS).enumerate() {
@@ -51,7 +51,7 @@ pub(super) fn draw(shops: [&[Second]; 2], phases: &Phases) -> String {
         let y = |value: f64| top + PANEL_HEIGHT * (1.0 - value / highest);
         svg.text((LEFT, top - 8.0), "font-weight=\"bold\"", title);
         for value in [0.0, 0.5, 1.0].map(|part| highest * part) {
-            svg.grid_line((LEFT, WIDTH - RIGHT), y(value), format_args!("{value}{unit}"));
+            svg.grid_line(LEFT, WIDTH - RIGHT, y(value), format_args!("{value}{unit}"));
         }
         for (seconds, color) in shops.iter().zip(COLORS) {
             let points = seconds.iter().enumerate();

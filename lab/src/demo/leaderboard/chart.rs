@@ -40,7 +40,7 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
     for (us, label) in
         [(1e2, "0.1 ms"), (1e3, "1 ms"), (1e4, "10 ms"), (1e5, "100 ms"), (1e6, "1 s"), (1e7, "10 s")]
     {
-        svg.grid_line((MARGIN, WIDTH - MARGIN), y(us), label);
+        svg.grid_line(MARGIN, WIDTH - MARGIN, y(us), label);
     }
     for second in (0..=seconds.len()).step_by((seconds.len() / 10).max(1)) {
         let at = x(second as f64, seconds.len());
@@ -48,7 +48,7 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
     }
     for (at, what) in events {
         let at = x(*at, seconds.len());
-        svg.moment(at, (MARGIN, bottom));
+        svg.moment(at, MARGIN, bottom);
         svg.text((at + 4.0, MARGIN + 12.0), "", what);
     }
     for (position, Line { name, color, of }) in LINES.iter().enumerate() {

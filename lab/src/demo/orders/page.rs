@@ -76,11 +76,11 @@ fn chart(sagas: &[&Saga], faults: &[(u64, &str)]) -> String {
     };
     let y = |time_ms: u64| BOTTOM - (BOTTOM - TOP) * (time_ms.max(1) as f64).log10().min(5.0) / 5.0;
     for (time_ms, label) in TIMES_MS {
-        svg.grid_line((LEFT, RIGHT), y(time_ms), label);
+        svg.grid_line(LEFT, RIGHT, y(time_ms), label);
     }
     for (row, (at_ms, text)) in faults.iter().enumerate() {
         let bottom = BOTTOM + 16.0 * (row as f64 + 1.0);
-        svg.moment(x(*at_ms), (TOP, bottom));
+        svg.moment(x(*at_ms), TOP, bottom);
         let anchor = if x(*at_ms) > RIGHT / 2.0 { "text-anchor=\"end\"" } else { "" };
         let shift = if anchor.is_empty() { 4.0 } else { -4.0 };
         svg.text((x(*at_ms) + shift, bottom), anchor, text);

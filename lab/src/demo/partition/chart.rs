@@ -25,7 +25,7 @@ pub(super) fn draw(requests: &[Request], schedule: &Schedule) -> String {
     let (cut, reconnected) = (x(schedule.cut as f64), x(schedule.reconnected as f64));
     let title = format!("What clients could do while {region} was cut off, and how stale their reads were");
     let mut svg = Svg::new(WIDTH, height);
-    svg.rect((cut, 40.0), (reconnected - cut, height - 60.0), "#f4f4f4");
+    svg.rect((cut, 40.0), reconnected - cut, height - 60.0, "#f4f4f4");
     svg.text((cut + 6.0, 56.0), "fill=\"#555\"", format_args!("{region} is cut off"));
     svg.text((20.0, 26.0), "font-size=\"16\"", title);
     svg.text((20.0, 44.0), "fill=\"#555\"", "green: reads and writes, yellow: only reads, red: neither");
@@ -53,7 +53,7 @@ fn panel(svg: &mut Svg, requests: &[Request], schedule: &Schedule, number: usize
                 Service::Nothing => "#e74c3c",
             };
             let (from, to) = (x(second as f64), x((second + 1) as f64));
-            svg.rect((from, lane), (to - from - 1.0, LANE_HEIGHT - 1.0), fill);
+            svg.rect((from, lane), to - from - 1.0, LANE_HEIGHT - 1.0, fill);
         }
     }
     staleness(svg, requests, schedule, number, x);
@@ -71,8 +71,8 @@ fn staleness(
     let bottom = top + LANE_HEIGHT * REGIONS.len() as f64 + 6.0 + STALENESS_HEIGHT;
     let longest = (schedule.reconnected - schedule.cut) as f64;
     let y = |staleness: f64| bottom - STALENESS_HEIGHT * (staleness / longest).min(1.0);
-    svg.grid_line((LEFT, WIDTH - RIGHT), y(0.0), "up to date");
-    svg.grid_line((LEFT, WIDTH - RIGHT), y(longest), format_args!("{longest} s old"));
+    svg.grid_line(LEFT, WIDTH - RIGHT, y(0.0), "up to date");
+    svg.grid_line(LEFT, WIDTH - RIGHT, y(longest), format_args!("{longest} s old"));
     let end = Duration::from_secs(schedule.end);
     let reads = requests.iter().filter(|read| !read.is_write && read.succeeded && read.sent <= end);
     for read in reads.filter(|read| read.keyspace == number) {

@@ -40,7 +40,7 @@ async fn a_snapshot_is_a_whole_backup() {
     let path = dir.path().join("snapshot");
     std::fs::write(&path, &file).unwrap();
     let backup = Backup::open(&path, false).unwrap();
-    let filled = backup.fill(Box::new(MemoryTables::new()), None, None, (LogIndex(1), Term(1))).unwrap().1;
+    let filled = backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1)).unwrap().1;
     assert_eq!((filled.keys, filled.revision.0), (50, revision));
     fixture.close().await;
 }

@@ -162,9 +162,11 @@ impl Kv {
         let Some(envelope) = envelope else {
             return Ok(Applied { outcome: Ok(Outcome::Done), revision: meta.revision });
         };
-        let before = (meta.log_time_ns, meta.revision);
+        let (before_ns, revision_before) = (meta.log_time_ns, meta.revision);
         meta.log_time_ns = meta.log_time_ns.max(envelope.log_time_ns);
-        if let Some(revision_times) = self.indexes.revision_times.advance(before, meta.log_time_ns) {
+        if let Some(revision_times) =
+            self.indexes.revision_times.advance(before_ns, revision_before, meta.log_time_ns)
+        {
             self.store.rows.put_unhashed(row::META, Bytes::from_static(REVISION_TIMES_KEY), revision_times);
         }
         match self.apply_envelope(envelope, is_awaited) {

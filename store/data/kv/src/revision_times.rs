@@ -38,7 +38,7 @@ impl RevisionTimes {
     }
 
     /// The store had `revision` at `then_ns`, and the time advances to `now_ns`. Returns the row if it changes.
-    pub(crate) fn advance(&mut self, (then_ns, revision): (u64, Revision), now_ns: u64) -> Option<Bytes> {
+    pub(crate) fn advance(&mut self, then_ns: u64, revision: Revision, now_ns: u64) -> Option<Bytes> {
         let (last_ns, last) = self.0.last().copied().unwrap_or((0, Revision(1)));
         if revision <= last || now_ns - last_ns < INTERVAL_NS {
             return None;
@@ -77,8 +77,7 @@ mod tests {
         const SECONDS: u64 = 20_000;
         let mut revision_times = RevisionTimes::default();
         for second in 2..SECONDS {
-            revision_times
-                .advance((second * INTERVAL_NS, Revision(second as i64)), (second + 1) * INTERVAL_NS);
+            revision_times.advance(second * INTERVAL_NS, Revision(second as i64), (second + 1) * INTERVAL_NS);
         }
         assert!(revision_times.0.len() < 80, "{}", revision_times.0.len());
         for age in 1..SECONDS - 2 {

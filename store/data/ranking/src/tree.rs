@@ -190,7 +190,7 @@ impl Tree {
         loop {
             let path = self.path_to(slab, item);
             let at = self.leaves.get(path.leaf).count_before(slab, item, false);
-            if self.put(slab, &path, at, (item.key, slot), CAPACITY) {
+            if self.put(slab, &path, at, item.key, slot, CAPACITY) {
                 return;
             }
         }
@@ -200,24 +200,24 @@ impl Tree {
     pub fn append(&mut self, slab: &Slab, key: u64, slot: Slot) {
         if self.len == 0 {
             self.root = self.leaves.add(Keys::default());
-            assert!(self.put(slab, &self.path_to(slab, Item { key, member: &[] }), 0, (key, slot), CAPACITY));
+            assert!(self.put(slab, &self.path_to(slab, Item { key, member: &[] }), 0, key, slot, CAPACITY));
             return;
         }
         loop {
             let (path, last) = self.path_at(self.len - 1);
-            if self.put(slab, &path, last + 1, (key, slot), BULK_FILL) {
+            if self.put(slab, &path, last + 1, key, slot, BULK_FILL) {
                 return;
             }
         }
     }
 
     /// Inserts a member at a position of a leaf. If the leaf is full, makes space, and the caller must try again.
-    fn put(&mut self, slab: &Slab, path: &Path, at: usize, new: (u64, Slot), fill: usize) -> bool {
+    fn put(&mut self, slab: &Slab, path: &Path, at: usize, key: u64, slot: Slot, fill: usize) -> bool {
         if self.leaves.get(path.leaf).len() >= fill {
             self.make_space(slab, path, at, fill);
             return false;
         }
-        self.leaves.get_mut(path.leaf).insert(at, new.0, new.1);
+        self.leaves.get_mut(path.leaf).insert(at, key, slot);
         self.len += 1;
         for (inner, child) in path.steps() {
             self.inners.get_mut(*inner).add_one(usize::from(*child));

@@ -371,8 +371,8 @@ impl Dataset {
         self.taken_expiries.remember(database, self.state.database(database), keys);
     }
 
-    pub(crate) fn taken_expiry(&self, key: (u16, &[u8])) -> Option<i64> {
-        self.taken_expiries.get(key)
+    pub(crate) fn taken_expiry(&self, database: u16, key: &[u8]) -> Option<i64> {
+        self.taken_expiries.get(database, key)
     }
 
     /// Sets the subscribers of the messages that commands publish. Without them, nothing is published.

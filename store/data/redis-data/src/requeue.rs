@@ -40,7 +40,7 @@ pub(crate) fn requeue(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> 
 fn add(edit: &mut Edit<'_>, key: &Bytes, change: Change) -> bool {
     let is_new = !edit.view().exists(key);
     let has_changed = edit.make(change).changed;
-    if is_new && let Some(at_ms) = edit.dataset.taken_expiry((edit.database, key)) {
+    if is_new && let Some(at_ms) = edit.dataset.taken_expiry(edit.database, key) {
         edit.make(Change::ExpireAt { key: key.clone(), at_ms });
     }
     has_changed

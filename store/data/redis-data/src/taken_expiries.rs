@@ -29,14 +29,14 @@ impl TakenExpiries {
         }
         for key in keys {
             if let Some(entry) = database.get(key) {
-                self.set((number, key), entry.expires_at_ms);
+                self.set(number, key, entry.expires_at_ms);
             }
         }
     }
 
     /// Remembers the expiry of a key, by its database and name.
-    fn set(&mut self, key: (u16, &[u8]), expires_at_ms: Option<i64>) {
-        let key = identity(key);
+    fn set(&mut self, database: u16, key: &[u8], expires_at_ms: Option<i64>) {
+        let key = identity(database, key);
         self.latest.retain(|(known, _)| *known != key);
         let Some(expires_at_ms) = expires_at_ms else { return };
         if self.latest.len() == KEYS_MAX {
@@ -45,13 +45,13 @@ impl TakenExpiries {
         self.latest.push_back((key, expires_at_ms));
     }
 
-    pub(crate) fn get(&self, key: (u16, &[u8])) -> Option<i64> {
-        let key = identity(key);
+    pub(crate) fn get(&self, database: u16, key: &[u8]) -> Option<i64> {
+        let key = identity(database, key);
         self.latest.iter().find(|(known, _)| *known == key).map(|(_, expires_at_ms)| *expires_at_ms)
     }
 }
 
-fn identity((database, key): (u16, &[u8])) -> (u16, StateHash) {
+fn identity(database: u16, key: &[u8]) -> (u16, StateHash) {
     let mut hash = StateHash::default();
     hash.add_item(key);
     (database, hash)
@@ -66,11 +66,11 @@ mod tests {
         let mut expiries = TakenExpiries::default();
         let key = |number: usize| number.to_le_bytes();
         for number in 0..=KEYS_MAX {
-            expiries.set((0, &key(number)), Some(7));
+            expiries.set(0, &key(number), Some(7));
         }
-        let get = |expiries: &TakenExpiries, number| expiries.get((0, &key(number)));
+        let get = |expiries: &TakenExpiries, number| expiries.get(0, &key(number));
         assert_eq!([0, 1, KEYS_MAX].map(|number| get(&expiries, number)), [None, Some(7), Some(7)]);
-        expiries.set((0, &key(1)), None);
-        assert_eq!((get(&expiries, 1), expiries.get((1, &key(2)))), (None, None));
+        expiries.set(0, &key(1), None);
+        assert_eq!((get(&expiries, 1), expiries.get(1, &key(2))), (None, None));
     }
 }

@@ -74,7 +74,8 @@ impl Backup {
         tables: Box<dyn Tables>,
         upto: Option<Revision>,
         bump: Option<i64>,
-        (index, term): (LogIndex, Term),
+        index: LogIndex,
+        term: Term,
     ) -> Result<(Kv, Filled), FillError> {
         self.check_revision(upto)?;
         let failed = |source| FillError::Import { path: self.path.clone(), source };

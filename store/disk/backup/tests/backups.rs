@@ -26,7 +26,7 @@ fn of_etcd() -> PathBuf {
 }
 
 fn fill(backup: &Backup, upto: Option<i64>) -> Result<(Kv, Filled), FillError> {
-    backup.fill(Box::new(MemoryTables::new()), upto.map(Revision), None, LAST)
+    backup.fill(Box::new(MemoryTables::new()), upto.map(Revision), None, LAST.0, LAST.1)
 }
 
 fn pairs_at(view: &View, revision: i64) -> Vec<KeyValue> {
@@ -197,7 +197,7 @@ fn a_restored_revision_can_be_raised() {
     let backup = Backup::open(&of_etcd(), false).unwrap();
     let raised = |backup: &Backup, upto: Option<i64>, expect: i64| {
         let tables = Box::new(MemoryTables::new());
-        let (mut kv, filled) = backup.fill(tables, upto.map(Revision), Some(1000), LAST).unwrap();
+        let (mut kv, filled) = backup.fill(tables, upto.map(Revision), Some(1000), LAST.0, LAST.1).unwrap();
         assert_eq!((filled.revision, filled.compacted), (Revision(expect), Revision(expect)));
         let view = kv.view();
         verify(&view).unwrap();

@@ -93,18 +93,19 @@ impl Args {
         let dir = self.data.clone().unwrap_or_else(|| PathBuf::from("quorate-data").join(&self.name));
         let config = self.config(&dir)?;
         let keyspaces: Vec<Keyspace> = sources.values().map(|(keyspace, _)| keyspace.clone()).collect();
+        let (index, term) = RESTORED;
         let reports = restore(&config, &keyspaces, |keyspace, tables| match &sources[&keyspace.name].1 {
             Source::Keys(backup) => {
                 let upto = self.revision.map(Revision);
                 let (kv, filled) = backup
-                    .fill(tables, upto, self.bump_revision, RESTORED)
+                    .fill(tables, upto, self.bump_revision, index, term)
                     .map_err(|error| stopped(&error))?;
                 Ok((RestoredData::Keys(kv), Report::Keys(filled)))
             }
             Source::Redis(file) => {
                 let mut data = RestoredRedis::new(tables);
                 let key_counts = redis_file::restore(file, &mut data)?;
-                let state = data.finish(RESTORED);
+                let state = data.finish(index, term);
                 let state = state.map_err(|error| Failure::new(format!("{}: {error}", file.display())))?;
                 Ok((RestoredData::Redis(state), Report::Redis(key_counts)))
             }

@@ -186,7 +186,7 @@ impl<'a> BreadthFirst<'a> {
                 self.arrive(space, Head { link, placed: head.placed + 1, ..head }, &mut done)?;
             }
             let after = space.machine.step(head.state, front)?;
-            self.moves.find(space, &self.window, (head.state, head.spent, &done), after.is_some())?;
+            self.moves.find(space, &self.window, head.state, head.spent, &done, after.is_some())?;
             self.expand(space, head, &mut done)?;
             if let Some(state) = after {
                 let link = self.tree.push(head.link, front)?;

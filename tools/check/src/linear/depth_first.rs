@@ -161,7 +161,7 @@ impl<'a> DepthFirst<'a> {
             }
             self.next = 2;
         }
-        self.moves.find(space, &self.window, (self.state, self.spent, &self.done), after.is_some())?;
+        self.moves.find(space, &self.window, self.state, self.spent, &self.done, after.is_some())?;
         let Some(op) = self.moves.ops().nth(self.next as usize - 2) else { return Ok(None) };
         let state = space.machine.step(self.state, op)?;
         Ok(Some((op, state.expect("only legal moves are found"))))

@@ -78,7 +78,8 @@ impl<'a> Machine<'a> {
             let Some(next) = self.step(state, first)? else { return Ok(false) };
             return Ok(self.peek(next, then)?.is_legal);
         }
-        Ok(self.states.allows(state, self.call(first), self.call(then)))
+        let ((first, first_seen), (then, then_seen)) = (self.call(first), self.call(then));
+        Ok(self.states.allows(state, first, first_seen, then, then_seen))
     }
 
     /// A state as text, for display.

@@ -79,7 +79,9 @@ impl Moves {
         &mut self,
         space: &mut Space<'_>,
         window: &Window<'_>,
-        (state, spent, done): (u32, SpentId, &[u64]),
+        state: u32,
+        spent: SpentId,
+        done: &[u64],
         is_legal: bool,
     ) -> Result<(), Exhausted> {
         self.list.clear();

@@ -99,7 +99,7 @@ pub trait States {
     /// The effect of a call, without adding the state after it.
     fn peek(&self, state: u32, call: u32, seen: bool) -> CallEffect;
     /// Whether `then` is legal after `first`. The flag of each call says whether its result is known.
-    fn allows(&self, state: u32, first: (u32, bool), then: (u32, bool)) -> bool;
+    fn allows(&self, state: u32, first: u32, first_seen: bool, then: u32, then_seen: bool) -> bool;
     /// [`Model::show_state`].
     fn show(&self, state: u32) -> String;
 }
@@ -215,9 +215,9 @@ impl<M: Model> States for Table<'_, M> {
         CallEffect { is_legal: after.is_some(), stays: after.as_ref() == Some(before) }
     }
 
-    fn allows(&self, state: u32, first: (u32, bool), then: (u32, bool)) -> bool {
-        let between = self.parsed.step(&self.states[state as usize], first.0, first.1);
-        between.is_some_and(|state| self.parsed.step(&state, then.0, then.1).is_some())
+    fn allows(&self, state: u32, first: u32, first_seen: bool, then: u32, then_seen: bool) -> bool {
+        let between = self.parsed.step(&self.states[state as usize], first, first_seen);
+        between.is_some_and(|state| self.parsed.step(&state, then, then_seen).is_some())
     }
 
     fn show(&self, state: u32) -> String {

@@ -48,7 +48,9 @@ enum Returned {
 }
 
 /// The number of copies of each value, by priority and value.
-type Content = Ordered<(i64, u32), u32>;
+type Content = Ordered<Entry, u32>;
+/// A priority and a value.
+type Entry = (i64, u32);
 
 /// The possible contents of the queue: at least one, sorted by hash, without duplicates.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -56,11 +58,11 @@ pub struct Contents(Box<[Content]>);
 
 const FUNCTIONS: &str = "insert and delete-min";
 
-fn insert(content: &Content, entry: (i64, u32)) -> Content {
+fn insert(content: &Content, entry: Entry) -> Content {
     content.with(entry, content.get(&entry).map_or(1, |count| count + 1))
 }
 
-fn remove(content: &Content, entry: (i64, u32)) -> Content {
+fn remove(content: &Content, entry: Entry) -> Content {
     match content.get(&entry) {
         Some(count) if *count > 1 => content.with(entry, count - 1),
         _ => content.without(&entry),

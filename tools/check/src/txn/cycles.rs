@@ -124,7 +124,7 @@ impl<'g> Searcher<'g> {
                         return Ok(best.map_or(Found::CutShort, Found::Cycle));
                     }
                     let limit = each_try.min(left);
-                    let (cycle, steps) = self.through_edge(components, query, (node, at), limit);
+                    let (cycle, steps) = self.through_edge(components, query, node, at, limit);
                     budget.step(steps)?;
                     left -= steps.min(left);
                     cut_short |= cycle.is_none() && steps >= limit;
@@ -155,20 +155,21 @@ impl<'g> Searcher<'g> {
         &mut self,
         components: &Components,
         query: &Query,
-        start: (u32, u32),
+        start: u32,
+        first_arc: u32,
         limit: u64,
     ) -> (Option<Vec<Step>>, u64) {
         let graph = self.graph;
-        let first = graph.arcs(start.0)[start.1 as usize];
+        let first = graph.arcs(start)[first_arc as usize];
         let mut steps = 0;
         self.tries += 1;
         self.queue.clear();
         let Some(memory) = query.remember(first.label(), 0) else { return (None, 1) };
         let state = first.to * MEMORIES as u32 + memory;
-        self.meet(state, (u32::MAX, start.1), false);
+        self.meet(state, u32::MAX, first_arc, false);
         while let Some(state) = self.queue.pop_front() {
             let (node, memory) = (state / MEMORIES as u32, state % MEMORIES as u32);
-            if node == start.0 {
+            if node == start {
                 return (Some(self.walk(start, state)), steps);
             }
             for (at, arc) in (0..).zip(graph.arcs(node)) {
@@ -180,10 +181,10 @@ impl<'g> Searcher<'g> {
                 if query.policy == Policy::Once && arc.label() == Label::Rw {
                     continue;
                 }
-                if arc.to == start.0 && !query.accepts(memory) {
+                if arc.to == start && !query.accepts(memory) {
                     continue;
                 }
-                self.meet(arc.to * MEMORIES as u32 + memory, (state, at), arc.label() == Label::On);
+                self.meet(arc.to * MEMORIES as u32 + memory, state, at, arc.label() == Label::On);
             }
             if steps >= limit {
                 break;
@@ -192,12 +193,12 @@ impl<'g> Searcher<'g> {
         (None, steps)
     }
 
-    fn meet(&mut self, state: u32, came: (u32, u32), is_free: bool) {
+    fn meet(&mut self, state: u32, from_state: u32, arc: u32, is_free: bool) {
         if self.met[state as usize] == self.tries {
             return;
         }
         self.met[state as usize] = self.tries;
-        self.came[state as usize] = came;
+        self.came[state as usize] = (from_state, arc);
         if is_free {
             self.queue.push_front(state);
         } else {
@@ -206,12 +207,12 @@ impl<'g> Searcher<'g> {
     }
 
     /// The cycle that ends in this state, without auxiliary nodes.
-    fn walk(&self, start: (u32, u32), end: u32) -> Vec<Step> {
+    fn walk(&self, start: u32, end: u32) -> Vec<Step> {
         let mut path = Vec::new();
         let mut state = end;
         loop {
             let (before, at) = self.came[state as usize];
-            let from = if before == u32::MAX { start.0 } else { before / MEMORIES as u32 };
+            let from = if before == u32::MAX { start } else { before / MEMORIES as u32 };
             path.push((from, self.graph.arcs(from)[at as usize]));
             if before == u32::MAX {
                 break;

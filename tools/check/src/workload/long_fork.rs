@@ -85,7 +85,7 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
             budget.step(less.seen.len() as u64)?;
             let (Some(x), Some(y)) = (less.ahead_of(more), more.ahead_of(less)) else { continue };
             forks += 1;
-            report_fork(history, (less, x), (more, y), &parsed.writes, &mut findings);
+            report_fork(history, less, x, more, y, &parsed.writes, &mut findings);
         }
     }
     if reads == 0 {
@@ -100,12 +100,13 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
 
 fn report_fork(
     history: &History,
-    first: (&Read<'_>, &Value),
-    second: (&Read<'_>, &Value),
+    a: &Read<'_>,
+    x: &Value,
+    b: &Read<'_>,
+    y: &Value,
     writes: &FxHashMap<&Value, Write<'_>>,
     findings: &mut Findings,
 ) {
-    let ((a, x), (b, y)) = (first, second);
     let writers = [x, y].into_iter().filter_map(|key| writes.get(key)).map(|write| write.id);
     let ops: Vec<OpId> = writers.chain([a.id, b.id]).collect();
     findings.violation_of("long fork", &ops, &[Level::Invariant, Level::SnapshotIsolation], || {

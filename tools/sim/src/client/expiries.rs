@@ -23,9 +23,9 @@ impl Expiries {
     }
 
     /// Adds a value with a time to live.
-    pub(super) fn add(&mut self, now: Time, written: (u64, u64), ttl_ms: u64) {
+    pub(super) fn add(&mut self, now: Time, key: u64, value: u64, ttl_ms: u64) {
         let least = if self.are_clocks_true { Duration::from_millis(ttl_ms) } else { Duration::ZERO };
-        self.waiting.insert((now + least, written));
+        self.waiting.insert((now + least, (key, value)));
     }
 
     /// Removes and returns a value that can have expired.

@@ -185,18 +185,18 @@ impl Recorder {
 
     /// Remembers when a value can disappear, if it expires or can be evicted.
     fn note_written(&mut self, now: Time, call: &ApiCall) {
-        let (written, ttl_ms) = match call {
-            ApiCall::PutFor { key, value, ttl_ms } if !self.is_cache => ((*key, *value), *ttl_ms),
+        let (key, value, ttl_ms) = match call {
+            ApiCall::PutFor { key, value, ttl_ms } if !self.is_cache => (*key, *value, *ttl_ms),
             ApiCall::Put { key, value }
             | ApiCall::PutFor { key, value, .. }
             | ApiCall::CompareAndSet { key, to: value, .. }
                 if self.is_cache =>
             {
-                ((*key, *value), 0)
+                (*key, *value, 0)
             }
             _ => return,
         };
-        self.expiries.add(now, written, ttl_ms);
+        self.expiries.add(now, key, value, ttl_ms);
     }
 
     /// Records that values can disappear from now on, if their time has come.

@@ -66,7 +66,7 @@ impl Deadlines {
             self.queue.pop();
             let Some((node, due)) = self.open.get(&request).copied() else { continue };
             match self.awake.get(&node).filter(|awake| now.since(awake.last) <= STILL_AFTER) {
-                Some(awake) if awake.since + WAKING < now => return late(now, request, (node, due)),
+                Some(awake) if awake.since + WAKING < now => return late(now, request, node, due),
                 Some(awake) => self.queue.push(Reverse((awake.since + WAKING, request))),
                 None => self.queue.push(Reverse((now + WAKING, request))),
             }
@@ -78,13 +78,13 @@ impl Deadlines {
     pub(super) fn check_all(&self, now: Time, nodes: &[NodeId]) -> Check {
         let is_late = |(_, (node, due)): &(&RequestId, &(NodeId, Time))| *due < now && nodes.contains(node);
         match self.open.iter().find(is_late) {
-            Some((request, pending)) => late(now, *request, *pending),
+            Some((request, (node, due))) => late(now, *request, *node, *due),
             None => Ok(()),
         }
     }
 }
 
-fn late(now: Time, request: RequestId, (node, due): (NodeId, Time)) -> Check {
+fn late(now: Time, request: RequestId, node: NodeId, due: Time) -> Check {
     let description =
         format!("Request {request} at node {node} was due by {due} and is still pending at {now}.");
     broken(Invariant::Liveness, description)

@@ -33,9 +33,11 @@ impl Tree {
         if level == self.height {
             self.add_root(slab);
         } else if level == 0 {
-            make_space_below(&mut self.leaves, &mut self.inners, slab, path.steps[0], edge);
+            let (inner, child) = path.steps[0];
+            make_space_below(&mut self.leaves, &mut self.inners, slab, inner, child, edge);
         } else {
-            self.make_space_inner(slab, path.steps[level], edge);
+            let (inner, child) = path.steps[level];
+            self.make_space_inner(slab, inner, child, edge);
         }
     }
 
@@ -48,10 +50,10 @@ impl Tree {
         self.height += 1;
     }
 
-    fn make_space_inner(&mut self, slab: &Slab, step: (u32, u8), edge: Edge) {
-        let mut parent = *self.inners.get(step.0);
-        share_or_split(&mut self.inners, &mut parent, slab, usize::from(step.1), edge);
-        *self.inners.get_mut(step.0) = parent;
+    fn make_space_inner(&mut self, slab: &Slab, inner: u32, child: u8, edge: Edge) {
+        let mut parent = *self.inners.get(inner);
+        share_or_split(&mut self.inners, &mut parent, slab, usize::from(child), edge);
+        *self.inners.get_mut(inner) = parent;
     }
 
     /// After a removal from the path's leaf: removes empty nodes, and fills nodes below the minimum from a neighbor.
@@ -157,10 +159,11 @@ fn make_space_below(
     leaves: &mut Arena<super::Keys>,
     inners: &mut Arena<Inner>,
     slab: &Slab,
-    step: (u32, u8),
+    inner: u32,
+    child: u8,
     edge: Edge,
 ) {
-    share_or_split(leaves, inners.get_mut(step.0), slab, usize::from(step.1), edge);
+    share_or_split(leaves, inners.get_mut(inner), slab, usize::from(child), edge);
 }
 
 /// Moves some members of a full child to a neighbor with free space, or splits it. The parent must have space for one

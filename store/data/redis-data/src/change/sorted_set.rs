@@ -24,8 +24,8 @@ pub(super) fn change(set: &mut SortedSet, change: &Change, undo_log: &mut ValueU
         }
         Change::RemoveBetween { ends, .. } => {
             let [(first, first_score), (last, last_score)] = &**ends;
-            let start = set.count_before((*first_score, first), false);
-            let ranks = start..set.count_before((*last_score, last), true).max(start);
+            let start = set.count_before(*first_score, first, false);
+            let ranks = start..set.count_before(*last_score, last, true).max(start);
             let count = ranks.len();
             if count > 0 {
                 let before = set.remove_ranks(ranks, undo_log.is_recorded());

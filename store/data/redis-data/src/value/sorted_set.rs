@@ -228,7 +228,7 @@ impl SortedSet {
     }
 
     /// The number of members before a score and name, which need not exist; with `or_equal`, including an equal one.
-    pub(crate) fn count_before(&self, (score, member): (Score, &[u8]), or_equal: bool) -> usize {
+    pub(crate) fn count_before(&self, score: Score, member: &[u8], or_equal: bool) -> usize {
         match &self.members {
             Members::Packed(packed) => {
                 let position = (score, member);

@@ -272,16 +272,17 @@ impl Raft {
         &mut self,
         from: NodeId,
         term: Term,
-        last: (LogIndex, Term),
+        last_index: LogIndex,
+        last_term: Term,
         out: &mut Vec<Effect>,
     ) {
         let granted = term > self.hard_state.term
             && !self.has_active_leader()
-            && self.is_up_to_date(last.0, last.1)
+            && self.is_up_to_date(last_index, last_term)
             && !self.disk.has_failed();
         if self.has_active_leader() {
             coverage_points::PRE_VOTE_REFUSED_FOR_LEADER.reach();
-        } else if !self.is_up_to_date(last.0, last.1) {
+        } else if !self.is_up_to_date(last_index, last_term) {
             coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
         }
         self.send(from, Body::PreVoteReply { granted, gap_before: self.reported_gap() }, out);
@@ -301,15 +302,21 @@ impl Raft {
         term > self.hard_state.term && !transfer && self.has_active_leader()
     }
 
-    pub(super) fn on_vote(&mut self, from: NodeId, last: (LogIndex, Term), out: &mut Vec<Effect>) {
+    pub(super) fn on_vote(
+        &mut self,
+        from: NodeId,
+        last_index: LogIndex,
+        last_term: Term,
+        out: &mut Vec<Effect>,
+    ) {
         let mut is_free = self.hard_state.vote.is_none_or(|vote| vote == from) && self.leader.is_none();
         bug!(VoteTwice, is_free = self.leader.is_none());
         let is_voted = self.hard_state.vote == Some(from);
-        let may_vote = is_free && self.is_up_to_date(last.0, last.1) && !self.disk.has_failed();
+        let may_vote = is_free && self.is_up_to_date(last_index, last_term) && !self.disk.has_failed();
         if !may_vote && !is_voted {
             if self.hard_state.vote.is_some() {
                 coverage_points::VOTE_REFUSED_AS_GIVEN.reach();
-            } else if !self.is_up_to_date(last.0, last.1) {
+            } else if !self.is_up_to_date(last_index, last_term) {
                 coverage_points::VOTE_REFUSED_FOR_SHORTER_LOG.reach();
             }
             return self.refuse_vote(from, out);

@@ -45,7 +45,8 @@ impl Raft {
     pub(super) fn on_append(
         &mut self,
         leader: NodeId,
-        previous: (LogIndex, Term),
+        previous_index: LogIndex,
+        previous_term: Term,
         mut entries: Vec<Entry>,
         commit: LogIndex,
         out: &mut Vec<Effect>,
@@ -58,16 +59,16 @@ impl Raft {
         if self.needs_snapshot() {
             return self.request_snapshot(leader, out);
         }
-        let last = LogIndex(previous.0.0 + entries.len() as u64);
-        let mut has_previous = self.log.term_at(previous.0) == Some(previous.1);
-        bug!(SkipPreviousTermCheck, has_previous = previous.0 <= self.log.last_index());
-        if previous.0 < self.commit {
+        let last = LogIndex(previous_index.0 + entries.len() as u64);
+        let mut has_previous = self.log.term_at(previous_index) == Some(previous_term);
+        bug!(SkipPreviousTermCheck, has_previous = previous_index <= self.log.last_index());
+        if previous_index < self.commit {
             // Committed entries are equal on all members, so the comparison can start after them.
             coverage_points::APPEND_BEHIND_COMMIT.reach();
-            let known = (self.commit.0 - previous.0.0) as usize;
+            let known = (self.commit.0 - previous_index.0) as usize;
             entries.drain(..known.min(entries.len()));
         } else if !has_previous {
-            return self.reject_append(leader, previous, out);
+            return self.reject_append(leader, previous_index, previous_term, out);
         }
         self.take_entries(entries);
         self.following.verify(last.max(self.commit));
@@ -110,12 +111,18 @@ impl Raft {
         self.role = self.passive_role();
     }
 
-    fn reject_append(&mut self, leader: NodeId, previous: (LogIndex, Term), out: &mut Vec<Effect>) {
+    fn reject_append(
+        &mut self,
+        leader: NodeId,
+        previous_index: LogIndex,
+        previous_term: Term,
+        out: &mut Vec<Effect>,
+    ) {
         coverage_points::APPEND_REJECTED.reach();
-        let (index, term) = self.log.last_not_above(previous.0, previous.1);
+        let (index, term) = self.log.last_not_above(previous_index, previous_term);
         let hint_index = index.max(self.commit);
         let hint_term = self.log.term_at(hint_index).unwrap_or(term);
-        let body = Body::AppendRejected { rejected: previous.0, hint_index, hint_term };
+        let body = Body::AppendRejected { rejected: previous_index, hint_index, hint_term };
         self.send(leader, body, out);
     }
 

@@ -236,7 +236,7 @@ impl Raft {
         let Message { term, body } = message;
         match body {
             Body::PreVote { last_index, last_term } => {
-                return self.on_pre_vote(from, term, (last_index, last_term), out);
+                return self.on_pre_vote(from, term, last_index, last_term, out);
             }
             Body::Vote { transfer, .. } if self.ignores_vote(term, transfer) => {
                 return coverage_points::VOTE_IGNORED_FOR_LEADER.reach();
@@ -282,14 +282,14 @@ impl Raft {
         match body {
             Body::PreVote { .. } => unreachable!("handled before the term was checked"),
             Body::PreVoteReply { granted, gap_before } => self.on_pre_vote_reply(from, granted, gap_before),
-            Body::Vote { last_index, last_term, .. } => self.on_vote(from, (last_index, last_term), out),
+            Body::Vote { last_index, last_term, .. } => self.on_vote(from, last_index, last_term, out),
             Body::VoteReply { granted, gap_before } => self.on_vote_reply(from, granted, gap_before, out),
             Body::Append { previous_index, previous_term, entries, commit } => {
-                self.on_append(from, (previous_index, previous_term), entries, commit, out);
+                self.on_append(from, previous_index, previous_term, entries, commit, out);
             }
             Body::AppendAccepted { matched } => self.on_append_accepted(from, matched, out),
             Body::AppendRejected { rejected, hint_index, hint_term } => {
-                self.on_append_rejected(from, rejected, (hint_index, hint_term), out);
+                self.on_append_rejected(from, rejected, hint_index, hint_term, out);
             }
             Body::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round, out),
             Body::HeartbeatReply { round } => self.on_heartbeat_reply(from, round, out),

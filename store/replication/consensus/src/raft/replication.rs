@@ -113,16 +113,17 @@ impl Raft {
         &mut self,
         from: NodeId,
         rejected: LogIndex,
-        hint: (LogIndex, Term),
+        hint_index: LogIndex,
+        hint_term: Term,
         out: &mut Vec<Effect>,
     ) {
         let now = self.now;
-        let (mut found, term) = self.log.last_not_above(hint.0, hint.1);
-        if self.config.reads_log_from_disk && term > hint.1 {
-            found = self.log.last_compacted_not_above(hint.1);
+        let (mut found, term) = self.log.last_not_above(hint_index, hint_term);
+        if self.config.reads_log_from_disk && term > hint_term {
+            found = self.log.last_compacted_not_above(hint_term);
         }
         // If the hint is before the compaction point, so is the entry that the member needs.
-        let next = found.min(hint.0).next().min(rejected);
+        let next = found.min(hint_index).next().min(rejected);
         if next < rejected && self.log.term_at(next.previous()) != self.log.term_at(next) {
             coverage_points::HINT_SKIPPED_TERM.reach();
         }

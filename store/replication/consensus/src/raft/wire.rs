@@ -103,7 +103,7 @@ impl Codec for Message {
         let (kind, term) = (input.u8()?, input.read()?);
         let body = Body::decode_as(kind, input)?;
         if let Body::Append { previous_index, previous_term, entries, .. } = &body
-            && !are_next((*previous_index, *previous_term), entries, term)
+            && !are_next(*previous_index, *previous_term, entries, term)
         {
             return Err(DecodeError::Invalid { field: "entries" });
         }
@@ -113,10 +113,10 @@ impl Codec for Message {
 
 /// Whether the entries follow the last one without gaps, and their terms never decrease up to `term`. The log asserts
 /// this.
-fn are_next(mut last: (LogIndex, Term), entries: &[Entry], term: Term) -> bool {
+fn are_next(mut last_index: LogIndex, mut last_term: Term, entries: &[Entry], term: Term) -> bool {
     entries.iter().all(|entry| {
-        let is_next = entry.index == last.0.next() && entry.term >= last.1 && entry.term <= term;
-        last = (entry.index, entry.term);
+        let is_next = entry.index == last_index.next() && entry.term >= last_term && entry.term <= term;
+        (last_index, last_term) = (entry.index, entry.term);
         is_next
     })
 }

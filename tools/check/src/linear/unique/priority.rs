@@ -49,7 +49,7 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
                 steps.push((moment, position, true, value.remove));
             }
         }
-        group.iter().filter_map(Stored::presence).for_each(|span| spans.add(span));
+        group.iter().filter_map(Stored::presence).for_each(|(low, high)| spans.add(low, high));
         start += group.len();
     }
     match place_empties(&values, &empties, events) {
@@ -76,7 +76,7 @@ impl Spans {
         }
     }
 
-    fn add(&mut self, (mut low, mut high): (u32, u32)) {
+    fn add(&mut self, mut low: u32, mut high: u32) {
         while let Some((before, end)) = self.0.range(..high).next_back().map(|(low, high)| (*low, *high)) {
             if end <= low {
                 break;

@@ -73,7 +73,8 @@ impl<'a> Polygraph<'a> {
         shape: Shape,
         included: &'a Included<'a>,
         segments: &'a Segments,
-        (sessions, moments): (bool, Option<&'a Moments>),
+        sessions: bool,
+        moments: Option<&'a Moments>,
         held: &mut Held<'_, '_>,
     ) -> Result<Self, Exhausted> {
         held.grow(4 * u64::from(segments.key_count()))?;

@@ -137,8 +137,8 @@ impl Problem<'_> {
         let mut held = budget.hold(0)?;
         let (included, history) = (self.included, self.history);
         let describer = Describer { included, history };
-        let orders = (attempt.sessions, attempt.moments);
-        let polygraph = Polygraph::new(self.shape, included, self.segments, orders, &mut held)?;
+        let Attempt { sessions, moments, .. } = attempt;
+        let polygraph = Polygraph::new(self.shape, included, self.segments, sessions, moments, &mut held)?;
         let graph = polygraph.rows(&mut held, budget)?;
         let priority = |node| self.rank(node, &polygraph);
         let priority = polygraph.is_open().then_some(&priority as &dyn Fn(u32) -> u64);

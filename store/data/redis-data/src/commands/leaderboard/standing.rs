@@ -150,8 +150,8 @@ impl<'a> Standing<'a> {
     pub(super) fn ahead_of_new(&self, score: Score, player: &[u8]) -> usize {
         let Some(scores) = self.scores else { return 0 };
         match (self.rules.ties, self.rules.best) {
-            (Ties::Member, ScoreOrder::Highest) => scores.len() - scores.count_before((score, player), true),
-            (Ties::Member, ScoreOrder::Lowest) => scores.count_before((score, player), false),
+            (Ties::Member, ScoreOrder::Highest) => scores.len() - scores.count_before(score, player, true),
+            (Ties::Member, ScoreOrder::Lowest) => scores.count_before(score, player, false),
             (Ties::Time, ScoreOrder::Highest) => scores.len() - scores.count_below(score, false),
             (Ties::Time, ScoreOrder::Lowest) => scores.count_below(score, true),
         }

@@ -112,7 +112,7 @@ fn about(view: &View<'_>, stream: &Stream) -> CommandResult {
 fn everything(view: &View<'_>, stream: &Stream, count: usize) -> CommandResult {
     let mut fields = head(stream);
     let entries = all_shown(view.budget(), stream.iter_from(StreamId::MIN).take(count))?;
-    let groups = stream.groups().map(|group| all_of_group(view, stream, group, count));
+    let groups = stream.groups().map(|(name, group)| all_of_group(view, stream, name, group, count));
     let groups = groups.collect::<Result<_, _>>()?;
     fields.push((Reply::text("entries"), Reply::Array(entries)));
     fields.push((Reply::text("groups"), Reply::Array(groups)));
@@ -122,7 +122,8 @@ fn everything(view: &View<'_>, stream: &Stream, count: usize) -> CommandResult {
 fn all_of_group(
     view: &View<'_>,
     stream: &Stream,
-    (name, group): (&Bytes, &StreamGroup),
+    name: &Bytes,
+    group: &StreamGroup,
     count: usize,
 ) -> CommandResult {
     let (pending, consumers) = (group.pending_len(), group.consumers().len());

@@ -159,8 +159,8 @@ impl Entries {
         let (start, step) = if shares { (1, 2) } else { (0, 1) };
         pairs.iter().skip(start).step_by(step).for_each(|text| entry.put_bytes(text));
         self.bytes.put_bytes(&entry);
-        let above = (ms, id.number.wrapping_sub(self.first.number));
-        self.packed_len_bytes += packed_len::of_entry(above, pairs, shares);
+        let number_delta = id.number.wrapping_sub(self.first.number);
+        self.packed_len_bytes += packed_len::of_entry(ms, number_delta, pairs, shares);
         (self.last, self.len) = (id, self.len + 1);
     }
 

@@ -48,15 +48,15 @@ pub(super) fn of_shared<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> u
     EMPTY_LEN_BYTES + numbers + names.map(of_text).sum::<usize>()
 }
 
-/// The length of an entry whose id is `above` that of the first one. `pairs` are names and values, `shares` whether the
-/// names are not stored again.
-pub(super) fn of_entry(above: (u64, u64), pairs: &[impl AsRef<[u8]>], shares: bool) -> usize {
+/// The length of an entry whose id exceeds that of the first one by these deltas. `pairs` are names and values,
+/// `shares` whether the names are not stored again.
+pub(super) fn of_entry(ms_delta: u64, number_delta: u64, pairs: &[impl AsRef<[u8]>], shares: bool) -> usize {
     let count = (pairs.len() / 2) as i64;
     let texts = |skip, step| -> usize {
         pairs.iter().skip(skip).step_by(step).map(|text| of_text(text.as_ref())).sum()
     };
     let (content, elements) =
         if shares { (texts(1, 2), count + 3) } else { (of_integer(count) + texts(0, 1), 2 * count + 4) };
-    let id = of_integer(above.0 as i64) + of_integer(above.1 as i64);
+    let id = of_integer(ms_delta as i64) + of_integer(number_delta as i64);
     of_integer(0) + id + content + of_integer(elements)
 }

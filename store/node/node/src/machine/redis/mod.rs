@@ -228,7 +228,7 @@ impl RedisMachine {
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
-                Payload::Command(command) => match self.replica.on_entry(now, (index, term), command, out) {
+                Payload::Command(command) => match self.replica.on_entry(now, index, term, command, out) {
                     Ok(Some(EntryKind::Barrier(backup))) if self.replica.may_stage() => {
                         barrier = Some(backup);
                     }

@@ -61,23 +61,23 @@ impl RestoredRedis {
             return Err(rejected(&reason));
         }
         self.commands += 1;
-        if self.commands == COMMANDS_MAX { Ok(self.write((LogIndex(0), Term(0)))?) } else { Ok(()) }
+        if self.commands == COMMANDS_MAX { Ok(self.write(LogIndex(0), Term(0))?) } else { Ok(()) }
     }
 
     /// Makes the data durable, as the state after the entry `at`, and returns its hash.
     ///
     /// # Errors
     /// [`RestoredRedisError`] if the data is incomplete.
-    pub fn finish(mut self, at: (LogIndex, Term)) -> Result<StateHash, RestoredRedisError> {
+    pub fn finish(mut self, index: LogIndex, term: Term) -> Result<StateHash, RestoredRedisError> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        self.write(at)?;
+        self.write(index, term)?;
         self.tables.persist_handle().persist()?;
         Ok(self.dataset.state_hash())
     }
 
-    fn write(&mut self, (index, term): (LogIndex, Term)) -> Result<(), TableError> {
+    fn write(&mut self, index: LogIndex, term: Term) -> Result<(), TableError> {
         let at = SnapshotMeta { index, term, ..SnapshotMeta::default() };
         let (last, moment) = (EntrySequence::default(), Moment::NONE);
         let position = Position { at, last, moment, is_deleted: false };

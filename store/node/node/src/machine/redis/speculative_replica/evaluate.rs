@@ -490,8 +490,8 @@ mod tests {
                 ToGroup::Propose { entry, .. } => {
                     self.index += 1;
                     self.longest_entry_len_bytes = self.longest_entry_len_bytes.max(entry.len());
-                    let position = (LogIndex(self.index), Term(1));
-                    self.replica.on_entry(now, position, entry, &mut Vec::new()).unwrap();
+                    let index = LogIndex(self.index);
+                    self.replica.on_entry(now, index, Term(1), entry, &mut Vec::new()).unwrap();
                 }
                 ToGroup::ConfirmRead { round, .. } => {
                     self.replica.on_message(now, ToMachine::ReadConfirmed { round }, &mut Vec::new());

@@ -26,8 +26,8 @@ pub(super) enum Evaluation {
 
 impl Leadership {
     /// A follower that has applied the log up to this entry.
-    pub fn new(applied: (LogIndex, Term), sole: SoleLeader) -> Leadership {
-        Leadership { term: None, applied, began: None, sole }
+    pub fn new(applied_index: LogIndex, applied_term: Term, sole: SoleLeader) -> Leadership {
+        Leadership { term: None, applied: (applied_index, applied_term), began: None, sole }
     }
 
     /// Whether this node leads in `term` as the only voter.
@@ -56,8 +56,8 @@ impl Leadership {
     }
 
     /// An entry is applied.
-    pub fn apply(&mut self, entry: (LogIndex, Term)) {
-        self.applied = entry;
+    pub fn apply(&mut self, index: LogIndex, term: Term) {
+        self.applied = (index, term);
     }
 
     /// To be called after each change.
@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn a_new_leader_first_applies_the_entries_of_others() {
-        let mut leadership = Leadership::new((LogIndex(5), Term(1)), SoleLeader::default());
+        let mut leadership = Leadership::new(LogIndex(5), Term(1), SoleLeader::default());
         assert!(leadership.set_term(Some(Term(3))) && !leadership.set_term(Some(Term(3))));
         let mut check = |index, term, expect: Evaluation| {
-            leadership.apply((LogIndex(index), Term(term)));
+            leadership.apply(LogIndex(index), Term(term));
             assert_eq!(leadership.poll(), expect, "{index}");
         };
         check(6, 2, Evaluation::None);

@@ -115,7 +115,7 @@ impl SpeculativeReplica {
             in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
             cache: CacheLimit::new(eviction),
-            leadership: Leadership::new((at.index, at.term), sole_leader),
+            leadership: Leadership::new(at.index, at.term, sole_leader),
             clock: ReplicatedClock::new(moment),
             timers: Timers::default(),
             queue: RequestQueue::default(),
@@ -257,7 +257,8 @@ impl SpeculativeReplica {
     pub fn on_entry(
         &mut self,
         now: Time,
-        (index, term): (LogIndex, Term),
+        index: LogIndex,
+        term: Term,
         command: Bytes,
         out: &mut Vec<MachineEffect>,
     ) -> Result<Option<EntryKind>, DecodeError> {
@@ -293,7 +294,7 @@ impl SpeculativeReplica {
     /// An entry of `term` is applied. Entries that were proposed in an earlier term and are not committed yet never
     /// will be.
     fn enter(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
-        self.leadership.apply((index, term));
+        self.leadership.apply(index, term);
         self.report_outcomes(out);
         if let Some(first) = self.in_flight.take_lost(term) {
             coverage_points::IN_FLIGHT_LOST.reach();
@@ -384,7 +385,7 @@ impl SpeculativeReplica {
         self.dataset.set_memory_meter(meter);
         self.dataset.report_changes(&[None]);
         self.clock.follow(now, moment.at, at.term);
-        self.leadership.apply((at.index, at.term));
+        self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
         self.kept_responses.skip_entries();
         self.report_outcomes(out);
@@ -483,7 +484,7 @@ mod tests {
         replica.work(now, &mut Vec::new());
         let old =
             entry::encode(EntryKind::Plain, UnixMs(STOPPED + 20), EntrySequence { epoch: 1, number: 1 }, &[]);
-        replica.on_entry(now, (LogIndex(1), Term(1)), old, &mut Vec::new()).unwrap();
+        replica.on_entry(now, LogIndex(1), Term(1), old, &mut Vec::new()).unwrap();
         replica.work(now, &mut Vec::new());
         replica
     }
