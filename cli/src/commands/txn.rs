@@ -7,20 +7,13 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_command::output::print_json;
-use quorate_postgres::{Server, connect};
 use quorate_serve::serving::StopSignals;
 use quorate_tls::TlsOptions;
-use quorate_two_phase_commit::{Connections, Decision, Event, Outcome, Participant, Sweeping, commit};
+use quorate_two_phase_commit::{Connections, Outcome, Sweeping, execute};
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::Config;
-
-/// Longer than the server's own limit.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(40);
-/// The pause between two rounds of a sweeper.
-const ROUND: Duration = Duration::from_secs(1);
 
 /// Commit changes in several PostgreSQL databases together, or none of them
 ///
@@ -126,20 +119,10 @@ impl Args {
 
     async fn execute(&self, on: &[String]) -> Result<(), Failure> {
         let (tls, store) = (self.tls(), Arc::new(self.connection.client()?));
-        let failed = |error: &dyn std::fmt::Display| Failure::new(format!("{error}; nothing was changed"));
-        let mut clients = Vec::new();
-        for pair in on.chunks(2) {
-            clients.push(connect(&config(&pair[0])?, &tls).await.map_err(|error| failed(&error))?);
-        }
-        let mut participants = Vec::new();
-        for (client, pair) in clients.iter_mut().zip(on.chunks(2)) {
-            let participant = Participant::begin(client).await.map_err(|error| failed(&error))?;
-            let server = Server::new(config(&pair[0])?, tls.clone());
-            let done = server.in_time(STATEMENT_TIMEOUT, participant.batch_execute(&pair[1])).await;
-            done.map_err(|error| failed(&error))?;
-            participants.push(participant);
-        }
-        let ended = commit(&store, participants).await;
+        let statements = on.chunks(2).map(|pair| Ok((config(&pair[0])?, pair[1].as_str())));
+        let statements: Vec<_> = statements.collect::<Result<_, Failure>>()?;
+        let ended = execute(&store, &statements, &tls).await;
+        let ended = ended.map_err(|error| Failure::new(format!("{error}; nothing was changed")))?;
         let reason = ended.reason.unwrap_or_else(|| "no database gave a reason".to_owned());
         match ended.outcome {
             Outcome::Committed if self.json => {
@@ -174,40 +157,9 @@ impl Args {
     async fn sweep(&self, databases: &Databases, after: Duration, once: bool) -> Result<(), Failure> {
         let mut signals = StopSignals::listen()?;
         let mut sweeping = Sweeping::new(self.connection.client()?, self.connections(databases)?, after);
-        // Each problem is logged when it begins.
-        let mut known = BTreeSet::new();
-        loop {
-            let problems = match sweeping.sweep().await {
-                Ok(events) => events.iter().filter_map(log).collect(),
-                Err(error) => BTreeSet::from([format!("the cluster does not respond: {error}")]),
-            };
-            problems.difference(&known).for_each(|problem| tracing::warn!("{problem}"));
-            if once {
-                return problems.into_iter().next().map_or(Ok(()), |problem| Err(Failure::new(problem)));
-            }
-            known = problems;
-            tokio::select! {
-                stopped = signals.wait(&[]) => return stopped,
-                () = tokio::time::sleep(ROUND) => {}
-            }
+        if once {
+            return sweeping.run_once().await.map_err(Failure::new);
         }
+        sweeping.run_until(signals.wait(&[])).await
     }
-}
-
-/// Logs what was done. Returns what could not be done.
-fn log(event: &Event) -> Option<String> {
-    match event {
-        Event::Aborted { id } => tracing::info!(id, "aborted a transaction that had no decision"),
-        Event::Finished { branch, decision: Decision::Commit, .. } => {
-            tracing::info!(name = branch.name(), "committed a prepared transaction");
-        }
-        Event::Finished { branch, decision: Decision::Abort, .. } => {
-            tracing::info!(name = branch.name(), "rolled back a prepared transaction");
-        }
-        Event::NoRecord { branch, .. } => {
-            return Some(format!("{}: {}", branch.name(), print::NO_RECORD));
-        }
-        Event::Failed(why) => return Some(why.clone()),
-    }
-    None
 }

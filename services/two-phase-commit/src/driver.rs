@@ -6,13 +6,18 @@ use crate::record::{Branch, Record, forget, record_key, save};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use quorate_postgres::{DatabaseError, Server, connect};
 use quorate_record_store::{Commit, Committed, RecordStore, RecordStoreError};
+use quorate_tls::TlsOptions;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+use tokio_postgres::Config;
 
 /// Before a request is sent to the store again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Longer than the server's own limit.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The result of [`commit`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,6 +27,32 @@ pub struct Ended {
     pub outcome: Outcome,
     /// Why it was aborted, if a database gave a reason.
     pub reason: Option<String>,
+}
+
+/// Connects to each database, executes its SQL, and [commits](commit) all of that as one transaction.
+///
+/// # Errors
+/// If a connection or a statement fails. Nothing was changed then.
+///
+/// # Panics
+/// If there is no statement.
+pub async fn execute<L: RecordStore>(
+    record_store: &Arc<L>,
+    statements: &[(Config, &str)],
+    tls: &TlsOptions,
+) -> Result<Ended, DatabaseError> {
+    let mut clients = Vec::new();
+    for (config, _) in statements {
+        clients.push(connect(config, tls).await?);
+    }
+    let mut participants = Vec::new();
+    for (client, (config, sql)) in clients.iter_mut().zip(statements) {
+        let participant = Participant::begin(client).await?;
+        let server = Server::new(config.clone(), tls.clone());
+        server.in_time(STATEMENT_TIMEOUT, participant.batch_execute(sql)).await?;
+        participants.push(participant);
+    }
+    Ok(commit(record_store, participants).await)
 }
 
 /// Commits a transaction in all of its databases, or in none. If this future is dropped, or the process stops, a

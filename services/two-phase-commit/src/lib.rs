@@ -36,7 +36,7 @@ mod sweeping;
 
 pub use coordinator::Outcome;
 pub use database::{InDoubt, Participant, in_doubt};
-pub use driver::{Ended, commit};
+pub use driver::{Ended, commit, execute};
 pub use record::{Branch, Database, Decision, RECORDS, Record};
 pub use simulation::{Blocking, blocking};
-pub use sweeping::{Connections, Event, Findings, Sweeping};
+pub use sweeping::{Connections, Event, Findings, NO_RECORD, Sweeping};

@@ -9,12 +9,18 @@ use quorate_postgres::{DatabaseError, connect, in_time};
 use quorate_record_store::{Committed, Freshness, RecordStore, RecordStoreError};
 use quorate_tls::TlsOptions;
 use quorate_types::Time;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::{Client, Config};
 
 const PAGE_LEN: usize = 500;
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// What to do with a prepared transaction that the cluster does not know.
+pub const NO_RECORD: &str = "the cluster has no record of it, for example because the record belongs to another \
+                             cluster; use COMMIT PREPARED or ROLLBACK PREPARED yourself";
 
 /// Connections to the databases in which transactions take part.
 pub struct Connections {
@@ -129,6 +135,35 @@ impl<L: RecordStore> Sweeping<L> {
         Sweeping { record_store, connections, sweeper: Sweeper::new(timeout), started: Instant::now() }
     }
 
+    /// Runs one round, and logs what it does.
+    ///
+    /// # Errors
+    /// The first problem. Other transactions may have been finished.
+    pub async fn run_once(&mut self) -> Result<(), String> {
+        self.logged_round(&BTreeSet::new()).await.pop_first().map_or(Ok(()), Err)
+    }
+
+    /// Runs a round every second, and logs what it does. Returns between two rounds, when `stop` is ready.
+    pub async fn run_until<T>(&mut self, stop: impl Future<Output = T>) -> T {
+        let (mut stop, mut problems) = (pin!(stop), BTreeSet::new());
+        loop {
+            problems = self.logged_round(&problems).await;
+            if let Ok(stopped) = timeout(PAUSE, &mut stop).await {
+                return stopped;
+            }
+        }
+    }
+
+    /// Returns the problems of a round. Logs only those that are not `known`.
+    async fn logged_round(&mut self, known: &BTreeSet<String>) -> BTreeSet<String> {
+        let problems = match self.sweep().await {
+            Ok(events) => events.iter().filter_map(log).collect(),
+            Err(error) => BTreeSet::from([format!("the cluster does not respond: {error}")]),
+        };
+        problems.difference(known).for_each(|problem| tracing::warn!("{problem}"));
+        problems
+    }
+
     /// Finishes what can be finished now.
     ///
     /// # Errors
@@ -179,6 +214,24 @@ impl<L: RecordStore> Sweeping<L> {
             }
         })
     }
+}
+
+/// Logs what was done. Returns what could not be done.
+fn log(event: &Event) -> Option<String> {
+    match event {
+        Event::Aborted { id } => tracing::info!(id, "aborted a transaction that had no decision"),
+        Event::Finished { branch, decision: Decision::Commit, .. } => {
+            tracing::info!(name = branch.name(), "committed a prepared transaction");
+        }
+        Event::Finished { branch, decision: Decision::Abort, .. } => {
+            tracing::info!(name = branch.name(), "rolled back a prepared transaction");
+        }
+        Event::NoRecord { branch, .. } => {
+            return Some(format!("{}: {NO_RECORD}", branch.name()));
+        }
+        Event::Failed(why) => return Some(why.clone()),
+    }
+    None
 }
 
 impl From<Findings> for Snapshot {

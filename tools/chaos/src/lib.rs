@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod client;
 mod connection;
 pub mod experiment;
 mod link;
@@ -21,5 +22,6 @@ mod proxy;
 mod server;
 mod toxic;
 
+pub use client::{ApiClient, ApiClientError};
 pub use packets::{Direction, DroppedPackets, PacketError, PacketFault, Running};
 pub use server::{Chaos, ConfigError};

@@ -1,17 +1,11 @@
 //! The commands that control a running proxy: `quorate chaos toxic add …`. They also work with Toxiproxy.
 
 use super::packets::{DelayArgs, DropArgs};
-use http::Request;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_chaos::{ApiClient, ApiClientError};
 use quorate_command::connection::{block_on, url};
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
-use quorate_http::HttpClient;
-use serde_json::{Map, Value, json};
-use std::time::Duration;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
-const RESPONSE_LEN_MAX_BYTES: usize = 4 << 20;
+use serde_json::{Map, Value};
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
@@ -202,40 +196,31 @@ impl Settings {
 }
 
 impl Server {
-    /// Sends a request, and returns the JSON of the response.
-    async fn send_request(&self, method: &str, path: &str, body: &Value) -> Result<Value, Failure> {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let host = &self.host;
-        let request = Request::builder().method(method).uri(url(host, path, false)).body(body.into());
-        let request = request.map_err(|error| Failure::Usage(format!("{host}: {error}")))?;
-        let response = HttpClient::default().send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES).await;
-        let response = response.map_err(|error| {
-            Failure::new(format!("cannot reach the API at {host}: {error}; start it with `quorate chaos`"))
-        })?;
-        let value: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        match response.status().is_success() {
-            true => Ok(value),
-            false => Err(Failure::new(value["error"].as_str().unwrap_or("the API rejects this").to_owned())),
-        }
+    fn client(&self) -> ApiClient {
+        ApiClient::new(&url(&self.host, "", false))
     }
 
-    /// Prints the response, or else `text`.
-    fn report(&self, value: &Value, text: &str) -> Result<(), Failure> {
+    /// Prints the response as JSON or as `text`.
+    fn report(
+        &self,
+        response: Result<Value, ApiClientError>,
+        text: impl FnOnce(&Value) -> String,
+    ) -> Result<(), Failure> {
+        let host = &self.host;
+        let value = response.map_err(|error| match error {
+            ApiClientError::BadUrl(_) => Failure::Usage(format!("{host}: {error}")),
+            ApiClientError::Unreachable(_) => Failure::new(format!(
+                "cannot reach the API at {host}: {error}; start it with `quorate chaos`"
+            )),
+            ApiClientError::Rejected(reason) => Failure::new(reason),
+        })?;
         if self.json {
-            print_json(value)?;
+            print_json(&value)?;
         } else {
-            println!("{text}");
+            println!("{}", text(&value));
         }
         Ok(())
     }
-}
-
-fn path(proxy: &str, rest: &str) -> String {
-    format!("/proxies/{}{rest}", utf8_percent_encode(proxy, NON_ALPHANUMERIC))
-}
-
-fn toxic_path(proxy: &str, toxic: &str) -> String {
-    path(proxy, &format!("/toxics/{}", utf8_percent_encode(toxic, NON_ALPHANUMERIC)))
 }
 
 impl Command {
@@ -245,44 +230,22 @@ impl Command {
 
     async fn go(&self) -> Result<(), Failure> {
         match self {
-            Command::List(server) => {
-                let proxies = server.send_request("GET", "/proxies", &Value::Null).await?;
-                let lines: Vec<String> =
-                    proxies.as_object().into_iter().flatten().map(|(_, proxy)| line(proxy)).collect();
-                let none = "there is no proxy; create one with `quorate chaos create`".to_owned();
-                server.report(&proxies, &if lines.is_empty() { none } else { lines.join("\n") })
-            }
-            Command::Inspect { proxy, server } => {
-                let found = server.send_request("GET", &path(proxy, ""), &Value::Null).await?;
-                let toxics = found["toxics"].as_array().into_iter().flatten().map(describe);
-                let text = [line(&found)].into_iter().chain(toxics).collect::<Vec<_>>().join("\n");
-                server.report(&found, &text)
-            }
+            Command::List(server) => server.report(server.client().proxies().await, list),
+            Command::Inspect { proxy, server } => server.report(server.client().proxy(proxy).await, details),
             Command::Create { proxy, listen, upstream, server } => {
-                let body = json!({ "name": proxy, "listen": listen, "upstream": upstream, "enabled": true });
-                let created = server.send_request("POST", "/proxies", &body).await?;
-                server.report(&created, &line(&created))
+                server.report(server.client().create(proxy, listen, upstream).await, line)
             }
-            Command::Toggle { proxy, server } => {
-                let found = server.send_request("GET", &path(proxy, ""), &Value::Null).await?;
-                let body = json!({ "enabled": found["enabled"] != true });
-                let changed = server.send_request("POST", &path(proxy, ""), &body).await?;
-                server.report(&changed, &line(&changed))
-            }
+            Command::Toggle { proxy, server } => server.report(server.client().toggle(proxy).await, line),
             Command::Delete { proxy, server } => {
-                let deleted = server.send_request("DELETE", &path(proxy, ""), &Value::Null).await?;
-                server.report(&deleted, &format!("deleted {proxy}"))
+                server.report(server.client().delete(proxy).await, |_| format!("deleted {proxy}"))
             }
             Command::Toxic(toxic) => toxic.go().await,
-            Command::Effects(server) => {
-                let effects = server.send_request("GET", "/effects", &Value::Null).await?;
-                server.report(&effects, &table(&effects))
-            }
+            Command::Effects(server) => server.report(server.client().effects().await, table),
             Command::Drop(args) => args.go().await,
             Command::Delay(args) => args.go().await,
             Command::Reset(server) => {
-                let reset = server.send_request("POST", "/reset", &Value::Null).await?;
-                server.report(&reset, "removed all toxics, and opened all proxies")
+                let reset = server.client().reset().await;
+                server.report(reset, |_| "removed all toxics, and opened all proxies".to_owned())
             }
         }
     }
@@ -315,17 +278,13 @@ impl Toxic {
                 ];
                 let given = optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
                 body.extend(given);
-                let added = server.send_request("POST", &path(proxy, "/toxics"), &body.into()).await?;
-                server.report(&added, &describe(&added))
+                server.report(server.client().add_toxic(proxy, body.into()).await, describe)
             }
-            Toxic::Update { proxy, name, settings, server } => {
-                let changed =
-                    server.send_request("POST", &toxic_path(proxy, name), &settings.body().into()).await?;
-                server.report(&changed, &describe(&changed))
-            }
+            Toxic::Update { proxy, name, settings, server } => server
+                .report(server.client().update_toxic(proxy, name, settings.body().into()).await, describe),
             Toxic::Remove { proxy, name, server } => {
-                let removed = server.send_request("DELETE", &toxic_path(proxy, name), &Value::Null).await?;
-                server.report(&removed, &format!("removed {name} from {proxy}"))
+                let removed = server.client().remove_toxic(proxy, name).await;
+                server.report(removed, |_| format!("removed {name} from {proxy}"))
             }
         }
     }
@@ -333,6 +292,22 @@ impl Toxic {
 
 fn word<'a>(value: &'a Value, name: &str) -> &'a str {
     value[name].as_str().unwrap_or_default()
+}
+
+/// A line for each proxy.
+fn list(proxies: &Value) -> String {
+    let lines: Vec<String> =
+        proxies.as_object().into_iter().flatten().map(|(_, proxy)| line(proxy)).collect();
+    if lines.is_empty() {
+        return "there is no proxy; create one with `quorate chaos create`".to_owned();
+    }
+    lines.join("\n")
+}
+
+/// A proxy with its toxics.
+fn details(proxy: &Value) -> String {
+    let toxics = proxy["toxics"].as_array().into_iter().flatten().map(describe);
+    [line(proxy)].into_iter().chain(toxics).collect::<Vec<_>>().join("\n")
 }
 
 /// A proxy in one line.

@@ -2,11 +2,10 @@
 
 use super::CheckError;
 use quorate_admin::check_limits::Meter;
-use quorate_check::format::{self, BadInput, Event, EventKind, Format};
+use quorate_check::format::{self, Format};
 use quorate_check::judge::{Allowance, Share};
 use quorate_check::level::Level;
-use quorate_check::model::Kind;
-use quorate_check::stream::{self, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions};
+use quorate_check::stream::{self, StreamError};
 use quorate_check::subject::Subject;
 use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use serde_json::{Value, json};
@@ -33,51 +32,16 @@ pub(super) fn judge(
 ) -> Result<Streamed, CheckError> {
     let budget = meter.budget("reading and checking", Share::Rest);
     let events = format::events(name, input, format)?;
-    let mut has_tuples = false;
-    let events = events.map(|event| {
-        let event = event?;
-        has_tuples |= names_key_in_tuple(&event);
-        Ok::<Event, BadInput>(event)
-    });
-    let kind = match model {
-        Some(Subject::Objects(kind)) => kind,
-        _ => return Err(CheckError::Input(KNOWN.to_owned())),
-    };
-    let gave_up = |stop: Stop| CheckError::Limit(format!("{name}: {stop}"));
-    let guarantees =
-        [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
-    let (demanded, report) = match (kind, level) {
-        (Kind::Register, Some(level)) if guarantees.contains(&level) => {
-            let check = Sessions::new(Versions::Unordered, &budget).map_err(gave_up)?;
-            (level, stream::run(events, name, check, &budget)?)
-        }
-        (Kind::Register, None | Some(Level::Linearizable)) => {
-            let check = RegisterCheck::new(&budget).map_err(gave_up)?;
-            (Level::Linearizable, stream::run(events, name, check, &budget)?)
-        }
-        (Kind::Counter, None | Some(Level::Invariant)) => {
-            let check = CounterCheck::new(&budget).map_err(gave_up)?;
-            (Level::Invariant, stream::run(events, name, check, &budget)?)
-        }
-        (Kind::Set, None | Some(Level::Invariant)) => {
-            let check = SetCheck::new(&budget).map_err(gave_up)?;
-            (Level::Invariant, stream::run(events, name, check, &budget)?)
-        }
-        _ => return Err(CheckError::Input(KNOWN.to_owned())),
-    };
-    if has_tuples {
-        let advice = "values are pairs of a key and a value: check the file without --stream, or put the keys into the field :key";
-        return Err(CheckError::Input(format!("{name}: {advice}")));
-    }
+    let (demanded, report) =
+        stream::check(events, name, model, level, &budget).map_err(|error| match error {
+            StreamError::Input(bad) => CheckError::from(bad),
+            StreamError::Stopped(stop) => CheckError::Limit(format!("{name}: {stop}")),
+            StreamError::Unsupported => CheckError::Input(KNOWN.to_owned()),
+            StreamError::KeysInValues => CheckError::Input(format!(
+                "{name}: {error}: check the file without --stream, or put the keys into the field :key"
+            )),
+        })?;
     Ok(Streamed { name: name.to_owned(), demanded, report })
-}
-
-/// Whether this is a read with the input `[k nil]`, as tests with independent keys write it. Whole histories are split
-/// by key, single events are not.
-fn names_key_in_tuple(event: &Event) -> bool {
-    let is_read = matches!(&*event.f, "read" | "r" | "get");
-    let is_call = matches!(event.what, EventKind::Invoke | EventKind::Whole(_));
-    is_read && is_call && event.value.as_pair().is_some_and(|(_, value)| value.is_nil())
 }
 
 impl Streamed {

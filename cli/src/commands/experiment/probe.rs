@@ -1,19 +1,14 @@
 //! `quorate experiment probe`: checks latency and errors of a page. Unlike a single request, this detects one slow
 //! instance.
 
-use http::header::CONNECTION;
-use http::{Request, Uri};
+use http::Uri;
+use quorate_chaos::experiment::{Measurement, probe};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
-use quorate_http::HttpClient;
 use quorate_tls::TlsOptions;
-use quorate_types::Bytes;
 use serde_json::json;
 use std::time::Duration;
-use tokio::time::Instant;
-
-const BODY_LEN_MAX_BYTES: usize = 4 << 20;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
@@ -48,19 +43,8 @@ fn page(url: &str) -> Result<Uri, &'static str> {
 impl Args {
     pub(super) async fn go(self) -> Result<(), Failure> {
         let Args { url, requests, p99, errors, timeout, insecure_skip_tls_verify: skip_verify } = self;
-        let client = HttpClient::new(TlsOptions { skip_verify, ..TlsOptions::default() }, timeout);
-        let (mut latencies, mut failed) = (Vec::new(), 0);
-        for _ in 0..requests {
-            // On one connection, all requests could reach the same instance.
-            let request = Request::get(&url).header(CONNECTION, "close").body(Bytes::new());
-            let started = Instant::now();
-            let response = client.send(request.expect("the URL is valid"), timeout, BODY_LEN_MAX_BYTES).await;
-            latencies.push(started.elapsed());
-            failed += u32::from(!response.is_ok_and(|response| !response.status().is_server_error()));
-        }
-        latencies.sort_unstable();
-        let found = latencies[(latencies.len() * 99).div_ceil(100) - 1];
-        let failed_percent = 100.0 * f64::from(failed) / f64::from(requests);
+        let tls = TlsOptions { skip_verify, ..TlsOptions::default() };
+        let Measurement { p99: found, failed_percent } = probe(&url, requests, tls, timeout).await;
         let found_ms = found.as_secs_f64() * 1e3;
         print_json(&json!({ "requests": requests, "failed_percent": failed_percent, "p99_ms": found_ms }))?;
         if failed_percent > errors {

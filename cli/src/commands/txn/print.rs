@@ -1,12 +1,9 @@
 //! Prepared transactions as text.
 
 use quorate_command::output::print_columns;
-use quorate_two_phase_commit::{Database, Decision, Findings, InDoubt};
+use quorate_two_phase_commit::{Database, Decision, Findings, InDoubt, NO_RECORD};
 use serde_json::{Value, json};
 
-/// What to do with a prepared transaction that the cluster does not know.
-pub(super) const NO_RECORD: &str = "the cluster has no record of it, for example because the record belongs to another \
-                                    cluster; use COMMIT PREPARED or ROLLBACK PREPARED yourself";
 const COLUMNS: [&str; 6] = ["NAME", "AGE", "DATABASE", "DECISION", "TABLES", "WAITING"];
 
 /// All prepared transactions, with their databases and decisions.

@@ -7,6 +7,7 @@
 
 mod declaration;
 mod effects;
+mod probe;
 mod provider;
 mod run;
 mod syntax;
@@ -14,6 +15,7 @@ mod templates;
 mod tolerance;
 
 pub use declaration::{Experiment, InvalidExperiment};
+pub use probe::{Measurement, probe};
 pub use run::{Journal, Run, Status, SteadyState, SteadyStates, run};
 pub use syntax::SyntaxError;
 pub use templates::TEMPLATES;

@@ -18,12 +18,14 @@
 mod counter;
 mod elements;
 mod register;
+mod select;
 mod sessions;
 mod set;
 mod steps;
 
 pub use counter::CounterCheck;
 pub use register::RegisterCheck;
+pub use select::{StreamError, check};
 pub use sessions::{Sessions, Versions};
 pub use set::SetCheck;
 pub use steps::{Called, Ended, Step};
