@@ -19,7 +19,8 @@ const SAMPLES: usize = 10;
 const TRIES: usize = 4 * SAMPLES;
 
 impl Eviction {
-    /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could block a small cache.
+    /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could block a small
+    /// cache.
     pub(crate) fn is_exceeded(self, state: &ReplicatedState) -> bool {
         let sizes = state.selectable().iter().map(|database| database.keys().memory_bytes() as u64);
         sizes.sum::<u64>() > self.max_memory_bytes

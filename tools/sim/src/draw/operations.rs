@@ -194,6 +194,10 @@ fn on_nodes(rng: &mut Rng, calls: Vec<(u64, u64, ApiCall)>, nodes: u64) -> Vec<O
     calls.into_iter().map(operation).collect()
 }
 
+fn pipeline_increments(rng: &mut Rng) -> ApiCall {
+    ApiCall::PipelineIncrements { counter: rng.between(1, COUNTERS), times: within(rng, PIPELINE) }
+}
+
 /// A ranking and a player.
 fn one_of_rankings(rng: &mut Rng) -> (u64, u64) {
     (rng.between(1, RANKINGS), rng.between(1, PLAYERS))
@@ -264,10 +268,7 @@ impl Script {
                 ApiCall::PutFor { key, value: self.value_for(key), ttl_ms: banded(rng, &EXPIRES_AFTER_MS) }
             }
             Step::Count => ApiCall::Count { counter: rng.between(1, COUNTERS) },
-            Step::PipelineIncrements => ApiCall::PipelineIncrements {
-                counter: rng.between(1, COUNTERS),
-                times: within(rng, PIPELINE),
-            },
+            Step::PipelineIncrements => pipeline_increments(rng),
             Step::Push => {
                 self.elements += 1;
                 ApiCall::Push { queue: rng.between(1, QUEUES), element: self.elements }
