@@ -10,6 +10,7 @@ use quorate_consensus::raft::{
 use quorate_kv::watch::{HubOptions, WatchHub};
 use quorate_kv::{Kv, KvOptions};
 use quorate_leaderless as leaderless;
+use quorate_membership::{HandoverTurns, PreferredLeader};
 use quorate_node::declaration::{
     DATABASES_MAX, DEFAULT_GROUP, DEFAULT_WRITE_QUORUM, Data, Declarations, Durability, Keyspace, Level,
 };
@@ -92,6 +93,7 @@ pub fn open(
         known: data_dir.identity().map(undeclared::known).unwrap_or_default(),
         gaps: data_dir.gaps(disk.as_ref())?,
         complete_since: BTreeMap::new(),
+        turns: HandoverTurns::default(),
     };
     let (groups, replicas) = opener.keyspaces(now, seed)?;
     skipped::check(&plan.crash_recovery.newly_skipped, &groups, &replicas)?;
@@ -132,6 +134,7 @@ pub fn open_ephemeral(
         known: Vec::new(),
         gaps: Gaps::default(),
         complete_since: BTreeMap::new(),
+        turns: HandoverTurns::default(),
     };
     let (groups, replicas) = opener.keyspaces(now, seed)?;
     let bootstrap = Bootstrap::in_memory(plan.bootstrap.clone());
@@ -175,6 +178,7 @@ struct Opener<'a> {
     /// The gaps that the last run left in logs that are acknowledged before they are synced.
     gaps: Gaps,
     complete_since: BTreeMap<GroupId, Term>,
+    turns: HandoverTurns,
 }
 
 impl Opener<'_> {
@@ -333,7 +337,9 @@ impl Opener<'_> {
             group.acknowledge_from_memory();
         }
         if keyspace.is_sharded() || keyspace.leader_region.is_some() {
-            group.prefer_leader(keyspace.leader_region.clone(), keyspace.is_sharded().then_some(shard_index));
+            let (region, shard) =
+                (keyspace.leader_region.clone(), keyspace.is_sharded().then_some(shard_index));
+            group.prefer_leader(PreferredLeader::new(region, shard, self.turns.clone()));
         }
         if keyspace.data == Data::Redis {
             group.serve_redis(redis_seed, sole_leader);

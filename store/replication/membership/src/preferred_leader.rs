@@ -4,15 +4,18 @@
 //! has many groups, each member should lead its share of them. So a leader hands over to the preferred member, once
 //! that has the log. If the preferred members cannot lead, the leadership stays where it is.
 
+use crate::handover_turns::HandoverTurns;
 use crate::list::Members;
 use quorate_types::{GroupId, NodeId, Time};
 use std::time::Duration;
 
-/// How often a leader checks for a preferred member. A transfer stops writes for about a round trip.
-const INTERVAL: Duration = Duration::from_secs(3);
 /// A new leader stays at least this long: the one before may be shutting down.
-const FIRST_STAY: Duration = Duration::from_secs(10);
-/// It stays twice as long each time it gets the leadership back, because the preferred member may be too slow to lead.
+const FIRST_STAY: Duration = Duration::from_secs(2);
+/// A leader repeats a failed handover after this time. It is longer than a turn, so that other groups get theirs.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// A member that gets the leadership back stays this long, because the preferred member may be too slow to lead.
+const SECOND_STAY: Duration = Duration::from_secs(30);
+/// Each further time, it stays twice as long, up to this limit.
 const LONGEST_STAY: Duration = Duration::from_secs(640);
 
 pub struct PreferredLeader {
@@ -22,26 +25,27 @@ pub struct PreferredLeader {
     shard: Option<usize>,
     /// The members with a vote that should lead. With `shard`, the first one is preferred.
     members: Vec<NodeId>,
-    check_at: Time,
-    /// When this member was first seen to lead, if it does.
-    leads_since: Option<Time>,
-    /// When it last handed over, and how long it had to stay before.
-    handed_over: Option<(Time, Duration)>,
+    turns: HandoverTurns,
+    /// Until when this member keeps the leadership; `None` if it does not lead.
+    stays_until: Option<Time>,
+    /// When it last began a handover.
+    handed_over_at: Option<Time>,
+    /// How long its current or last leadership had to last.
     stay: Duration,
 }
 
 impl PreferredLeader {
     /// The leader should be in this region, if there is one, and shards with successive numbers should have different
-    /// leaders.
+    /// leaders. All groups of a node share the `turns`.
     #[must_use]
-    pub fn new(region: Option<String>, shard: Option<usize>) -> PreferredLeader {
+    pub fn new(region: Option<String>, shard: Option<usize>, turns: HandoverTurns) -> PreferredLeader {
         PreferredLeader {
             region,
             shard,
             members: Vec::new(),
-            check_at: Time(0),
-            leads_since: None,
-            handed_over: None,
+            turns,
+            stays_until: None,
+            handed_over_at: None,
             stay: FIRST_STAY,
         }
     }
@@ -64,107 +68,113 @@ impl PreferredLeader {
         }
     }
 
-    /// When [`PreferredLeader::step`] is due.
-    #[must_use]
-    pub fn next_deadline(&self) -> Time {
-        self.check_at
+    /// The group has a new leader. `leads`: it is this member.
+    pub fn on_new_leader(&mut self, now: Time, leads: bool) {
+        if let (Some(_), Some(began_at)) = (self.stays_until.take(), self.handed_over_at) {
+            self.turns.end(now, began_at);
+        }
+        if leads {
+            // A declared region is more important than a steady leader.
+            let is_back =
+                self.region.is_none() && self.handed_over_at.is_some_and(|at| now.since(at) < LONGEST_STAY);
+            self.stay = if is_back { (self.stay * 2).clamp(SECOND_STAY, LONGEST_STAY) } else { FIRST_STAY };
+            self.stays_until = Some(now + self.stay);
+        }
     }
 
-    /// The member that should lead instead of this one. `can_lead`: it is known to have the log, and responds.
-    pub fn step(
-        &mut self,
-        now: Time,
-        me: NodeId,
-        leads: bool,
-        can_lead: impl Fn(NodeId) -> bool,
-    ) -> Option<NodeId> {
-        if now < self.check_at {
-            return None;
-        }
-        self.check_at = now + INTERVAL;
-        if !leads {
-            self.leads_since = None;
-            return None;
-        }
-        let leads_since = *self.leads_since.get_or_insert_with(|| {
-            let is_back = |(at, _): &(Time, Duration)| now.since(*at) < LONGEST_STAY;
-            let before = self.handed_over.filter(is_back);
-            self.stay = before.map_or(FIRST_STAY, |(_, stay)| (stay * 2).min(LONGEST_STAY));
-            now
-        });
-        // A declared region is more important than a steady leader.
-        if self.region.is_none() && now.since(leads_since) < self.stay {
-            return None;
-        }
+    /// The member to which this leader should hand over now. A leader calls this regularly. `can_lead`: the member is
+    /// known to have the log, and responds.
+    pub fn successor(&mut self, now: Time, me: NodeId, can_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        self.stays_until.filter(|until| *until <= now)?;
         let better = match self.members.iter().position(|member| *member == me) {
             None => &self.members[..],
             Some(place) if place > 0 && self.shard.is_some() => &self.members[..1],
             Some(_) => &[],
         };
         let next = better.iter().copied().find(|member| can_lead(*member))?;
-        self.handed_over = Some((now, self.stay));
+        if !self.turns.begin(now) {
+            return None;
+        }
+        (self.handed_over_at, self.stays_until) = (Some(now), Some(now + RETRY_INTERVAL));
         Some(next)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FIRST_STAY, INTERVAL, LONGEST_STAY, PreferredLeader};
+    use super::{FIRST_STAY, HandoverTurns, PreferredLeader};
     use crate::{Member, Members};
     use quorate_types::{GroupId, NodeId, Time};
+    use std::time::Duration;
 
-    /// The successors that a leader in one region and then others choose, one after the other.
-    fn check(shard: Option<usize>, region: Option<&str>, steps: &[(u64, bool, &[u64], Option<u64>)]) {
+    /// A group whose members are in two regions. This member has led since time 0, if it `leads`.
+    fn group(
+        shard: Option<usize>,
+        region: Option<&str>,
+        leads: bool,
+        turns: &HandoverTurns,
+    ) -> PreferredLeader {
         let regions = [(1, "us"), (2, "eu"), (3, "eu")];
         let member = |(id, region): (u64, &str)| Member {
             id: NodeId(id),
             region: region.to_owned(),
             ..Member::default()
         };
-        let mut preferred = PreferredLeader::new(region.map(str::to_owned), shard);
+        let mut preferred = PreferredLeader::new(region.map(str::to_owned), shard, turns.clone());
         preferred.set_members(&Members::of(regions.map(member), 7), GroupId(5));
-        let mut now = Time(0);
-        for (me, leads, able, expect) in steps {
-            // It has led for a while.
-            now = now + 2 * LONGEST_STAY;
-            preferred.step(now, NodeId(*me), false, |_| true);
-            now = now + INTERVAL;
-            preferred.step(now, NodeId(*me), *leads, |_| false);
-            now = now + FIRST_STAY;
-            let next = preferred.step(now, NodeId(*me), *leads, |id| able.contains(&id.0));
+        preferred.on_new_leader(Time(0), leads);
+        preferred
+    }
+
+    /// The successors that members choose after their first stay.
+    fn check(shard: Option<usize>, region: Option<&str>, cases: &[(u64, bool, &[u64], Option<u64>)]) {
+        for (me, leads, able, expect) in cases {
+            let mut preferred = group(shard, region, *leads, &HandoverTurns::default());
+            let next = preferred.successor(Time(0) + FIRST_STAY, NodeId(*me), |id| able.contains(&id.0));
             assert_eq!(next, expect.map(NodeId), "{me} {leads} {able:?}");
-            assert_eq!(
-                preferred.step(now, NodeId(*me), *leads, |_| true),
-                None,
-                "it checks from time to time"
-            );
         }
     }
 
     #[test]
     fn a_member_that_gets_the_leadership_back_keeps_it_longer_each_time() {
-        let mut preferred = PreferredLeader::new(None, Some(0));
-        let list = Members::of([1, 2].map(|id| Member { id: NodeId(id), ..Member::default() }), 7);
-        preferred.set_members(&list, GroupId(5));
+        let mut preferred = group(Some(0), None, true, &HandoverTurns::default());
         let (mut now, mut stays) = (Time(0), Vec::new());
-        for _ in 0..3 {
+        for _ in 0..4 {
             let since = now;
-            while preferred.step(now, NodeId(2), true, |_| true).is_none() {
-                now = now + INTERVAL;
+            while preferred.successor(now, NodeId(2), |_| true).is_none() {
+                now = now + Duration::from_secs(1);
             }
             stays.push(now.since(since).as_secs());
-            now = now + INTERVAL;
-            preferred.step(now, NodeId(2), false, |_| true);
-            now = now + INTERVAL;
+            preferred.on_new_leader(now, false);
+            preferred.on_new_leader(now, true);
         }
-        assert_eq!(stays, [12, 21, 42], "multiples of the interval");
+        assert_eq!(stays, [2, 30, 60, 120]);
+    }
+
+    /// The first handover never ends. The others take 100 ms.
+    #[test]
+    fn the_groups_of_a_node_take_turns() {
+        let turns = HandoverTurns::default();
+        let mut groups = [0, 3, 6].map(|shard| group(Some(shard), None, true, &turns));
+        let mut began = Vec::new();
+        for ms in (0..=5_000).step_by(50) {
+            for (position, preferred) in groups.iter_mut().enumerate() {
+                if position > 0 && began.iter().any(|began| *began == (position, ms - 100)) {
+                    preferred.on_new_leader(Time::from_millis(ms), false);
+                }
+                if preferred.successor(Time::from_millis(ms), NodeId(2), |_| true).is_some() {
+                    began.push((position, ms));
+                }
+            }
+        }
+        assert_eq!(began, [(0, 2_000), (1, 4_000), (2, 4_200), (0, 5_000)]);
     }
 
     #[test]
     fn a_leader_elsewhere_hands_over_to_a_member_that_can_lead() {
-        let steps: [(u64, bool, &[u64], Option<u64>); 4] =
+        let cases: [(u64, bool, &[u64], Option<u64>); 4] =
             [(1, true, &[3], Some(3)), (1, true, &[], None), (1, false, &[3], None), (3, true, &[2], None)];
-        check(None, Some("eu"), &steps);
+        check(None, Some("eu"), &cases);
     }
 
     #[test]

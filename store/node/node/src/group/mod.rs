@@ -125,8 +125,7 @@ impl Group {
     pub fn next_deadline(&self) -> Option<Time> {
         let forwarding = self.forwarding.as_ref().and_then(|forwarding| forwarding.check_at);
         let own = [self.retry_at, self.sweep_at, forwarding, self.reconciler.next_deadline()];
-        let preferred = self.preferred_leader.as_ref().map(PreferredLeader::next_deadline);
-        let others = [self.raft.next_deadline(), preferred, self.non_members.next_deadline()];
+        let others = [self.raft.next_deadline(), self.non_members.next_deadline()];
         own.into_iter().chain(others).flatten().min()
     }
 
@@ -278,6 +277,8 @@ impl Group {
         }
         self.report_acknowledged(now, out);
         if leader_changed {
+            let leads = self.raft.role() == Role::Leader;
+            self.preferred_leader.iter_mut().for_each(|preferred| preferred.on_new_leader(now, leads));
             self.on_new_leader(now, out);
             self.check_forwarded(now, out);
             bug!(RetryWithoutProof, self.pending.requeue_before(self.raft.term()));
