@@ -7,6 +7,7 @@
 use crate::apply_thread::ApplyJob;
 use crate::handle::{self, HandleInner};
 use crate::inbox::{Event, InboxReceiver};
+use crate::keepalive::StallMonitor;
 use crate::keyspace::Keyspace;
 use crate::log_thread::{LogJob, LogSender};
 use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
@@ -59,6 +60,8 @@ pub struct Executor {
     health: Option<HealthMonitor>,
     /// The members that the failure detector suspects.
     suspected: Arc<BTreeSet<NodeId>>,
+    /// Only with Raft groups, on a node that can have peers.
+    stalls: Option<StallMonitor>,
     /// Measures the response times of the peers.
     round_trips: RoundTrips,
     /// Records the traced requests, if tracing is on.
@@ -95,6 +98,7 @@ impl Executor {
             disk,
             health: monitors.then(|| HealthMonitor::new(node.me, now, seed)),
             suspected: Arc::default(),
+            stalls: None,
             round_trips: RoundTrips::default(),
             traced: node.shared.tracer.clone().map(|tracer| TracedRequests::new(tracer, node.clock)),
             default,
@@ -113,6 +117,10 @@ impl Executor {
         Executor { round, ..executor }
     }
 
+    pub fn with_stall_monitor(self, stalls: Option<StallMonitor>) -> Executor {
+        Executor { stalls, ..self }
+    }
+
     /// Whether the inbox is empty.
     pub fn is_idle(&self) -> bool {
         self.inbox.is_empty()
@@ -120,7 +128,9 @@ impl Executor {
 
     /// When this needs its own thread next.
     pub fn next_deadline(&self) -> Time {
-        let deadlines = [self.core.next_deadline(), self.health.as_ref().map(HealthMonitor::next_deadline)];
+        let health = self.health.as_ref().map(HealthMonitor::next_deadline);
+        let deadlines =
+            [self.core.next_deadline(), health, self.stalls.as_ref().map(StallMonitor::next_deadline)];
         deadlines.into_iter().flatten().fold(self.status_at, Time::min)
     }
 
@@ -130,6 +140,10 @@ impl Executor {
         let mut events = std::mem::take(&mut round.events);
         self.inbox.take_waiting(&mut events);
         let now = self.node.clock.now();
+        let duration = self.stalls.as_mut().map_or(Duration::ZERO, |stalls| stalls.begin_round(now));
+        if !duration.is_zero() {
+            self.core.step(now, Input::Stalled { duration }, &mut round.effects);
+        }
         for event in events.drain(..) {
             self.has_stopped |= matches!(event, Event::Stop);
             if self.has_stopped {
@@ -143,14 +157,16 @@ impl Executor {
         !self.has_stopped
     }
 
-    /// Updates what other threads see, if that is due. Only the executor's own thread can do this.
+    /// Updates what other threads see, if that is due. The executor's own thread does this after each of its rounds.
     pub fn update_status(&mut self) {
+        self.stalls.iter().for_each(StallMonitor::on_own_round);
         let now = self.node.clock.now();
         if now < self.status_at {
             return;
         }
         self.status_at = now + STATUS_INTERVAL;
         self.publish_statuses(now);
+        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         let mut effects = std::mem::take(&mut self.round.effects);
         self.update_suspected(now, &mut effects);
         for id in self.node.peer_directory.known(|known| known.needed_removed()) {
@@ -354,6 +370,7 @@ impl Executor {
                 status.leader = leader;
             });
         }
+        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         self.apply(group, MachineInput::Role { term, leads });
     }
 

@@ -5,6 +5,7 @@ use crate::apply_thread::{Applier, ApplySender, Hosted, SharedMachine};
 use crate::executor::{DiskThreads, Executor};
 use crate::handle::HandleInner;
 use crate::inbox::{Inbox, InboxReceiver, inbox};
+use crate::keepalive::{Activity, StallMonitor};
 use crate::keyspace::Keyspace;
 use crate::log_thread::Exit;
 use crate::machine_setup::MachineSetup;
@@ -17,7 +18,7 @@ use crate::shared_executor::SharedExecutor;
 use crate::start_error::StartError;
 use crate::threads::Threads;
 use crate::transport::{Hello, PeerSecurity};
-use quorate_node::{Node, Shard};
+use quorate_node::{Node, Shard, StallDetector};
 use quorate_recovery::{OpenedGroup, OpenedReplica};
 use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
@@ -40,6 +41,8 @@ pub struct ExecutorThread {
     /// Runs these machines in place of their own threads, if they are shards of a keyspace.
     pub runner: Option<Arc<Runner>>,
     groups: Vec<GroupId>,
+    pub activity: Arc<Activity>,
+    stalls: Option<StallMonitor>,
     /// Where messages of peers come from.
     pub source: Option<Source>,
     /// Further tasks for its event loop.
@@ -59,6 +62,8 @@ impl ExecutorThread {
             machines: Vec::new(),
             runner: None,
             groups: Vec::new(),
+            activity: Arc::default(),
+            stalls: None,
             source: None,
             tasks: Vec::new(),
         }
@@ -96,6 +101,19 @@ impl ExecutorThread {
     /// Where the log thread reports the durable writes of each group.
     pub fn exits(&self) -> impl Iterator<Item = (GroupId, Exit)> {
         self.groups.iter().map(|group| (*group, (self.inbox.clone(), self.senders.clone())))
+    }
+
+    /// Watches for stalls of this executor and of the `reader` of its messages, if it has Raft groups.
+    pub fn monitor_stalls(
+        &mut self,
+        now: Time,
+        detector: StallDetector,
+        reader: &Arc<Activity>,
+    ) -> Option<(StallMonitor, PeerSenders)> {
+        self.node.groups().next()?;
+        let monitor =
+            self.stalls.insert(StallMonitor::new(now, detector, self.activity.clone(), reader.clone()));
+        Some((monitor.clone(), self.senders.clone()))
     }
 
     /// Starts the threads of the state machines.
@@ -139,7 +157,7 @@ impl ExecutorThread {
         disk: DiskThreads,
         threads: &mut Threads,
     ) -> Result<(), StartError> {
-        let ExecutorThread { receiver, executor, senders, node, source, tasks, .. } = self;
+        let ExecutorThread { receiver, executor, senders, node, source, tasks, stalls, .. } = self;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
@@ -160,7 +178,7 @@ impl ExecutorThread {
                 let (clock, runs_commands) = (default_keyspace.node.clock, node.replicas().next().is_some());
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
                 let running = Executor::new(position, node, default_keyspace, peers, receiver, disk);
-                executor.run(running, clock, runs_commands).await;
+                executor.run(running.with_stall_monitor(stalls), clock, runs_commands).await;
             });
         })
     }

@@ -44,6 +44,7 @@ mod handle;
 mod history;
 mod inbox;
 mod job_queue;
+mod keepalive;
 mod keyspace;
 mod log_thread;
 mod machine_setup;

@@ -77,7 +77,13 @@ impl PeerSenders {
     /// Sends a short, urgent message at once. Returns whether it did; otherwise, the executor must send it.
     pub fn send_now(&self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
         let sender = self.0.hold().get(&to).cloned();
-        message.lane() == Lane::Urgent && sender.is_some_and(|sender| sender.send_now(group, message))
+        message.lane() == Lane::Urgent && sender.is_some_and(|sender| sender.send_now([(group, message)]))
+    }
+
+    /// Sends short, urgent messages at once, or drops them.
+    pub fn send_all_now(&self, to: NodeId, messages: &[(GroupId, PeerMessage)]) {
+        let Some(sender) = self.0.hold().get(&to).cloned() else { return };
+        sender.send_now(messages.iter().map(|(group, message)| (*group, message)));
     }
 
     fn set(&self, senders: BTreeMap<NodeId, PeerSender>) {

@@ -9,6 +9,7 @@ use crate::executor::DiskThreads;
 use crate::executor_thread::ExecutorThread;
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Event, Inbox};
+use crate::keepalive::send_keepalives;
 use crate::log_thread::{LogSender, LogWriter, SharedLog};
 use crate::machine_setup::MachineSetup;
 use crate::maintenance::Maintenance;
@@ -27,6 +28,7 @@ use crate::threads::Threads;
 use crate::transport::PeerSecurity;
 use futures_util::future::join_all;
 use quorate_membership::Bootstrapper;
+use quorate_node::StallDetector;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_recovery::{Log, OpenedGroup, OpenedReplica};
 use quorate_storage::{Disk, RealDisk};
@@ -47,8 +49,8 @@ pub struct Running {
     inboxes: Vec<Inbox>,
     runners: Vec<Arc<Runner>>,
     disk: DiskThreads,
-    /// Stops the thread that checks the free space.
-    stop: std::sync::mpsc::Sender<()>,
+    /// Stop the threads that work at intervals.
+    stops: Vec<std::sync::mpsc::Sender<()>>,
     /// Only with a data directory.
     crash_file: Option<Arc<CrashFile>>,
     executors: Threads,
@@ -167,7 +169,7 @@ impl Running {
         let (maintenance, maintenance_jobs) = maintenance_job::channel();
         let (stop, stopped) = std::sync::mpsc::channel();
         let mut running = Running {
-            stop,
+            stops: vec![stop],
             handle,
             peer_address,
             inboxes: executors.iter().map(|executor| executor.inbox.clone()).collect(),
@@ -211,12 +213,26 @@ impl Running {
             executors[0].tasks.push(Box::pin(bootstrap));
         }
         executors[0].tasks.push(Box::pin(publish(default.clone())));
+        if peer_address.is_some() {
+            running.start_keepalives(&mut executors)?;
+        }
         for (position, mut executor) in executors.into_iter().enumerate() {
             let (default, security, disk) = (default.clone(), security.clone(), running.disk.clone());
             executor.start_machines(&node, &members_changed, &mut running.others)?;
             executor.start(position, default, security, disk, &mut running.executors)?;
         }
         Ok(running)
+    }
+
+    fn start_keepalives(&mut self, executors: &mut [ExecutorThread]) -> Result<(), StartError> {
+        let (clock, timing) = (self.handle.inner.clock, self.handle.inner.config.timing);
+        let detector = StallDetector::new(timing.heartbeat, timing.election_max);
+        let reader = executors[0].activity.clone();
+        let monitor = |executor: &mut ExecutorThread| executor.monitor_stalls(clock.now(), detector, &reader);
+        let monitors: Vec<_> = executors.iter_mut().filter_map(monitor).collect();
+        let (stop, stopped) = std::sync::mpsc::channel();
+        self.stops.push(stop);
+        self.others.spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))
     }
 
     /// Executes requests.
@@ -275,7 +291,7 @@ impl Drop for Running {
         self.handle.inner.shards.values().for_each(|shard| shard.apply.stop());
         self.disk.maintenance.send(MaintenanceJob::Stop);
         self.handle.inner.shared.pubsub.stop();
-        let _ = self.stop.send(());
+        self.stops.clear();
         self.others.join();
         self.handle.inner.shared.waiters.close();
         let has_failed = self.handle.inner.shared.failure.borrow().is_some();

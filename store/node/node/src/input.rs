@@ -126,6 +126,8 @@ pub enum Input {
     },
     /// The members that the failure detector suspects. This is advice: requests go to other nodes first.
     Suspected { members: Arc<BTreeSet<NodeId>> },
+    /// The node was [stalled](crate::StallDetector) for this long. This comes before the inputs that waited meanwhile.
+    Stalled { duration: Duration },
     /// The Redis machine has a message for the group.
     FromMachine { group: GroupId, message: ToGroup },
     /// Time has passed.
@@ -141,7 +143,11 @@ impl Input {
     #[must_use]
     pub fn group(&self) -> Option<GroupId> {
         match self {
-            Input::DiskFailed | Input::Members { .. } | Input::Suspected { .. } | Input::Tick { .. } => None,
+            Input::DiskFailed
+            | Input::Members { .. }
+            | Input::Suspected { .. }
+            | Input::Stalled { .. }
+            | Input::Tick { .. } => None,
             Input::Peer { group, .. }
             | Input::Requests { group, .. }
             | Input::Redis { group, .. }

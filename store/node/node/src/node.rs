@@ -2,10 +2,11 @@
 
 use crate::group::Group;
 use crate::input::{Effect, Input};
+use crate::peer::PeerMessage;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use quorate_membership::GroupNeeds;
-use quorate_types::{GroupId, Time, bug};
+use quorate_types::{GroupId, NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The replication side of a node, or of those shards that share an executor.
@@ -88,6 +89,13 @@ impl Node {
                 .for_each(|moving| members.extend(moving.nodes()));
         }
         needs
+    }
+
+    /// The messages that keep the leaders of all groups in place while this node is [stalled](crate::StallDetector).
+    pub fn keepalives(&self) -> impl Iterator<Item = (NodeId, GroupId, PeerMessage)> + '_ {
+        self.groups().flat_map(|group| {
+            group.raft.keepalives().map(|(to, message)| (to, group.id(), PeerMessage::Raft(message)))
+        })
     }
 
     /// The Raft groups on this node, for observers.

@@ -68,6 +68,51 @@ fn dissertation_4_2_3_members_that_hear_from_a_leader_refuse_to_vote() {
 }
 
 #[test]
+fn a_stall_does_not_count_as_silence_of_the_leader() {
+    let (mut follower, ms) = (Lone::follower(&[1]), Duration::from_millis);
+    follower.hear(2, Body::Heartbeat { commit: LogIndex(0), round: 0 });
+    follower.now = follower.now + ms(1_000);
+    follower.step(Input::Stalled { duration: ms(900) });
+    follower.step(Input::Tick);
+    let body = Body::PreVote { last_index: LogIndex(1), last_term: Term(1) };
+    follower.step(Input::Message { from: id(3), message: Message { term: Term(2), body } });
+    assert_eq!(follower.raft.leader(), Some(id(2)));
+    assert!(matches!(follower.sent_to(3)[..], [Body::PreVoteReply { granted: false, .. }]));
+    follower.now = follower.now + ms(200);
+    follower.step(Input::Tick);
+    assert_eq!(follower.raft.role(), Role::PreCandidate, "it has run for the longest timeout");
+}
+
+#[test]
+fn a_stall_does_not_count_as_silence_of_followers_or_of_the_disk() {
+    let (mut leader, ms) = (settled_leader(|_| ()), Duration::from_millis);
+    leader.propose(1);
+    leader.hear(2, Body::AppendAccepted { matched: LogIndex(2) });
+    leader.now = leader.now + ms(1_000);
+    leader.step(Input::Stalled { duration: ms(900) });
+    leader.step(Input::Tick);
+    assert!(leader.raft.role() == Role::Leader && !leader.sent_to(2).contains(&Body::TimeoutNow));
+    leader.now = leader.now + ms(200);
+    leader.step(Input::Tick);
+    assert_eq!(leader.raft.role(), Role::Follower, "it has run for the longest timeout");
+}
+
+#[test]
+fn neither_a_stall_nor_a_keepalive_extends_a_lease() {
+    let (mut leader, ms) = (settled_leader(|config| config.lease_reads = Some(0)), Duration::from_millis);
+    leader.now = leader.now + ms(50);
+    leader.step(Input::Tick);
+    leader.hear(2, Body::HeartbeatReply { round: last_round(&leader).unwrap() });
+    leader.step(Input::Read { id: ReadId(1) });
+    assert_eq!(responses(&leader).len(), 1, "it has a lease");
+    leader.now = leader.now + ms(1_000);
+    leader.step(Input::Stalled { duration: ms(1_000) });
+    leader.hear(2, Body::HeartbeatReply { round: 0 });
+    leader.step(Input::Read { id: ReadId(2) });
+    assert_eq!(responses(&leader).len(), 1);
+}
+
+#[test]
 fn dissertation_6_2_a_leader_without_a_quorum_steps_down() {
     let mut cluster = Cluster::of_voters(3);
     cluster.elect(id(1));

@@ -194,18 +194,20 @@ impl Outgoing {
 }
 
 impl PeerSender {
-    /// Sends a short message immediately. Returns whether it did; otherwise, the executor must send it.
-    pub fn send_now(&self, group: GroupId, message: &PeerMessage) -> bool {
+    /// Sends short messages immediately. Returns whether it sent all; otherwise, the executor must send them.
+    pub fn send_now<'a>(&self, messages: impl IntoIterator<Item = (GroupId, &'a PeerMessage)>) -> bool {
         let mut queue = self.0.queue.hold();
         let has_capacity = queue.connection.is_some() && queue.frames.len() < MAX_QUEUED_LEN_BYTES;
         let sent = self.0.traffic.clock.on_send(self.0.clock.now());
-        let is_queued = has_capacity
-            && message.data_len_bytes() < LONG_LEN_BYTES
-            && frame::append(group, message, sent, &mut queue.frames);
-        if is_queued {
+        let append = |(group, message): (GroupId, &PeerMessage)| {
+            message.data_len_bytes() < LONG_LEN_BYTES
+                && frame::append(group, message, sent, &mut queue.frames)
+        };
+        let are_queued = has_capacity && messages.into_iter().all(append);
+        if are_queued {
             self.0.flush(&mut queue);
         }
-        is_queued
+        are_queued
     }
 }
 

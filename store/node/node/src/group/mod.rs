@@ -190,6 +190,7 @@ impl Group {
                 self.raft_step(now, raft::Input::InformRemoved { id }, out);
             }
             Input::Members { list } => self.on_members(now, &list, out),
+            Input::Stalled { duration } => self.raft_step(now, raft::Input::Stalled { duration }, out),
             Input::Tick { .. } => self.on_tick(now, out),
         }
     }

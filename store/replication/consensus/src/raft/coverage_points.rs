@@ -15,6 +15,7 @@ quorate_types::coverage_points! {
     ELECTED_BY_ALL, "raft: a candidate needed the votes of all because too few logs were known to be complete";
     ELECTED_BEFORE_OWN_VOTE, "raft: a candidate won before its own vote was on disk";
     HIGHER_TERM_SEEN_BY_LEADER, "raft: a leader saw a higher term";
+    STALL_DISCOUNTED, "raft: a stall was taken out of the timeouts";
     QUORUM_LOST, "raft: a leader stepped down because no quorum responded";
     // Disks.
     SLOW_DISK_HANDED_OVER, "raft: a leader handed over for its slow disk";

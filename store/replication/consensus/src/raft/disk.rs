@@ -115,6 +115,11 @@ impl Disk {
         self.stalls_at(timeout).is_some_and(|at| now >= at)
     }
 
+    /// Takes `duration` out of the time of the oldest unfinished write.
+    pub(super) fn postpone(&mut self, now: Time, duration: Duration) {
+        self.started = now.min(self.started + duration);
+    }
+
     pub(super) fn stage_hard_state(&mut self) {
         self.staged_hard_state = true;
     }

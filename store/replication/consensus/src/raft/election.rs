@@ -66,6 +66,12 @@ impl Election {
         self.deadline = now;
     }
 
+    /// Takes `duration` out of the silence of the leader.
+    pub(super) fn postpone(&mut self, now: Time, duration: Duration) {
+        self.deadline = self.deadline + duration;
+        self.contact = self.contact.map(|at| now.min(at + duration));
+    }
+
     pub(super) fn leaderless_since(&self) -> Time {
         self.leaderless_since
     }

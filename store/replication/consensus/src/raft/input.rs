@@ -7,6 +7,7 @@ use super::message::{
     Entry, HardState, Message, Payload, Proposal, ProposalId, ReadId, Rejection, SnapshotMeta,
 };
 use quorate_types::{Bytes, LogIndex, NodeId, Term};
+use std::time::Duration;
 
 /// Identifies one write to the log. Later writes have larger ids.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -80,6 +81,9 @@ pub enum Input {
     /// Only allowed if all committed entries are applied, and this node is not one of the
     /// [possible members](super::Raft::possible_members).
     DataDeleted,
+    /// This member did not run, or its messages were not read, for this long. That time does not count towards the
+    /// timeouts that detect failures.
+    Stalled { duration: Duration },
     /// Time has passed. Sent at [`super::Raft::next_deadline`] or later. Harmless at any other time.
     Tick,
 }

@@ -37,6 +37,7 @@ mod read;
 mod replication;
 mod retention;
 mod snapshot;
+mod stall;
 mod transfer;
 mod wire;
 
@@ -185,6 +186,7 @@ impl Raft {
             Input::InformRemoved { id } => self.inform_former_member(id, out),
             Input::DataDeleted => self.on_data_deleted(),
             Input::InitialMembers { members, campaigns } => self.on_initial_members(members, campaigns),
+            Input::Stalled { duration } => self.on_stalled(duration),
             Input::Tick => self.on_tick(out),
         }
         self.disk.flush(self.now, self.hard_state, &self.log, out);
