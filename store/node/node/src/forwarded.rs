@@ -8,16 +8,6 @@ use quorate_redis_data::Response;
 use quorate_resp::Reply;
 use quorate_types::{GroupId, NodeId, RequestFailure};
 
-/// How many of `items` fit into one message of `max` bytes; at least one.
-pub(crate) fn batch_count<T>(items: &[T], len_bytes_of: impl Fn(&T) -> usize, max: usize) -> usize {
-    let mut len_bytes = 0;
-    let fitting = items.iter().take_while(|item| {
-        len_bytes += len_bytes_of(item);
-        len_bytes <= max
-    });
-    fitting.count().max(1)
-}
-
 /// Sends the response to a client of this node, or to the member whose client it is.
 pub(crate) fn respond(
     group: GroupId,
@@ -40,6 +30,10 @@ pub(crate) fn respond(
             return send(group, to, RedisMessage::Response { number, response }, out);
         }
     });
+}
+
+pub(crate) fn fail(group: GroupId, origin: Origin, failure: RequestFailure, out: &mut Vec<Effect>) {
+    respond(group, origin, Err(failure), out);
 }
 
 /// Replaces a response that is too long for a client of another member.

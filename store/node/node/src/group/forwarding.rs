@@ -21,24 +21,19 @@
 //! ([`quorate_redis_data::Request::Requeue`]).
 
 use crate::coverage_points;
-use crate::forwarded::{batch_count, respond, send};
+use crate::forwarded::{fail, respond, send};
+use crate::forwarder::{Forwarder, REQUESTS_MAX, Route, forwarded};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
 use crate::redis_messages::{
-    ForwardedRequest, Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch,
-    ToMachine,
+    Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
-use quorate_consensus::raft::{ForwardId, SeenForwards};
 use quorate_redis_data::Response;
 use quorate_resp::Reply;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Rng, Term, Time, bug};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Requests that can wait here at a time, for a leader or for its response.
-const REQUESTS_MAX: usize = 65_536;
-/// The size of a message with several requests.
-const BATCH_LEN_BYTES: usize = 1 << 20;
 /// How long a leader can still respond after it was replaced.
 const LATE_RESPONSE: Duration = Duration::from_millis(300);
 /// How long a blocking command waits for the next leader after it should have been renewed.
@@ -88,18 +83,12 @@ pub(crate) struct Context {
 }
 
 pub(crate) struct Forwarding {
-    /// Identifies the last message with requests.
-    forward: ForwardId,
-    /// The number of the last request.
-    last: u64,
+    forwarder: Forwarder<Sent>,
     /// The last request whose entry may have come with a snapshot. Its response is not in the log of this node.
     last_in_snapshot: u64,
     waiting: Vec<RedisRequest>,
-    sent: BTreeMap<u64, Sent>,
-    /// The messages that this leader got in a term.
-    seen: (Term, BTreeMap<NodeId, SeenForwards>),
-    /// The last canceled requests of other members, by their numbers.
-    canceled: VecDeque<(NodeId, u64)>,
+    /// The last canceled requests of other members.
+    canceled: VecDeque<Origin>,
     /// Until when clients of other members may wait at this leader.
     waiting_members: BTreeMap<NodeId, Time>,
     /// When requests are checked next.
@@ -115,17 +104,12 @@ pub(crate) struct Forwarding {
 }
 
 impl Forwarding {
-    /// `seed` differs from start to start, so that a late response to a request from before a restart matches no new
-    /// request.
+    /// `seed` differs from start to start.
     pub fn new(seed: u64, sole_leader: SoleLeader) -> Forwarding {
-        let mut rng = Rng::new(seed);
         Forwarding {
-            forward: ForwardId { incarnation: rng.next_u64(), number: 0 },
-            last: rng.next_u64() >> 1,
+            forwarder: Forwarder::new(seed),
             last_in_snapshot: 0,
             waiting: Vec::new(),
-            sent: BTreeMap::new(),
-            seen: Default::default(),
             canceled: VecDeque::new(),
             waiting_members: BTreeMap::new(),
             check_at: None,
@@ -138,7 +122,7 @@ impl Forwarding {
 
     /// How many requests wait.
     fn len(&self) -> usize {
-        self.waiting.len() + self.sent.len()
+        self.waiting.len() + self.forwarder.sent().len()
     }
 
     /// Whether requests must be checked now.
@@ -169,27 +153,14 @@ impl Forwarding {
     /// Sends waiting requests to the leader, if one is known.
     pub fn send(&mut self, context: Context, out: &mut Vec<Effect>) {
         let Some(leader) = context.leader.filter(|_| !self.waiting.is_empty()) else { return };
-        let mut requests = std::mem::take(&mut self.waiting);
+        let requests = std::mem::take(&mut self.waiting);
         if leader == context.me {
             out.push(Effect::Redis { group: context.group, message: ToMachine::Execute { requests } });
             return;
         }
         coverage_points::REQUESTS_FORWARDED.reach();
-        while !requests.is_empty() {
-            let count = batch_count(&requests, |request| request.body.len_bytes(), BATCH_LEN_BYTES);
-            let rest = requests.split_off(count);
-            let batch = self.batch(context, std::mem::replace(&mut requests, rest));
-            send(context.group, leader, RedisMessage::Requests(batch), out);
-        }
-    }
-
-    /// Makes one message, and remembers its requests.
-    fn batch(&mut self, context: Context, requests: Vec<RedisRequest>) -> RequestBatch {
-        let Context { now, term, .. } = context;
-        self.forward.number += 1;
-        let first = self.last + 1;
-        let mut forwarded = Vec::with_capacity(requests.len());
-        for request in requests {
+        let Context { now, group, term, .. } = context;
+        let prepare = |request: RedisRequest| {
             let left = request.deadline.since(now);
             let (timeout, until) = if request.may_wait() {
                 let wait = left.min(WAIT_MAX);
@@ -197,13 +168,10 @@ impl Forwarding {
             } else {
                 (left, request.deadline)
             };
-            // Rounded up, or the leader would give up too early.
-            let timeout_ms = timeout.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
-            forwarded.push(ForwardedRequest { body: request.body.clone(), timeout_ms, seen: request.seen });
-            self.last += 1;
-            self.sent.insert(self.last, Sent { request, term, until, is_untraceable: false });
-        }
-        RequestBatch { term, forward: self.forward, first, quorum: Quorum::default(), requests: forwarded }
+            (forwarded(&request, timeout), Sent { request, term, until, is_untraceable: false })
+        };
+        let route = Route { group, to: leader, term, quorum: Quorum::default() };
+        self.forwarder.send(route, requests.into_iter().map(prepare), out);
     }
 
     /// Takes requests that another member has forwarded.
@@ -215,53 +183,30 @@ impl Forwarding {
         batch: RequestBatch,
         out: &mut Vec<Effect>,
     ) {
-        let RequestBatch { term, forward, first, requests, .. } = batch;
-        if term != context.term || context.leader != Some(context.me) {
-            // Only the node that has led that term knows that no earlier copy was accepted. Otherwise, the sender
-            // learns that there is another leader, and decides.
-            if self.seen.0 == term && self.seen.1.entry(from).or_default().insert(forward) {
-                for number in (first..).take(requests.len()) {
-                    fail(context.group, Origin::Member(from, number), RequestFailure::NoLeader, out);
-                }
-            }
+        let leads = batch.term == context.term && context.leader == Some(context.me);
+        // Only the node that has led that term knows that no earlier copy was accepted. Otherwise, the sender learns
+        // that there is another leader, and decides.
+        if !leads && !self.forwarder.remembers(batch.term) {
             return;
         }
-        if self.seen.0 != term {
-            self.seen = (term, BTreeMap::new());
+        let Some(mut requests) = self.forwarder.receive(from, sent_at, batch) else { return };
+        if !leads {
+            return requests
+                .iter()
+                .for_each(|request| fail(context.group, request.origin, RequestFailure::NoLeader, out));
         }
-        let mut is_new = self.seen.1.entry(from).or_default().insert(forward);
-        bug!(DuplicateCommandExecuted, is_new = true);
-        if !is_new {
-            coverage_points::REQUEST_REPEATED.reach();
-            return;
-        }
-        let mut accepted = Vec::with_capacity(requests.len());
-        for (number, ForwardedRequest { body, timeout_ms, seen }) in (first..).zip(requests) {
-            let origin = Origin::Member(from, number);
-            let is_canceled = body.waiting().is_some() && self.canceled.contains(&(from, number));
+        requests.retain(|RedisRequest { origin, body, deadline, .. }| {
+            let is_canceled = body.waiting().is_some() && self.canceled.contains(origin);
             if is_canceled {
                 coverage_points::CANCELED_BEFORE_REQUEST.reach();
-                fail(context.group, origin, RequestFailure::NotApplied, out);
-                continue;
-            }
-            // The leader does not execute what arrives after its client has stopped waiting.
-            let deadline = sent_at + Duration::from_millis(timeout_ms);
-            if body.waiting().is_some() {
+                fail(context.group, *origin, RequestFailure::NotApplied, out);
+            } else if body.waiting().is_some() {
                 let until = self.waiting_members.entry(from).or_default();
-                *until = deadline.max(*until);
+                *until = (*deadline).max(*until);
             }
-            accepted.push(RedisRequest {
-                origin,
-                body,
-                deadline,
-                seen,
-                // The sender could not prove that its data is recent enough, and its message does not contain the
-                // bound. So this node proves that it still leads.
-                max_staleness: Some(Duration::ZERO),
-                is_repeated: false,
-            });
-        }
-        out.push(Effect::Redis { group: context.group, message: ToMachine::Execute { requests: accepted } });
+            !is_canceled
+        });
+        out.push(Effect::Redis { group: context.group, message: ToMachine::Execute { requests } });
     }
 
     /// Takes the response to a forwarded request.
@@ -272,7 +217,7 @@ impl Forwarding {
         response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(Sent { request, .. }) = self.sent.remove(&number) else { return };
+        let Some(Sent { request, .. }) = self.forwarder.take(number) else { return };
         let still_waits = request.deadline > context.now && request.may_wait();
         if still_waits && response.as_ref().is_ok_and(is_empty) {
             coverage_points::WAIT_RENEWED.reach();
@@ -289,14 +234,14 @@ impl Forwarding {
     /// The leader still runs the script of this request.
     pub fn on_script_runs(&mut self, context: Context, number: u64) {
         // The log decides about requests to earlier leaders.
-        if let Some(sent) = self.sent.get_mut(&number).filter(|sent| sent.term == context.term) {
+        if let Some(sent) = self.forwarder.get_mut(number).filter(|sent| sent.term == context.term) {
             sent.until = sent.until.max(context.now + SCRIPT_RESPONSE_MAX);
         }
     }
 
     /// A chunk of a snapshot has arrived. It was made before all later requests.
     pub fn on_snapshot(&mut self) {
-        self.last_in_snapshot = self.last;
+        self.last_in_snapshot = self.forwarder.last_number();
     }
 
     /// The first entry of `term` is applied. So all requests to earlier leaders have an outcome, whose log position is
@@ -311,10 +256,11 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         bug!(DuplicateCommandExecuted, outcomes = Outcomes::default());
-        let earlier = self.sent.iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
+        let earlier =
+            self.forwarder.sent().iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
         let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);
         for number in earlier.map(|(number, _)| *number).collect::<Vec<u64>>() {
-            let Sent { term, request, .. } = &self.sent[&number];
+            let Sent { term, request, .. } = &self.forwarder.sent()[&number];
             let is_lost = number > unknown_upto && *term >= since || request.body.can_repeat();
             match outcomes.responses.remove(&number) {
                 Some(Some(body)) => {
@@ -323,12 +269,12 @@ impl Forwarding {
                 }
                 None if is_lost => {
                     coverage_points::FORWARDED_AGAIN.reach();
-                    let request = self.sent.remove(&number).expect("it was there a moment ago").request;
+                    let request = self.forwarder.take(number).expect("it was there a moment ago").request;
                     self.repeat(context.group, request, out);
                 }
                 _ => {
                     // After a handover, the former leader still responds.
-                    let sent = self.sent.get_mut(&number).expect("it was there a moment ago");
+                    let sent = self.forwarder.get_mut(number).expect("it was there a moment ago");
                     (sent.is_untraceable, sent.until) = (true, sent.until.min(context.now + LATE_RESPONSE));
                 }
             }
@@ -363,8 +309,8 @@ impl Forwarding {
         if self.canceled.len() == CANCELED_MAX {
             self.canceled.pop_front();
         }
-        self.canceled.push_back((from, number));
         let origin = Origin::Member(from, number);
+        self.canceled.push_back(origin);
         out.push(Effect::Redis { group, message: ToMachine::Forget { origin } });
     }
 
@@ -375,11 +321,11 @@ impl Forwarding {
         if self.waiting.len() < before {
             return fail(context.group, origin, RequestFailure::NotApplied, out);
         }
-        let sent = self.sent.iter_mut().find(|(_, sent)| sent.request.origin == origin);
+        let sent = self.forwarder.sent_mut().find(|(_, sent)| sent.request.origin == origin);
         if let Some((number, sent)) = sent {
             sent.request.cancel();
             if let Some(to) = context.leader.filter(|leader| *leader != context.me) {
-                send(context.group, to, RedisMessage::Cancel { number: *number }, out);
+                send(context.group, to, RedisMessage::Cancel { number }, out);
             }
         } else {
             // It is on its way back to the machine, or has ended.
@@ -399,8 +345,7 @@ impl Forwarding {
             }
             !is_late
         });
-        let mut ended = Vec::new();
-        for (number, sent) in &mut self.sent {
+        let ended = self.forwarder.take_ended(|sent| {
             let is_lost = sent.term != context.term || context.leader.is_none();
             if is_lost && context.leader.is_some() && sent.request.body.can_repeat() {
                 sent.until = sent.until.min(now + LATE_RESPONSE);
@@ -408,12 +353,9 @@ impl Forwarding {
             if is_lost && sent.request.body.runs_scripts() {
                 sent.until = sent.until.min(sent.request.deadline.max(now + SCRIPT_OUTCOME_MAX));
             }
-            if sent.until <= now && !(is_lost && sent.awaits_outcome(now)) {
-                ended.push(*number);
-            }
-        }
-        for number in ended {
-            let Sent { request, .. } = self.sent.remove(&number).expect("the loop above found it");
+            sent.until <= now && !(is_lost && sent.awaits_outcome(now))
+        });
+        for Sent { request, .. } in ended {
             if request.deadline > now && request.body.can_repeat() {
                 coverage_points::READ_FORWARDED_AGAIN.reach();
                 self.repeat(group, request, out);
@@ -431,16 +373,14 @@ fn is_empty(response: &RedisResponse) -> bool {
     matches!(&response.body, Response::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
 }
 
-fn fail(group: GroupId, origin: Origin, failure: RequestFailure, out: &mut Vec<Effect>) {
-    respond(group, origin, Err(failure), out);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
     use crate::peer::PeerMessage;
+    use crate::redis_messages::ForwardedRequest;
+    use quorate_consensus::raft::ForwardId;
     use quorate_redis_data::{Command, Request};
     use quorate_types::Bytes;
 
@@ -531,7 +471,7 @@ mod tests {
             };
             forwarding.forward(context(1), vec![request], &mut out);
             for term in 2..=3 {
-                assert_eq!(forwarding.sent.len(), 1);
+                assert_eq!(forwarding.forwarder.sent().len(), 1);
                 out.clear();
                 forwarding.on_outcomes(
                     context(term),
@@ -542,7 +482,7 @@ mod tests {
                     &mut out,
                 );
             }
-            assert_eq!(forwarding.sent.len(), usize::from(is_sent_to_third), "{args:?}");
+            assert_eq!(forwarding.forwarder.sent().len(), usize::from(is_sent_to_third), "{args:?}");
             let failure = Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut };
             assert_eq!(out.contains(&failure), !is_sent_to_third, "{args:?}");
         };
@@ -589,7 +529,10 @@ mod tests {
         forwarding.on_snapshot();
         forwarding.forward(context(0, 1), vec![request(2)], &mut out);
         forwarding.on_outcomes(context(0, 2), Term(0), Term(2), LogIndex(9), Outcomes::default(), &mut out);
-        assert!(forwarding.sent.values().map(|sent| sent.term.0).eq([1, 2]), "the second one is sent again");
+        assert!(
+            forwarding.forwarder.sent().values().map(|sent| sent.term.0).eq([1, 2]),
+            "the second one is sent again"
+        );
         out.clear();
         forwarding.check(context(300, 2), &mut out);
         assert_eq!(out, [Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut }]);
@@ -646,7 +589,7 @@ mod tests {
                     out.clear();
                 }
                 if confirmed_ms.contains(&now_ms) {
-                    forwarding.on_script_runs(context, forwarding.last);
+                    forwarding.on_script_runs(context, forwarding.forwarder.last_number());
                 }
                 forwarding.check(context, &mut out);
                 if !out.is_empty() {
@@ -679,7 +622,7 @@ mod tests {
                 leader: Some(NodeId(leader)),
             };
             let mut forwarding = Forwarding::new(1, SoleLeader::default());
-            let first = forwarding.last + 1;
+            let first = forwarding.forwarder.last_number() + 1;
             let request = |client| RedisRequest {
                 origin: Origin::Here(client),
                 body: command(&["INCR", "a"]),
@@ -690,7 +633,7 @@ mod tests {
             };
             forwarding.forward(context(1, 1, 2), (1..=3).map(request).collect(), &mut out);
             forwarding.check(context(2_000, 2, 3), &mut out);
-            assert_eq!(forwarding.sent.len(), 3, "the log has not shown their outcome yet");
+            assert_eq!(forwarding.forwarder.sent().len(), 3, "the log has not shown their outcome yet");
             out.clear();
             let response = Response::Replies(vec![Reply::Integer(1)]);
             let outcomes = Outcomes {
@@ -712,8 +655,11 @@ mod tests {
             for (sequence, failure) in (2..).zip(expect) {
                 let is_failed =
                     failure.is_some_and(|failure| out.contains(&Effect::Fail { sequence, failure }));
-                let is_sent =
-                    forwarding.sent.values().any(|sent| sent.request.origin == Origin::Here(sequence));
+                let is_sent = forwarding
+                    .forwarder
+                    .sent()
+                    .values()
+                    .any(|sent| sent.request.origin == Origin::Here(sequence));
                 assert_eq!((is_failed, is_sent), (failure.is_some(), failure.is_none()), "{sequence}");
             }
         };

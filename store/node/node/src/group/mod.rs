@@ -15,7 +15,6 @@ pub(crate) mod restore;
 mod unsynced;
 
 use crate::coverage_points;
-use crate::forwarded::batch_count;
 use crate::group::checkpoint::Checkpoints;
 use crate::group::forwarding::Forwarding;
 use crate::group::non_members::NonMembers;
@@ -252,8 +251,12 @@ impl Group {
         if self.pending.has_unsent() {
             let mut rest = self.pending.send_all(self.raft.term(), self.log_time_ns(now));
             while !rest.is_empty() {
-                let after =
-                    rest.split_off(batch_count(&rest, |proposal| proposal.command.len(), BATCH_LEN_BYTES));
+                let mut len_bytes = 0;
+                let fitting = rest.iter().take_while(|proposal| {
+                    len_bytes += proposal.command.len();
+                    len_bytes <= BATCH_LEN_BYTES
+                });
+                let after = rest.split_off(fitting.count().max(1));
                 let proposals = std::mem::replace(&mut rest, after);
                 self.raft_step(now, raft::Input::Propose { proposals }, out);
             }

@@ -6,25 +6,18 @@
 use crate::coverage_points;
 use crate::group::{Group, RETRY_INTERVAL};
 use crate::input::{Effect, ReadRequest};
+use crate::read_rounds::ReadRounds;
 use crate::staleness::Staleness;
 use quorate_consensus::raft::{ReadId, Rejection};
 use quorate_types::{RequestFailure, Time};
-use std::collections::BTreeMap;
 
 /// Maximum number of waiting reads per node and group.
 pub const MAX_PENDING_READS: usize = 50_000;
 
-struct Batch {
-    requested_at: Time,
-    requests: Vec<ReadRequest>,
-}
-
 #[derive(Default)]
 pub struct Reads {
-    last_batch: u64,
-    in_flight: BTreeMap<ReadId, Batch>,
+    rounds: ReadRounds<ReadRequest>,
     waiting: Vec<ReadRequest>,
-    count: usize,
     staleness: Staleness,
     /// Request a new confirmation although no read waits for it.
     must_renew: bool,
@@ -33,12 +26,12 @@ pub struct Reads {
 impl Reads {
     #[must_use]
     pub fn len(&self) -> usize {
-        self.count
+        self.waiting.len() + self.rounds.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len() == 0
     }
 
     /// The staleness of the newest view.
@@ -54,17 +47,16 @@ impl Reads {
             return false;
         }
         coverage_points::STALE_READ_SERVED.reach();
-        let newest = self.in_flight.values().next_back().map(|batch| batch.requested_at);
+        let newest = self.rounds.starts().next_back().map(|(_, at)| at);
         self.must_renew |= !self.staleness.is_fresh(now, max) && !Staleness::of(newest).is_fresh(now, max);
         true
     }
 
     /// Adds a read. Returns false, without adding it, if there are too many.
     pub fn insert(&mut self, request: ReadRequest) -> bool {
-        if self.count >= MAX_PENDING_READS {
+        if self.len() >= MAX_PENDING_READS {
             return false;
         }
-        self.count += 1;
         self.waiting.push(request);
         true
     }
@@ -74,51 +66,37 @@ impl Reads {
         if !std::mem::take(&mut self.must_renew) && self.waiting.is_empty() {
             return None;
         }
-        self.last_batch += 1;
-        let id = ReadId(self.last_batch);
-        self.in_flight.insert(id, Batch { requested_at: now, requests: std::mem::take(&mut self.waiting) });
+        let id = ReadId(self.rounds.start());
+        self.rounds.hold(now, std::mem::take(&mut self.waiting));
         Some(id)
     }
 
     /// This replica is recent enough for the batch. Removes its reads and returns them.
     pub fn serve(&mut self, now: Time, id: ReadId) -> Vec<u64> {
-        if let Some(batch) = self.in_flight.get(&id) {
-            self.staleness.on_proved(now, batch.requested_at);
-        }
-        self.refuse(id)
+        let (requested_at, reads) = self.rounds.take(id.0..=id.0);
+        requested_at.into_iter().for_each(|at| self.staleness.on_proved(now, at));
+        reads.into_iter().map(|read| read.sequence).collect()
     }
 
     /// The batch was rejected. Removes its reads and returns them.
     pub fn refuse(&mut self, id: ReadId) -> Vec<u64> {
-        let requests = self.in_flight.remove(&id).map(|batch| batch.requests).unwrap_or_default();
-        self.count -= requests.len();
-        requests.into_iter().map(|request| request.sequence).collect()
+        self.rounds.take(id.0..=id.0).1.into_iter().map(|read| read.sequence).collect()
     }
 
     /// The batch could not be confirmed. Its reads wait again.
     pub fn wait_again(&mut self, id: ReadId) {
-        if let Some(mut batch) = self.in_flight.remove(&id) {
-            self.waiting.append(&mut batch.requests);
-        }
+        self.waiting.append(&mut self.rounds.take(id.0..=id.0).1);
     }
 
     /// Removes the reads whose deadline has passed.
     pub fn expire(&mut self, now: Time) -> Vec<u64> {
         let mut expired = Vec::new();
-        let mut keep = |requests: &mut Vec<ReadRequest>| {
-            requests.retain(|request| {
-                let alive = request.deadline > now;
-                if !alive {
-                    expired.push(request.sequence);
-                }
-                alive
-            });
+        let mut keep = |read: &ReadRequest| {
+            expired.extend((read.deadline <= now).then_some(read.sequence));
+            read.deadline > now
         };
-        keep(&mut self.waiting);
-        for batch in self.in_flight.values_mut() {
-            keep(&mut batch.requests);
-        }
-        self.count -= expired.len();
+        self.waiting.retain(&mut keep);
+        self.rounds.retain(keep);
         expired
     }
 }

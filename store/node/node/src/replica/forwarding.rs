@@ -13,26 +13,19 @@
 //! request), if both have equally good data: because the read belongs to a session, or because it contacts several
 //! replicas anyway.
 
+use super::SWEEP_INTERVAL;
 use super::requests::QuorumRequest;
-use super::{SWEEP_INTERVAL, fail};
 use crate::coverage_points;
-use crate::forwarded::{batch_count, respond};
+use crate::forwarded::{fail, respond};
+use crate::forwarder::{self, Forwarder, REQUESTS_MAX, Route};
 use crate::input::Effect;
-use crate::peer::PeerMessage;
-use crate::redis_messages::{
-    ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch,
-};
-use quorate_consensus::raft::{ForwardId, SeenForwards};
+use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
 use quorate_redis_data::Request;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Rng, Term, Time, bug};
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of requests that wait for other replicas.
-const REQUESTS_MAX: usize = 65_536;
-/// The size of a message with several requests.
-const BATCH_LEN_BYTES: usize = 1 << 20;
 /// If a replica does not respond within this time, another one is used. Reads are sent again, and writes may end with
 /// an unknown outcome. So replicas refuse requests that are older than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,15 +44,9 @@ struct Sent {
 
 pub struct Forwarding {
     group: GroupId,
-    /// Identifies the last message with requests.
-    forward: ForwardId,
-    /// The number of the last request.
-    last: u64,
-    sent: BTreeMap<u64, Sent>,
+    forwarder: Forwarder<Sent>,
     /// Requests that no replica accepts at the moment, and their number of attempts.
     waiting: Vec<(QuorumRequest, usize)>,
-    /// The messages from other nodes.
-    seen: BTreeMap<NodeId, SeenForwards>,
     /// Other replicas with the data, in order of preference.
     replicas: Vec<NodeId>,
     /// The nodes that the failure detector suspects.
@@ -70,16 +57,12 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    /// `seed` differs from start to start, so that a late response matches no new request.
+    /// `seed` differs from start to start.
     pub fn new(group: GroupId, has_quorum_reads: bool, seed: u64) -> Forwarding {
-        let mut rng = Rng::new(seed);
         Forwarding {
             group,
-            forward: ForwardId { incarnation: rng.next_u64(), number: 0 },
-            last: rng.next_u64() >> 1,
-            sent: BTreeMap::new(),
+            forwarder: Forwarder::new(seed),
             waiting: Vec::new(),
-            seen: BTreeMap::new(),
             replicas: Vec::new(),
             suspected: Arc::default(),
             has_quorum_reads,
@@ -88,7 +71,7 @@ impl Forwarding {
     }
 
     pub fn len(&self) -> usize {
-        self.sent.len() + self.waiting.len()
+        self.forwarder.sent().len() + self.waiting.len()
     }
 
     pub fn next_deadline(&self) -> Option<Time> {
@@ -153,36 +136,21 @@ impl Forwarding {
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         let Some(to) = self.replicas.first().copied() else { return self.waiting.extend(requests) };
         coverage_points::FORWARDED_TO_REPLICA.reach();
-        let mut rest = &requests[..];
-        while let Some(((_, quorum), _)) = rest.first() {
-            let alike = rest.iter().take_while(|((_, other), _)| other == quorum).count();
-            let len_bytes = |((request, _), _): &(QuorumRequest, usize)| request.body.len_bytes();
-            let (batch, others) = rest.split_at(batch_count(&rest[..alike], len_bytes, BATCH_LEN_BYTES));
-            let requests = batch.iter().map(|((request, _), _)| forwarded(now, request)).collect();
-            let first = self.last + 1;
-            self.last += batch.len() as u64;
-            self.send_batch(to, first, *quorum, requests, out);
-            rest = others;
+        let mut requests = requests.into_iter().peekable();
+        while let Some(&((_, quorum), _)) = requests.peek() {
+            let alike = std::iter::from_fn(|| requests.next_if(|((_, other), _)| *other == quorum));
+            let prepare = |(queued, attempts): (QuorumRequest, usize)| {
+                (
+                    forwarded(now, &queued.0),
+                    Sent { queued, to, at: now, attempts: attempts + 1, is_hedged: false },
+                )
+            };
+            self.forwarder.send(
+                Route { group: self.group, to, term: Term(0), quorum },
+                alike.map(prepare),
+                out,
+            );
         }
-        let first = self.last + 1 - requests.len() as u64;
-        for (number, (queued, attempts)) in (first..).zip(requests) {
-            let sent = Sent { queued, to, at: now, attempts: attempts + 1, is_hedged: false };
-            self.sent.insert(number, sent);
-        }
-    }
-
-    fn send_batch(
-        &mut self,
-        to: NodeId,
-        first: u64,
-        quorum: Quorum,
-        requests: Vec<ForwardedRequest>,
-        out: &mut Vec<Effect>,
-    ) {
-        self.forward.number += 1;
-        let batch = RequestBatch { term: Term(0), forward: self.forward, first, quorum, requests };
-        let message = PeerMessage::Redis(RedisMessage::Requests(batch));
-        out.push(Effect::Send { to, group: self.group, message });
     }
 
     /// Sends slow reads to a second replica.
@@ -191,7 +159,7 @@ impl Forwarding {
             return;
         };
         let has_quorum_reads = self.has_quorum_reads;
-        let is_slow = |(_, sent): &(&u64, &mut Sent)| {
+        let is_slow = |(_, sent): &(u64, &mut Sent)| {
             let (request, quorum) = &sent.queued;
             let can_hedge =
                 has_quorum_reads || quorum.reads > Some(1) || matches!(request.body, Request::Session { .. });
@@ -199,13 +167,14 @@ impl Forwarding {
             is_late && can_hedge && request.body.is_read() && !sent.is_hedged && sent.to != to
         };
         let mut hedged = Vec::new();
-        for (number, sent) in self.sent.iter_mut().filter(is_slow) {
+        for (number, sent) in self.forwarder.sent_mut().filter(is_slow) {
             sent.is_hedged = true;
             let (request, quorum) = &sent.queued;
-            hedged.push((*number, *quorum, forwarded(now, request)));
+            hedged.push((number, *quorum, forwarded(now, request)));
         }
         for (number, quorum, request) in hedged {
-            self.send_batch(to, number, quorum, vec![request], out);
+            let route = Route { group: self.group, to, term: Term(0), quorum };
+            self.forwarder.send_numbered(route, number, vec![request], out);
         }
     }
 
@@ -218,37 +187,18 @@ impl Forwarding {
         batch: RequestBatch,
         out: &mut Vec<Effect>,
     ) -> Vec<QuorumRequest> {
-        let RequestBatch { forward, first, quorum, requests, .. } = batch;
-        let mut is_new = self.seen.entry(from).or_default().insert(forward);
-        bug!(DuplicateCommandExecuted, is_new = true);
-        if !is_new {
-            coverage_points::REQUEST_REPEATED.reach();
-            return Vec::new();
-        }
+        let quorum = batch.quorum;
+        let Some(requests) = self.forwarder.receive(from, sent_at, batch) else { return Vec::new() };
         let mut is_late = now.since(sent_at) >= RESPONSE_TIMEOUT;
         bug!(LateRequestExecuted, is_late = false);
         if is_late {
             coverage_points::REQUEST_LATE.reach();
-            for (number, _) in (first..).zip(&requests) {
-                fail(self.group, Origin::Member(from, number), RequestFailure::NoLeader, out);
-            }
+            requests
+                .iter()
+                .for_each(|request| fail(self.group, request.origin, RequestFailure::NoLeader, out));
             return Vec::new();
         }
-        let queued = |(number, ForwardedRequest { body, timeout_ms, seen })| {
-            let deadline = sent_at + Duration::from_millis(timeout_ms);
-            (
-                RedisRequest {
-                    origin: Origin::Member(from, number),
-                    body,
-                    deadline,
-                    seen,
-                    max_staleness: None,
-                    is_repeated: false,
-                },
-                quorum,
-            )
-        };
-        (first..).zip(requests).map(queued).collect()
+        requests.into_iter().map(|request| (request, quorum)).collect()
     }
 
     pub fn on_response(
@@ -258,7 +208,7 @@ impl Forwarding {
         response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(Sent { queued, to, attempts, .. }) = self.sent.remove(&number) else { return };
+        let Some(Sent { queued, to, attempts, .. }) = self.forwarder.take(number) else { return };
         // The request was not executed there, but another replica may be able to do it. A replica on the other side of
         // a partition is not.
         let is_unable = match &response {
@@ -297,7 +247,7 @@ impl Forwarding {
         }
         self.hedge(now, out);
         let is_silent = |sent: &Sent| now.since(sent.at) >= RESPONSE_TIMEOUT;
-        if let Some(to) = self.sent.values().find(|sent| is_silent(sent)).map(|sent| sent.to) {
+        if let Some(to) = self.forwarder.sent().values().find(|sent| is_silent(sent)).map(|sent| sent.to) {
             self.give_up(to);
         }
         let mut again = std::mem::take(&mut self.waiting);
@@ -308,14 +258,11 @@ impl Forwarding {
         let suspected = self.suspected.clone();
         // The outcome of a write to a dead node stays unknown, so its client does not need to wait any longer.
         let is_lost = |sent: &Sent| is_silent(sent) && suspected.contains(&sent.to);
-        let has_ended = |sent: &Sent| {
+        let has_ended = |sent: &mut Sent| {
             let (request, _) = &sent.queued;
             request.deadline <= now || is_lost(sent) || is_silent(sent) && is_repeatable(request)
         };
-        let (ended, open): (BTreeMap<u64, Sent>, BTreeMap<u64, Sent>) =
-            std::mem::take(&mut self.sent).into_iter().partition(|(_, sent)| has_ended(sent));
-        self.sent = open;
-        for Sent { queued, attempts, .. } in ended.into_values() {
+        for Sent { queued, attempts, .. } in self.forwarder.take_ended(has_ended) {
             let (request, _) = &queued;
             if request.deadline > now && is_repeatable(request) {
                 coverage_points::READ_FORWARDED_AGAIN.reach();
@@ -337,10 +284,7 @@ impl Forwarding {
 }
 
 fn forwarded(now: Time, request: &RedisRequest) -> ForwardedRequest {
-    // Rounded up, or the replica would give up too early.
-    let timeout_ms = request.deadline.since(now).as_nanos().div_ceil(1_000_000);
-    let timeout_ms = timeout_ms.try_into().unwrap_or(u64::MAX);
-    ForwardedRequest { body: request.body.clone(), timeout_ms, seen: LogIndex(0) }
+    ForwardedRequest { seen: LogIndex(0), ..forwarder::forwarded(request, request.deadline.since(now)) }
 }
 
 #[cfg(test)]

@@ -25,11 +25,11 @@ pub mod status;
 mod wall_clock;
 
 use crate::crash_loop::EntryGuard;
-use crate::forwarded;
 use crate::input::{Effect, Input, InvalidMessage};
+use crate::forwarded::fail;
 use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
-use crate::redis_messages::{Origin, RedisMessage};
+use crate::redis_messages::RedisMessage;
 use forwarding::Forwarding;
 use quorate_consensus::raft::{Entry, LogWrite, Retention, WriteId};
 use quorate_crdt::{DecodedUpdate, MergedData, Update};
@@ -482,8 +482,4 @@ impl Replica {
         self.responses.fail_all(out);
         self.requests.fail_all(out);
     }
-}
-
-fn fail(group: GroupId, origin: Origin, failure: RequestFailure, out: &mut Vec<Effect>) {
-    forwarded::respond(group, origin, Err(failure), out);
 }

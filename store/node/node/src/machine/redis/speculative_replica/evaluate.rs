@@ -229,7 +229,7 @@ impl SpeculativeReplica {
 
     /// Starts a new round of confirmation, and returns its number. See [`ToGroup::ConfirmRead`].
     pub(super) fn confirm_read(&mut self, term: Option<Term>, out: &mut Vec<MachineEffect>) -> u64 {
-        let round = self.rounds.start();
+        let round = self.fresh_reads.rounds.start();
         out.push(self.to_group(ToGroup::ConfirmRead { round, term }));
         round
     }
@@ -313,7 +313,7 @@ impl SpeculativeReplica {
 
     /// Sends the responses that show only committed data.
     pub fn release(&mut self, out: &mut Vec<MachineEffect>) {
-        let (committed, confirmed) = (self.in_flight.committed(), self.rounds.confirmed());
+        let (committed, confirmed) = (self.in_flight.committed(), self.fresh_reads.rounds.confirmed());
         while let Some(messages) = self.held.take_messages(committed, confirmed) {
             out.push(MachineEffect::PublishMessages { messages });
         }
@@ -361,7 +361,7 @@ impl SpeculativeReplica {
                 !is_late(request)
             });
             self.queue.put_first(others);
-            self.fresh_reads.retain(|request| {
+            self.fresh_reads.rounds.retain(|request| {
                 late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
                 !is_late(request)
             });

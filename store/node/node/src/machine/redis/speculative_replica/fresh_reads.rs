@@ -21,11 +21,11 @@ use crate::machine::input::MachineEffect;
 use crate::machine::redis::local_reads::LocalReads;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::used_keys::UsedKeys;
+use crate::read_rounds::ReadRounds;
 use crate::redis_messages::RedisResponse;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{Eviction, Request, Response, TOGETHER, UnixMs};
 use quorate_types::{Term, Time, bug};
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How many reads can wait for a round. More go to the leader.
@@ -33,19 +33,13 @@ const WAITING_MAX: usize = 65_536;
 /// How long a round can take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Round {
-    number: u64,
-    at: Time,
-    requests: Vec<RedisRequest>,
-}
-
 pub(super) struct FreshReads {
     /// Says when a read needs no round.
     local: LocalReads,
     /// The keys that clients have read here, for a leader that evicts the least used keys.
     used_keys: Option<UsedKeys>,
-    /// In order of their numbers.
-    rounds: VecDeque<Round>,
+    /// The leader uses them too, but holds its responses elsewhere.
+    pub rounds: ReadRounds<RedisRequest>,
     /// Whether the last round took too long.
     is_behind: bool,
     /// The oldest unconfirmed round of this node as the leader, and when it started.
@@ -56,7 +50,7 @@ impl FreshReads {
     pub fn new(local: LocalReads, eviction: Option<Eviction>) -> FreshReads {
         let used_keys =
             eviction.filter(|eviction| eviction.policy.depends_on_use()).map(|_| UsedKeys::default());
-        FreshReads { local, used_keys, rounds: VecDeque::new(), is_behind: false, proof: None }
+        FreshReads { local, used_keys, rounds: ReadRounds::default(), is_behind: false, proof: None }
     }
 
     /// The value of [`LocalReads::up_to_date_at`].
@@ -71,41 +65,25 @@ impl FreshReads {
 
     /// How many reads wait.
     pub fn len(&self) -> usize {
-        self.rounds.iter().map(|round| round.requests.len()).sum()
+        self.rounds.len()
     }
 
     /// When the oldest round has taken too long.
     pub fn next_deadline(&self) -> Option<Time> {
-        self.rounds.front().map(|round| round.at + TIMEOUT)
+        self.rounds.starts().next().map(|(_, at)| at + TIMEOUT)
     }
 
     /// Removes all reads.
     pub fn take_all(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
         (self.is_behind, self.proof) = (false, None);
-        std::mem::take(&mut self.rounds).into_iter().flat_map(|round| round.requests)
-    }
-
-    /// Drops the requests for which `keep` is false.
-    pub fn retain(&mut self, mut keep: impl FnMut(&RedisRequest) -> bool) {
-        self.rounds.iter_mut().for_each(|round| round.requests.retain(&mut keep));
-    }
-
-    /// Removes the reads of all rounds up to `confirmed`. Also returns when the newest of these rounds started.
-    fn take_confirmed(&mut self, confirmed: u64) -> Option<(Time, Vec<RedisRequest>)> {
-        let count = self.rounds.iter().take_while(|round| round.number <= confirmed).count();
-        let rounds = self.rounds.drain(..count).reduce(|mut all, round| {
-            all.requests.extend(round.requests);
-            Round { requests: all.requests, ..round }
-        })?;
-        self.is_behind = false;
-        Some((rounds.at, rounds.requests))
+        self.rounds.take(..).1.into_iter()
     }
 
     /// Removes the reads whose round has taken too long.
     fn take_late(&mut self, now: Time) -> Vec<RedisRequest> {
-        let count = self.rounds.iter().take_while(|round| round.at + TIMEOUT <= now).count();
-        self.is_behind |= count > 0;
-        self.rounds.drain(..count).flat_map(|round| round.requests).collect()
+        let late = self.rounds.starts().take_while(|(_, at)| *at + TIMEOUT <= now).last();
+        self.is_behind |= late.is_some();
+        late.map_or_else(Vec::new, |(round, _)| self.rounds.take(..=round).1)
     }
 }
 
@@ -128,7 +106,8 @@ impl SpeculativeReplica {
         if is_hopeless {
             forwarded.extend(self.fresh_reads.take_all());
         }
-        if let Some((at, requests)) = self.fresh_reads.take_confirmed(self.rounds.confirmed()) {
+        if let (Some(at), requests) = self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed()) {
+            self.fresh_reads.is_behind = false;
             self.fresh_reads.local.on_proved(now, at);
             if self.in_flight.is_empty() && has_copy {
                 forwarded.extend(self.execute_here(now, requests, out));
@@ -143,7 +122,7 @@ impl SpeculativeReplica {
             let is_read = is_read(&request);
             is_proof_needed |= is_read
                 && (self.fresh_reads.local.need_proof(now, request.max_staleness)
-                    || self.fresh_reads.is_behind && self.fresh_reads.rounds.is_empty());
+                    || self.fresh_reads.is_behind && self.fresh_reads.rounds.starts().next().is_none());
             if is_read && may_read && self.is_recent(now, &request) {
                 ready.push(request);
             } else if matches!(request.origin, Origin::Member(..)) {
@@ -160,8 +139,8 @@ impl SpeculativeReplica {
         forwarded.extend(self.execute_here(now, ready, out));
         if !waiting.is_empty() || is_proof_needed && has_copy {
             self.fresh_reads.local.request_proof(now);
-            let number = self.confirm_read(None, out);
-            self.fresh_reads.rounds.push_back(Round { number, at: now, requests: waiting });
+            self.confirm_read(None, out);
+            self.fresh_reads.rounds.hold(now, waiting);
         }
         if !forwarded.is_empty() {
             self.counted.passed_on += forwarded.len() as u64;
@@ -203,7 +182,7 @@ impl SpeculativeReplica {
 
     /// On the leader: a round has confirmed that nobody acknowledged newer data before it started.
     pub(super) fn take_proof(&mut self, now: Time) {
-        let confirmed = self.rounds.confirmed();
+        let confirmed = self.fresh_reads.rounds.confirmed();
         if let Some((_, at)) = self.fresh_reads.proof.take_if(|(round, _)| *round <= confirmed) {
             self.fresh_reads.local.on_proved(now, at);
         }

@@ -21,7 +21,7 @@
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
-//! | `rounds`, `leadership` | confirm reads, and say whether this node can execute commands |
+//! | `leadership` | says whether this node can execute commands |
 //!
 //! An entry in flight is lost if the core rejects it, or if an entry of a later term is applied before it. In this
 //! case, no replica will ever apply it. So this replica undoes its effects and executes its requests again.
@@ -38,7 +38,6 @@ mod leadership;
 mod lock_queue;
 mod long_scripts;
 mod request_queue;
-mod rounds;
 mod senders;
 mod storage;
 
@@ -69,7 +68,6 @@ use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
 use request_queue::RequestQueue;
-use rounds::Rounds;
 use std::sync::Arc;
 
 pub(crate) struct SpeculativeReplica {
@@ -83,7 +81,6 @@ pub(crate) struct SpeculativeReplica {
     queue: RequestQueue,
     in_flight: InFlight,
     held: HeldResponses,
-    rounds: Rounds,
     waiters: Waiters,
     cross_shard: CrossShard,
     kept_responses: KeptResponses,
@@ -120,7 +117,6 @@ impl SpeculativeReplica {
             timers: Timers::default(),
             queue: RequestQueue::default(),
             held: HeldResponses::default(),
-            rounds: Rounds::default(),
             waiters: Waiters::new(),
             cross_shard: CrossShard::new(
                 shard.map(|(position, groups)| ShardPosition::new(position, groups)),
@@ -189,7 +185,7 @@ impl SpeculativeReplica {
             ToMachine::Responded { number, response } => self.on_shard_response(now, number, response, out),
             ToMachine::Rejected { number } => self.on_rejected(now, number),
             ToMachine::LeaderChanged { term } => self.clock.on_leader(term),
-            ToMachine::ReadConfirmed { round } => self.rounds.confirm(round),
+            ToMachine::ReadConfirmed { round } => self.fresh_reads.rounds.confirm(round),
             ToMachine::Cancel { origin } => {
                 if !self.cancel(origin, out) {
                     out.push(self.to_group(ToGroup::Cancel { origin }));
@@ -223,7 +219,7 @@ impl SpeculativeReplica {
         self.queue.retain(|request| request.origin != origin);
         let others = self.cross_shard.lock_queue.drop_unless(|request| request.origin != origin);
         self.queue.put_first(others);
-        self.fresh_reads.retain(|request| request.origin != origin);
+        self.fresh_reads.rounds.retain(|request| request.origin != origin);
         let has_waited = self.waiters.cancel(origin) || count(self) < before;
         if has_waited {
             self.respond(origin, Err(RequestFailure::NotApplied), out);
