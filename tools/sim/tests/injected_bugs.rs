@@ -204,13 +204,11 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 12] = [
+const TOO_RARE: [Bug; 10] = [
     Bug::ElectionDuringVote,
     Bug::ReadWaitsForDeletedCopy,
-    Bug::FormerMemberPromoted,
     Bug::AddedBeforeRecorded,
     Bug::UnlistedGroupSpread,
-    Bug::VoteBeforeMembership,
     Bug::UnneededElsewhere,
     Bug::ElectionsWithoutBackoff,
     Bug::StaleTime,
@@ -222,14 +220,16 @@ const TOO_RARE: [Bug; 12] = [
 const STAGED: [Bug; 2] = [Bug::EarlierOutcomeAssumed, Bug::SecondReadIgnoresLocks];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
 /// The third by `quorate-crdt`, because simulated runs are too short to read rows after a crash. The next two by
-/// `quorate-redis-data` and `quorate-node`, then by `quorate-leaderless`, and from `LateResponseSaved` on by the
-/// services.
-const ELSEWHERE: [Bug; 42] = [
+/// `quorate-redis-data` and `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
+/// `LateResponseSaved` on by the services.
+const ELSEWHERE: [Bug; 44] = [
     Bug::NestedTxnUnchecked,
     Bug::OldPermissionsAccepted,
     Bug::LateWriteUnread,
     Bug::LockedKeyExpires,
     Bug::WatchOutlivesLeader,
+    Bug::FormerMemberPromoted,
+    Bug::VoteBeforeMembership,
     Bug::IncarnationUnconfirmed,
     Bug::IncarnationUnsynced,
     Bug::IncarnationUnlogged,

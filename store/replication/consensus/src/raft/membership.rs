@@ -238,3 +238,46 @@ impl Raft {
         self.log.configuration_index()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::raft::{Body, Config, Configuration, Effect, Input, Message, Raft, Restored, SnapshotMeta};
+    use quorate_types::{Bug, LogIndex, NodeId, Time};
+
+    /// Takes a step, and makes its writes durable.
+    fn step(raft: &mut Raft, input: Input) {
+        let mut effects = Vec::new();
+        raft.step(Time(1), input, &mut effects);
+        for effect in effects {
+            if let Effect::Append { write, .. } = effect {
+                step(raft, Input::Persisted { write });
+            }
+        }
+    }
+
+    /// The only voter adds node 2 as a learner with entry 2, and informs node 3 that it was removed.
+    fn has_caught_up(id: u64, matched: u64) -> bool {
+        let configuration = Configuration::of_voters(vec![NodeId(1)]);
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        let mut raft =
+            Raft::new(Config::new(NodeId(1)), Restored { snapshot, ..Restored::default() }, Time(1), 1);
+        step(&mut raft, Input::Tick);
+        let target = Configuration::new(vec![NodeId(1)], Vec::new(), vec![NodeId(2)]);
+        step(&mut raft, Input::ChangeMembers { target });
+        step(&mut raft, Input::InformRemoved { id: NodeId(3) });
+        let message =
+            Message { term: raft.term(), body: Body::AppendAccepted { matched: LogIndex(matched) } };
+        step(&mut raft, Input::Message { from: NodeId(id), message });
+        raft.has_caught_up(NodeId(id))
+    }
+
+    /// Otherwise, it may delete its data after it has got a vote.
+    #[test]
+    fn a_node_catches_up_only_if_it_knows_that_it_is_a_member() {
+        assert!(has_caught_up(2, 2));
+        for (bug, id, matched) in [(Bug::VoteBeforeMembership, 2, 1), (Bug::FormerMemberPromoted, 3, 2)] {
+            assert!(!has_caught_up(id, matched), "{bug:?}");
+            assert!(bug.inject_into(|| has_caught_up(id, matched)).unwrap(), "{bug:?}");
+        }
+    }
+}
