@@ -70,6 +70,27 @@ fn clients_are_served_while_a_node_restarts() {
 }
 
 #[test]
+fn a_stalled_node_keeps_its_leader_unless_it_hangs() {
+    let elections = |stalls, targets: &[Target], for_ms: u64| {
+        let pause = |target: &Target| with(FaultKind::Pause { target: *target }, for_ms);
+        let mut scenario = Scenario {
+            faults: targets.iter().flat_map(|target| pause(target).faults).collect(),
+            ..pause(&TWO)
+        };
+        scenario.settings.stalls = stalls;
+        let outcome = run(&scenario, false);
+        assert_eq!(outcome.violation, None);
+        outcome.counts.elections
+    };
+    let all = [1, 2, 3].map(Target::Node);
+    for targets in [&[Target::Leader], &all[..2], &all[1..], &all] {
+        assert_eq!(elections(true, targets, 1_000), 1, "{targets:?}");
+    }
+    assert_eq!(elections(false, &[Target::Leader], 1_000), 2, "the whole process has stopped");
+    assert_eq!(elections(true, &[Target::Leader], 1_900), 2, "it hangs");
+}
+
+#[test]
 fn an_isolated_leader_is_replaced() {
     let isolate =
         FaultKind::Isolate { target: Target::Leader, direction: quorate_sim::scenario::Direction::Both };

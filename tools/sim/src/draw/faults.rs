@@ -55,7 +55,7 @@ const HARMS: [(u64, DiskDamage); 3] =
     [(1, DiskDamage::Flip), (1, DiskDamage::Latent), (1, DiskDamage::Misdirected)];
 /// Limits the positions of disk damage, so that scenario files can represent them.
 const PLACES: u64 = 1 << 32;
-const WIPED: [(u64, Wiped); 3] = [(1, Wiped::All), (1, Wiped::Log), (2, Wiped::Tables)];
+pub const WIPED: [(u64, Wiped); 3] = [(1, Wiped::All), (1, Wiped::Log), (2, Wiped::Tables)];
 
 /// Clock faults, if no read relies on clocks.
 #[derive(Clone, Copy)]

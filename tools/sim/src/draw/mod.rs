@@ -8,7 +8,7 @@
 //!
 //! **Fault budget.** Damage to a disk can destroy a node permanently. It affects only a fixed minority of the nodes.
 //! The *core* is the set of nodes that are healed for the second phase, and it excludes this minority. So the core is a
-//! quorum that has lost nothing. In a run with membership changes, no disk is damaged permanently and all nodes are
+//! quorum that has lost nothing. In a run with membership changes, at most one disk is lost and all other nodes are
 //! healed, because the run itself determines the final quorum.
 //!
 //! | module | contents |
@@ -19,6 +19,8 @@
 //! | `operations` | the calls of clients |
 //! | `membership` | membership changes |
 //! | `exchange` | many membership changes at once, together with faults |
+//! | `lost_disk` | a disk that is lost during membership changes |
+//! | `detection` | whether nodes notice stalls and failures |
 //! | `numbered` | clients that number their writes |
 //! | `redis` | Redis keyspaces |
 //! | `leaderless` | leaderless keyspaces |
@@ -27,9 +29,11 @@
 
 mod choice;
 mod classes;
+mod detection;
 mod exchange;
 mod faults;
 mod leaderless;
+mod lost_disk;
 mod membership;
 mod numbered;
 mod operations;
@@ -129,7 +133,13 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
-        None => draw_product(seed, options),
+        None => {
+            let mut scenario = draw_product(seed, options);
+            if options.faults.contains(&FaultClass::Wipe) {
+                lost_disk::add(seed, &mut scenario);
+            }
+            scenario
+        }
     }
 }
 
@@ -178,6 +188,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     settings.sessions_max = sessions_max.unwrap_or(settings.sessions_max);
     let leaderless = leaderless::draw(seed, options, nodes, new_members, faulty_us, &mut operations);
     faults = leaderless::add_old_copies(seed, nodes, new_members, faulty_us, options, &leaderless, faults);
+    detection::draw(seed, &faults, &leaderless, &mut settings);
     let longer_ms = settings.election_max_ms.saturating_sub(USUAL_ELECTION_MS);
     Scenario {
         format: FORMAT,

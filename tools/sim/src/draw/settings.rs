@@ -125,8 +125,8 @@ pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
         first_index,
         snapshot_chunk_bytes: snapshot_chunk_bytes.max(CHUNK_BYTES_PER_MS * chunk_ms),
         watch_window_bytes,
-        sessions_max: Settings::default().sessions_max,
         value_bytes: banded(rng, &VALUE_BYTES),
+        ..Settings::default()
     }
 }
 

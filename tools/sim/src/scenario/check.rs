@@ -57,8 +57,8 @@ pub enum Mistake {
     /// Fewer nodes are healed than make a quorum.
     #[error("the core has {found} of {nodes} nodes, less than a quorum; name at least {quorum}")]
     NoQuorum { found: u64, nodes: u64, quorum: u64 },
-    /// If members change, the final members are not known in advance, so all hosts must be healed.
-    #[error("with new members, every host is healed; name all of them")]
+    /// If members change, the final members are not known in advance, so at most one host can stay broken.
+    #[error("with new members, at most one host stays broken; name all others")]
     CoreLacksHosts,
     #[error("Redis data cannot have the level {0}; use linearizable or sequential")]
     NoSuchRedisData(Level),
@@ -172,7 +172,7 @@ impl Scenario {
         if found < quorum && self.liars.is_empty() {
             return Err(field("core", Mistake::NoQuorum { found, nodes, quorum }));
         }
-        if self.new_members > 0 && found < self.hosts() {
+        if self.new_members > 0 && found + 1 < self.hosts() {
             return Err(field("core", Mistake::CoreLacksHosts));
         }
         Ok(())

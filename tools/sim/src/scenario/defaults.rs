@@ -27,6 +27,8 @@ impl Default for Settings {
             watch_window_bytes: 1_048_576,
             sessions_max: SESSIONS_MAX as u64,
             value_bytes: 0,
+            stalls: false,
+            failure_detector: false,
         }
     }
 }

@@ -36,6 +36,13 @@ pub struct Settings {
     /// log.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub value_bytes: u64,
+    /// Whether a pause stops only the executors, as on a busy machine. Then the node sends keepalives, and notices the
+    /// stall afterwards.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stalls: bool,
+    /// Whether the nodes run the failure detector. Only sharded keyspaces without a leader use its results.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failure_detector: bool,
 }
 
 /// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.

@@ -68,7 +68,6 @@ fn has_too_many_liars(scenario: &Scenario) -> bool {
 
 fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenario {
     let mut smaller = scenario.clone();
-    let changes = scenario.new_members > 0;
     *(if gone > scenario.nodes { &mut smaller.new_members } else { &mut smaller.nodes }) -= 1;
     let nodes = smaller.hosts();
     // The next node, which gets the number of the removed one. After the last node, the first one.
@@ -81,7 +80,6 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     let is_free = |node: &u64| !smaller.core.contains(node) && !smaller.liars.contains(node);
     let missing: Vec<u64> = (1..=nodes).filter(is_free).collect();
     let lacking = smaller.quorum().saturating_sub(smaller.core.len() as u64);
-    let lacking = if changes { nodes } else { lacking };
     smaller.core.extend(missing.into_iter().take(lacking as usize));
     smaller.core.sort_unstable();
     let position = (gone - 1) as usize;

@@ -58,6 +58,8 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     }
     // These have no path, because they are absent when they have their default values.
     attempt(search, |scenario| scenario.settings.value_bytes = 0);
+    attempt(search, |scenario| scenario.settings.stalls = false);
+    attempt(search, |scenario| scenario.settings.failure_detector = false);
     attempt(search, |scenario| scenario.settings.lease_reads_ppm = None);
     attempt(search, |scenario| scenario.settings.network.regions.clear());
 }

@@ -18,6 +18,8 @@ quorate_types::coverage_points! {
     BARE_QUORUM, "sim: only a minimal quorum was healed";
     WRITE_ASTRAY, "sim: a misdirected write was followed by others";
     OLD_COPY, "sim: leaderless replicas started from an old copy of their disk";
+    SUSPECTED, "sim: the shards of a node learned that a member is suspected";
+    LOST_MEMBER_REMOVED, "sim: a member that had lost its disk during a membership change was removed";
     MEMBER_LEFT, "sim: a removed node learned of its removal and stopped";
     CLUSTER_UPGRADED, "sim: the last member was upgraded, and the cluster version grew";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";

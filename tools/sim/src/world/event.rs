@@ -23,6 +23,8 @@ pub enum Event {
     Restart { node: NodeId },
     /// A node checks what its groups need, and whether it was removed.
     CheckMembership { node: NodeId, incarnation: u64 },
+    /// A node sends its keepalives, if it is stalled.
+    Keepalive { node: NodeId },
     /// A fault of the scenario begins.
     BeginFault { fault: usize },
     /// The fault ends.

@@ -8,7 +8,7 @@ use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
 use quorate_consensus::raft::{Role, WriteId};
-use quorate_membership::Access;
+use quorate_membership::{Access, failure_detector};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage};
 use quorate_redis_data::UnixMs;
@@ -319,6 +319,11 @@ impl World {
                     PeerMessage::WallClock { unix, wants_reply } => {
                         self.on_time(to, sent_at, from, unix, wants_reply);
                     }
+                    PeerMessage::Probe(message) => {
+                        let suspicions = self.host(to).up().suspicions.as_mut().expect("all nodes have one");
+                        let messages = suspicions.on_message(local, from, message);
+                        self.send_probes(to, messages);
+                    }
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }
@@ -335,6 +340,37 @@ impl World {
         let (local, unix) = (host.clock.local(now), host.wall_clock.unix(now));
         let unix = host.up().clocks.common(local, unix);
         self.step(id, Input::Tick { unix });
+    }
+
+    /// Sends the keepalives of a node that is stalled.
+    pub(super) fn send_keepalives(&mut self, id: NodeId) {
+        if self.hosts[&id].schedule_keepalives(&mut self.env) {
+            for (to, group, message) in self.host(id).up().node.keepalives().collect::<Vec<_>>() {
+                self.send(id, to, group, &message);
+            }
+        }
+    }
+
+    /// Runs the failure detector, if there is one, and passes its results to the shards.
+    pub(super) fn detect_failures(&mut self, id: NodeId) {
+        let local = self.hosts[&id].clock.local(self.env.now());
+        let running = self.host(id).up();
+        let Some(suspicions) = &mut running.suspicions else { return };
+        let (messages, changed) = (suspicions.poll(local, running.known.list()), suspicions.take_changed());
+        self.send_probes(id, messages);
+        if let Some(members) = changed {
+            if !members.is_empty() {
+                coverage_points::SUSPECTED.reach();
+            }
+            self.env.timeline.note(id, || format!("it suspects {members:?}"));
+            self.step(id, Input::Suspected { members });
+        }
+    }
+
+    fn send_probes(&mut self, id: NodeId, messages: Vec<(NodeId, failure_detector::Message)>) {
+        for (to, message) in messages {
+            self.send(id, to, DEFAULT_GROUP, &PeerMessage::Probe(message));
+        }
     }
 
     /// Exchanges the time with the other members.

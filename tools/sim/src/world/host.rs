@@ -12,7 +12,7 @@ use crate::world::wall_clocks::WallClock;
 use crate::world::{MS, coverage_points};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
 use quorate_kv::watch::HubOptions;
-use quorate_node::{MachineInput, ToMachine};
+use quorate_node::{Input, MachineInput, StallDetector, ToMachine};
 use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
 use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions};
 use quorate_table::{Engine, LaggingEngine};
@@ -41,6 +41,8 @@ pub struct Host {
     held: Option<Vec<Event>>,
     /// Number of active faults that pause the node.
     pauses: u64,
+    /// When the current pause began.
+    paused_at: Time,
     /// Whether the node never starts again.
     stays_down: bool,
     /// Whether the whole disk was lost. Then the node can return only through a membership change.
@@ -72,6 +74,7 @@ impl Host {
             incarnation: 0,
             held: None,
             pauses: 0,
+            paused_at: Time(0),
             stays_down: false,
             is_empty: false,
             has_left: false,
@@ -247,9 +250,30 @@ impl Host {
     pub fn pause(&mut self, env: &mut Environment) {
         if self.is_up() {
             self.pauses += 1;
-            self.held.get_or_insert_default();
+            if self.held.is_none() {
+                (self.held, self.paused_at) = (Some(Vec::new()), env.now());
+                self.schedule_keepalives(env);
+            }
             env.checks.on_paused(env.now(), self.id);
         }
+    }
+
+    /// Schedules the next keepalives of a paused node, if pauses are stalls. Returns whether they are due now.
+    pub fn schedule_keepalives(&self, env: &mut Environment) -> bool {
+        let Some(detector) = self.stall_detector(env) else { return false };
+        let (interval, now) = (detector.interval(), env.now());
+        if !detector.stalled_for(Time(u64::MAX), now, self.paused_at).is_zero() {
+            env.timeline.schedule(interval.as_nanos() as u64, Event::Keepalive { node: self.id });
+        }
+        detector.is_stalled(now, self.paused_at)
+    }
+
+    /// Only while the node is paused, and if pauses are stalls.
+    fn stall_detector(&self, env: &Environment) -> Option<StallDetector> {
+        let Settings { stalls, heartbeat_ms, election_max_ms, .. } = env.scenario.settings;
+        let detector =
+            StallDetector::new(Duration::from_millis(heartbeat_ms), Duration::from_millis(election_max_ms));
+        (stalls && self.is_paused()).then_some(detector)
     }
 
     /// Keeps an event until the paused node resumes.
@@ -262,6 +286,10 @@ impl Host {
         self.pauses = self.pauses.saturating_sub(1);
         if self.pauses > 0 {
             return;
+        }
+        if let Some(detector) = self.stall_detector(env) {
+            let duration = detector.stalled_for(env.now(), self.paused_at, self.paused_at);
+            env.timeline.schedule_local(self.incarnation(), 0, Local::Report(Input::Stalled { duration }));
         }
         // Messages that waited are handled before timers, as in a round of the executor.
         let is_tick = |event: &Event| {

@@ -1,6 +1,8 @@
 //! Starts and stops nodes.
 
+use super::noise::Topic;
 use super::running::Running;
+use super::suspicions::Suspicions;
 use super::{Event, MS, World, coverage_points};
 use crate::client::StreamEvent;
 use crate::trace::{Actor, EventKind};
@@ -70,6 +72,10 @@ impl World {
         let last_batch = self.hosts[&id].disk.last_batch();
         let mut running =
             Running::new(self.hosts[&id].incarnation(), opened, known, clocks, last_batch, &self.env);
+        if self.env.scenario.settings.failure_detector {
+            let seed = self.env.timeline.decide(Topic::Detector, id).next_u64();
+            running.suspicions = Some(Suspicions::new(id, self.hosts[&id].clock.local(now), seed));
+        }
         if self.records_members() {
             let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
             let bootstrapper = Bootstrapper::new(id, initial, id.0, groups);

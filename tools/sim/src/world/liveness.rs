@@ -3,31 +3,21 @@
 use super::environment::Environment;
 use super::hosts::Hosts;
 use super::keyspaces::region_name;
-use super::machine_worker::MachineWorker;
 use super::requests::{FIRST_PROBE, PROBE_TIMEOUT};
 use super::wall_clocks::true_unix_ms;
-use super::{MS, World, probes};
+use super::{MS, World, coverage_points, probes};
 use crate::client::RequestId;
 use crate::scenario::{Keyspace, Settings};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, PutRequest};
-use quorate_membership::GroupPlacement;
+use quorate_membership::{GroupPlacement, MemberCommand};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, Time};
 use std::time::Duration;
 
 /// Maximum response time of a healed cluster, without network and disk latency.
 const SETTLING_MS: u64 = 400;
-
-/// The maximum number of settling periods while a state machine has other work.
-const BUSY_ROUNDS_MAX: u32 = 8;
-
-/// The maximum number of additional settling periods while shards elect leaders.
-const ELECTION_ROUNDS_MAX: u32 = 2;
-
-/// Leaders of different groups can hand over one after the other.
-const HANDOVERS_MAX: usize = 4;
 
 /// Calls that are pending at the end of phase two end within this time. It is longer than the timeout of any client.
 const LAST_CALLS_MS: u64 = 4000;
@@ -62,7 +52,12 @@ impl<'a> LivenessCheck<'a> {
     pub fn run(mut self) {
         let World { hosts, env, requests, .. } = self.world;
         let (core, members_change) = (hosts.core(&env.scenario), env.members_change());
-        if !members_change && !hosts.is_majority(&core) || !groups_have_quorums(&core, env) {
+        let lost = hosts.ids().into_iter().find(|id| members_change && !env.scenario.core.contains(&id.0));
+        let has_quorums = match lost {
+            Some(lost) => have_quorums_without(lost, hosts, env),
+            None => members_change || hosts.is_majority(&core),
+        };
+        if !has_quorums || !groups_have_quorums(&core, env) {
             return;
         }
         let replicas_settling_ns = if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
@@ -76,7 +71,7 @@ impl<'a> LivenessCheck<'a> {
             self.wait(LAST_CALLS_MS * MS);
         }
         let core = if members_change {
-            self.settle_members()
+            self.settle_members(lost)
         } else {
             self.world.hosts.core(&self.world.env.scenario)
         };
@@ -92,12 +87,6 @@ impl<'a> LivenessCheck<'a> {
         }
         // Watchers read the remaining messages, and all nodes learn what is committed.
         self.wait(self.settling_ns + replicas_settling_ns);
-        for _ in 0..HANDOVERS_MAX {
-            if !is_handing_over(&core, &self.world.hosts, &self.world.env) {
-                break;
-            }
-            self.wait(self.settling_ns);
-        }
         self.check_final_state(&core);
     }
 
@@ -107,8 +96,9 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Waits until the members of all groups match the member list and no data is moving. Returns these members, which
-    /// must work in the end. Removed hosts may have stopped, and hosts that were never added know nothing.
-    fn settle_members(&mut self) -> Vec<NodeId> {
+    /// must work in the end. Removed hosts may have stopped, and hosts that were never added know nothing. An operator
+    /// removes the `lost` host.
+    fn settle_members(&mut self, lost: Option<NodeId>) -> Vec<NodeId> {
         let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
         loop {
             let World { hosts, env, .. } = self.world;
@@ -123,7 +113,8 @@ impl<'a> LivenessCheck<'a> {
             let is_as_listed = |(group, present): &(GroupId, Option<Configuration>)| {
                 *present == members.configuration(*group)
             };
-            if listed.is_some() && moving == 0 && present.iter().all(is_as_listed) {
+            let lost = lost.filter(|lost| members.present.contains_key(lost));
+            if listed.is_some() && lost.is_none() && moving == 0 && present.iter().all(is_as_listed) {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
             if env.checks.violation().is_some() {
@@ -136,46 +127,28 @@ impl<'a> LivenessCheck<'a> {
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();
             }
+            if let (Some(id), Some(leader)) = (lost, hosts.leader_of(DEFAULT_GROUP)) {
+                coverage_points::LOST_MEMBER_REMOVED.reach();
+                self.world.kv(leader).propose(MemberCommand::Remove { id });
+            }
             self.wait(self.settling_ns);
         }
     }
 
-    /// Checks that `id` responds to the last requests. If jobs are slow, many watchers that catch up keep its state
-    /// machine busy, so it gets more time. It also gets more time after an election: shard leaders hand over to the
-    /// preferred members many seconds after the faults have ended. With slow disks, that can take several terms.
+    /// Checks that `id` responds to the last requests.
     fn check_serves(&mut self, id: NodeId, core: &[NodeId]) {
         if !self.world.hosts.is_up(id) {
             let description = format!("node {id} is healed but not running");
             return self.world.env.report_violation(Invariant::Liveness, description);
         }
         let requests = self.probe(id, core);
-        for round in 1..=BUSY_ROUNDS_MAX {
-            let terms = self.terms(id);
-            self.wait(self.settling_ns);
-            let has_shards =
-                self.world.env.scenario.redis.as_ref().is_some_and(|redis| redis.shards.is_some());
-            let has_elected = has_shards && round <= ELECTION_ROUNDS_MAX && terms != self.terms(id);
-            let is_busy = self
-                .world
-                .hosts
-                .running(id)
-                .is_some_and(|running| running.machines().values().any(MachineWorker::has_waiting_jobs));
-            if !(is_busy || has_elected) || self.world.requests.open_among(&requests).is_none() {
-                break;
-            }
-        }
+        self.wait(self.settling_ns);
         if let Some(open) = self.world.requests.open_among(&requests) {
             let ms = self.settling_ns / MS;
             let description =
                 format!("after healing, node {id} does not respond to its {open} within {ms} ms");
             self.world.env.report_violation(Invariant::Liveness, description);
         }
-    }
-
-    /// The newest term of each group that `id` knows.
-    fn terms(&self, id: NodeId) -> Vec<Term> {
-        let running = self.world.hosts.running(id);
-        self.world.env.checks.groups().filter_map(|group| Some(running?.group(group)?.leader().0)).collect()
     }
 
     /// Sends a write and a read to each keyspace at `node` and returns their ids. Skips leaderless keyspaces for which
@@ -237,17 +210,13 @@ fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
     placements.all(|placement| 2 * here(placement) > placement.nodes.len())
 }
 
-/// Whether the nodes disagree on the leader of a group. This happens briefly while a leader hands over to the preferred
-/// member.
-fn is_handing_over(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
-    env.checks.groups().any(|group| {
-        let mut known = core.iter().filter_map(|id| {
-            let raft = hosts.running(*id)?.group(group).filter(|group| !group.is_elsewhere())?.raft();
-            Some((raft.term(), raft.leader()))
-        });
-        let first = known.next();
-        first.is_some_and(|first| first.1.is_none() || known.any(|other| other != first))
-    })
+/// Whether all groups can continue without the `lost` host. If members were removed, it may be one of only two voters.
+fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool {
+    let others = hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
+    let groups = others.flat_map(|running| running.node.groups());
+    let listed = env.checks.members().configuration(DEFAULT_GROUP);
+    let mut all = groups.map(|group| group.raft().configuration()).chain(&listed);
+    all.all(|members| !members.is_voter(lost) || members.has_quorum(|id| id != lost))
 }
 
 /// Checks that the leader of the Redis data is in the preferred region, if a node there can lead.

@@ -74,12 +74,6 @@ impl MachineWorker {
         }
     }
 
-    /// Whether more than the current job is left to do.
-    #[must_use]
-    pub fn has_waiting_jobs(&self) -> bool {
-        self.jobs.len() > 1
-    }
-
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.machine.is_none()

@@ -131,14 +131,18 @@ impl World {
         }
     }
 
-    /// Does what the driver's executor does regularly: it compares clocks, and stops a removed node permanently, unless
-    /// it is still needed.
+    /// Does what the driver's executor does regularly: it detects failures, compares clocks, and stops a removed node
+    /// permanently, unless it is still needed.
     pub(super) fn check_members(&mut self, id: NodeId, incarnation: u64) {
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
         }
         if self.hosts.is_paused(id) {
             return self.schedule_poll(id);
+        }
+        self.detect_failures(id);
+        if !self.hosts[&id].is_running_as(incarnation) {
+            return;
         }
         self.publish_version(id);
         if self.env.checks.has_shards() {

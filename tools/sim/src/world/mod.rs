@@ -38,6 +38,7 @@ mod requests;
 mod running;
 mod sessions;
 mod sharded;
+mod suspicions;
 mod timeline;
 mod wall_clocks;
 
@@ -172,6 +173,7 @@ impl World {
             }
             Event::Restart { node } => self.restart(node),
             Event::CheckMembership { node, incarnation } => self.check_members(node, incarnation),
+            Event::Keepalive { node } => self.send_keepalives(node),
             Event::BeginFault { fault } => self.begin_fault(fault),
             Event::EndFault { fault } => self.end_fault(fault),
             Event::Strobe { fault, forward } => self.strobe(fault, forward),

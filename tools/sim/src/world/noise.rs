@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Upgrade as usize + 1;
+pub const TOPICS: usize = Topic::Detector as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +50,8 @@ pub enum Topic {
     WallClock,
     /// When a node is upgraded.
     Upgrade,
+    /// The seed of a failure detector.
+    Detector,
 }
 
 impl Noise {

@@ -8,6 +8,7 @@ use super::event::{Incarnation, Local, Timer};
 use super::log_worker::LogWorker;
 use super::machine_worker::MachineWorker;
 use super::noise::Topic;
+use super::suspicions::Suspicions;
 use super::timeline::Timeline;
 use super::{MS, coverage_points};
 use crate::violation::Invariant;
@@ -33,6 +34,8 @@ pub struct Running {
     pub known: KnownMembers,
     /// The wall clocks of the members.
     pub clocks: WallClocks,
+    /// Only if the scenario has the failure detector.
+    pub suspicions: Option<Suspicions>,
     /// When the node last published its version.
     pub published_at: Option<Time>,
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
@@ -78,6 +81,7 @@ impl Running {
             has_failed_replica: false,
             known,
             clocks,
+            suspicions: None,
             published_at: None,
             log: LogWorker::new(
                 owner,

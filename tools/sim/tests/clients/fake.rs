@@ -114,6 +114,8 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
 
         sessions_max: 10,
         value_bytes: 0,
+        stalls: false,
+        failure_detector: false,
     };
     Scenario {
         format: FORMAT,

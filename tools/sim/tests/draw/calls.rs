@@ -125,7 +125,7 @@ fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
 
 #[test]
 fn removed_members_never_return_and_at_least_one_stays() {
-    let (mut changing, mut removals) = (0, 0);
+    let (mut changing, mut removals, mut lost_disks) = (0, 0, 0);
     for (scenario, plain) in (0..2_000).map(|seed| {
         let without = DrawOptions { new_members: Some(0), ..DrawOptions::default() };
         (draw(seed, &DrawOptions::default()), draw(seed, &without))
@@ -136,8 +136,9 @@ fn removed_members_never_return_and_at_least_one_stays() {
         }
         changing += 1;
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
-        assert_eq!(scenario.core, Vec::from_iter(1..=scenario.hosts()), "{}", scenario.note);
-        assert!(!scenario.faults.iter().any(|fault| fault.kind.harms_disk()), "{}", scenario.note);
+        let lost = scenario.faults.iter().filter(|fault| fault.kind.harms_disk()).count() as u64;
+        assert!(lost <= 1 && scenario.core.len() as u64 + lost == scenario.hosts(), "{}", scenario.note);
+        lost_disks += lost;
         let changes = |is_it: fn(&ApiCall) -> Option<u64>| -> BTreeSet<u64> {
             scenario.operations.iter().filter_map(|operation| is_it(&operation.call)).collect()
         };
@@ -152,6 +153,7 @@ fn removed_members_never_return_and_at_least_one_stays() {
         removals += removed.len();
     }
     assert!((150..350).contains(&changing) && removals > 200, "{changing} {removals}");
+    assert!((30..90).contains(&lost_disks), "{lost_disks}");
 }
 
 #[test]

@@ -122,13 +122,14 @@ fn serving() -> Scenario {
 }
 
 #[test]
-fn membership_changes_need_new_members_and_a_complete_core() {
+fn membership_changes_need_new_members_and_a_nearly_complete_core() {
     let check = |scenario: &Scenario, expect: Option<Mistake>| {
         assert_eq!(scenario.validate().err().map(|flaw| flaw.what), expect);
     };
     let changing = changing();
     check(&changing, None);
-    check(&Scenario { core: vec![1, 2, 3], ..changing.clone() }, Some(Mistake::CoreLacksHosts));
+    check(&Scenario { core: vec![1, 2, 3], ..changing.clone() }, None);
+    check(&Scenario { core: vec![1, 2], ..changing.clone() }, Some(Mistake::CoreLacksHosts));
     let plain = Scenario { operations: changing.operations[1..].to_vec(), ..small() };
     check(&plain, Some(Mistake::NoSuchNode { node: 4, nodes: 3 }));
     let mut plain = plain;
