@@ -75,7 +75,7 @@ impl<'a> LivenessCheck<'a> {
         } else {
             self.world.hosts.core(&self.world.env.scenario)
         };
-        if self.world.violation().is_some() {
+        if core.is_empty() || self.world.violation().is_some() {
             return;
         }
         self.wait(replicas_settling_ns);
@@ -97,7 +97,7 @@ impl<'a> LivenessCheck<'a> {
 
     /// Waits until the members of all groups match the member list and no data is moving. Returns these members, which
     /// must work in the end. Removed hosts may have stopped, and hosts that were never added know nothing. An operator
-    /// removes the `lost` host.
+    /// removes the `lost` host. If that is refused, because it has the last copy of some data, no member must work.
     fn settle_members(&mut self, lost: Option<NodeId>) -> Vec<NodeId> {
         let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
         loop {
@@ -117,7 +117,7 @@ impl<'a> LivenessCheck<'a> {
             if listed.is_some() && lost.is_none() && moving == 0 && present.iter().all(is_as_listed) {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
-            if env.checks.violation().is_some() {
+            if env.checks.violation().is_some() || lost.is_some_and(|lost| members.is_last_replica(lost)) {
                 return Vec::new();
             }
             if self.until >= deadline {

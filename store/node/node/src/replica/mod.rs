@@ -25,8 +25,8 @@ pub mod status;
 mod wall_clock;
 
 use crate::crash_loop::EntryGuard;
-use crate::input::{Effect, Input, InvalidMessage};
 use crate::forwarded::fail;
+use crate::input::{Effect, Input, InvalidMessage};
 use crate::machine::redis::RedisStatus;
 use crate::peer::PeerMessage;
 use crate::redis_messages::RedisMessage;

@@ -29,7 +29,7 @@ impl Raft {
         self.election.postpone(self.now, duration);
         self.disk.postpone(self.now, duration);
         for (_, progress) in self.leadership.iter_mut().flat_map(|leadership| leadership.followers_mut()) {
-            progress.on_heard(self.now.min(progress.heard_at() + duration));
+            progress.on_contact(self.now.min(progress.last_contact() + duration));
         }
     }
 }
