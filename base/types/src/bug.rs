@@ -122,6 +122,21 @@ bugs! {
     StalenessUnderestimated, "staleness-underestimated", "The staleness of Redis reads is measured from when the leader's response arrived, not \
          from when it was requested.";
     RowsAheadOfLog, "rows-ahead-of-log", "Redis data is written to the tables with effects that may be in no log.";
+    // The router.
+    PipelineReordered, "pipeline-reordered", "A command with keys in several shards overtakes the previous command of its pipeline.";
+    ExecutedCommandsRepeated, "executed-commands-repeated", "After a shard has stopped at a script, the commands before it are sent again.";
+    ValuesInShardOrder, "values-in-shard-order", "`MGET` returns its values in the order of their shards.";
+    FlushFannedOut, "flush-fanned-out", "Each shard executes `FLUSHDB` by itself.";
+    TransactionFannedOut, "transaction-fanned-out", "Each shard executes its commands of a transaction by itself.";
+    WatchedShardLeftOut, "watched-shard-left-out", "A shard that has only watched keys of a transaction does not take part in it.";
+    FirstShardCoordinates, "first-shard-coordinates", "The first shard of a transaction coordinates it, instead of the last one.";
+    ScriptNotSearched, "script-not-searched", "A script that its shard lacks is not searched in the other shards.";
+    ClientWatchIgnored, "client-watch-ignored", "A cross-shard script in `MULTI` runs although a key that the client watches has changed.";
+    ValuesReadUnwatched, "values-read-unwatched", "A cross-shard script gets values from different moments.";
+    UnknownWriteRepeated, "unknown-write-repeated", "A cross-shard script runs again although its changes may have been written.";
+    TimeoutCalledNotApplied, "timeout-called-not-applied", "A client is told that nothing was done, although the outcome of its write is unknown.";
+    SessionNotAdvanced, "session-not-advanced", "A session forgets the updates that a replica without a leader has shown it.";
+    RankOfOneShard, "rank-of-one-shard", "The rank in a leaderboard counts the players of only one shard.";
     // Cross-shard transactions.
     LocksIgnored, "locks-ignored", "A command uses a key that a cross-shard transaction has locked.";
     FollowerIgnoresLocks, "follower-ignores-locks", "A follower shows a key that a cross-shard transaction has locked.";

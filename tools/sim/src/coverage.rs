@@ -3,10 +3,11 @@
 use quorate_types::CoveragePoint;
 
 /// The coverage points of the simulator and of all crates that it runs.
-pub const COVERAGE_POINTS: [&[CoveragePoint]; 9] = [
+pub const COVERAGE_POINTS: [&[CoveragePoint]; 10] = [
     quorate_consensus::raft::COVERAGE_POINTS,
     quorate_leaderless::COVERAGE_POINTS,
     quorate_node::COVERAGE_POINTS,
+    quorate_router::COVERAGE_POINTS,
     quorate_redis_data::COVERAGE_POINTS,
     quorate_kv::COVERAGE_POINTS,
     quorate_membership::COVERAGE_POINTS,

@@ -13,6 +13,7 @@ use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encod
 use crate::options::COMPATIBILITY_LEVEL;
 use crate::redis::{DumpError, dump};
 use quorate_backup::{ExportError, Exported, export};
+use quorate_driver::BackupFailure;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
@@ -78,10 +79,10 @@ async fn made(call: &Rpc, responses: &Responses) -> Result<Exported, Status> {
     let is_wanted = move || !client.is_closed() && !stopping.is_raised();
     if let Some(redis_keyspace) = &call.redis_keyspace {
         return dump(redis_keyspace, scratch, is_wanted).await.map_err(|error| match error {
-            DumpError::Data(failure) => call.failed(failure),
-            DumpError::Barrier(error) => Status::unavailable(error.to_string()),
+            DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
+            DumpError::Backup(error) => Status::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),
-            DumpError::Random | DumpError::Panicked => Status::internal(error.to_string()),
+            DumpError::Panicked => Status::internal(error.to_string()),
         });
     }
     let keyspace = &call.served.keyspace;

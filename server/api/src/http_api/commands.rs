@@ -64,7 +64,7 @@ pub(super) async fn respond(
             return json_error(StatusCode::BAD_REQUEST, text);
         }
     };
-    let (mut results, reply_budget) =
+    let (mut results, mut reply_budget) =
         (Vec::with_capacity(commands.len()), server.default_keyspace().keyspace.reply_budget());
     for args in commands {
         let mut result = match reply_budget.refusal() {

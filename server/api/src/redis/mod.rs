@@ -10,14 +10,13 @@ mod rights;
 mod seen;
 mod sentinel;
 mod session;
-mod sharded_leaderboards;
 mod waiting;
 
 use crate::passwords::Passwords;
 use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
-use quorate_driver::{Handle, Keyspace, MemberState};
+use quorate_driver::{BackupFailure, Handle, Keyspace, MemberState};
 use quorate_node::declaration::{DATABASES_MAX, DEFAULT_KEYSPACE, Data, Durability, slots};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
@@ -28,7 +27,6 @@ use quorate_redis_server::{
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, NodeId};
-use sharded_leaderboards::RankHistograms;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -59,7 +57,6 @@ struct Inner {
     passwords: Passwords,
     waiting: Waiting,
     slow: SlowLog,
-    histograms: RankHistograms,
     /// For dump files, until they are sent.
     dumps: Arc<Semaphore>,
 }
@@ -129,7 +126,7 @@ impl RedisStore {
         let keyspace_indexes: Vec<usize> = (0..DATABASES_MAX).map_while(keyspace_index).collect();
         let rules = handle.keyspace(DEFAULT_KEYSPACE).expect("every node has the default keyspace");
         let (passwords, waiting) = (Passwords::new(bcrypt_cost), Waiting::default());
-        let (handle, histograms) = (handle.clone(), RankHistograms::default());
+        let handle = handle.clone();
         let inner = Inner {
             handle,
             rules,
@@ -138,7 +135,6 @@ impl RedisStore {
             passwords,
             waiting,
             slow: SlowLog::new(SLOW_CALL),
-            histograms,
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
         };
         (!inner.keyspace_indexes.is_empty()).then(|| RedisStore { inner: Arc::new(inner) })
@@ -304,7 +300,9 @@ impl Store for RedisStore {
         let scratch = self.inner.handle.data_dir().map_or_else(std::env::temp_dir, Path::to_path_buf);
         match dump(keyspace, scratch, || true).await {
             Ok(Exported { file, len_bytes }) => Ok(DumpFile { file, len_bytes, permit }),
-            Err(DumpError::Data(failure)) => Err(CommandFailure::from(failure).reply()),
+            Err(DumpError::Backup(BackupFailure::Request(failure))) => {
+                Err(CommandFailure::from(failure).reply())
+            }
             Err(error) => Err(Reply::error(format!("ERR {error}"))),
         }
     }

@@ -57,8 +57,8 @@ impl SeenKeyspaces {
         Some(self.updates.entry(keyspace).or_default())
     }
 
-    /// Adds what a request has seen that did not use [`SeenKeyspaces::updates`] itself.
-    pub fn note_updates(&mut self, keyspace: usize, updates: &SeenUpdates) {
+    /// Adds what another session has seen.
+    fn note_updates(&mut self, keyspace: usize, updates: &SeenUpdates) {
         session::merge(self.updates.entry(keyspace).or_default(), updates);
     }
 

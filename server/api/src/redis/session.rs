@@ -3,19 +3,15 @@
 use super::Inner;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
-use super::sharded_leaderboards::{self, ScatterGather};
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
-use crate::redis::sharded_leaderboards::{Databases, RankHistograms};
 use crate::session::Seen;
-use futures_util::future::join_all;
-use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, SeenUpdates};
+use quorate_driver::{Keyspace, RedisOptions, ReplyBudget, RequestFailure, RoutedResponse};
 use quorate_kv::{Auth, By};
-use quorate_node::RedisResponse;
 use quorate_node::declaration::Level;
 use quorate_redis_data::pubsub::Topic;
-use quorate_redis_data::{Command, Request, ResourceLimit, Response, Spread, Watched};
+use quorate_redis_data::{Command, Request, ResourceLimit, Response, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Login, Quorum, Session};
-use quorate_resp::{Reply, parse_integer};
+use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -118,24 +114,19 @@ impl RedisSession {
             updates: self.seen.updates(keyspace_index, level),
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
+            only_shards: None,
         };
         let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
-        let response = match request {
-            Request::Commands(commands) if keyspace.is_sharded() && !may_wait => {
-                let outcomes = keyspace.execute_each(commands, options).await;
-                let reply =
-                    |outcome: Result<Reply, _>| outcome.unwrap_or_else(|error| explain(error).reply());
-                Ok(Response::Replies(outcomes.into_iter().map(reply).collect()))
-            }
-            request => keyspace.execute_redis(request, options).await.map_err(explain).map(|response| {
-                self.seen.note_position(keyspace_index, response.seen);
-                response.body
-            }),
-        };
+        let response = keyspace.execute_redis(request, options).await;
         if !may_wait {
             self.store.slow.call_ended(&self.store.handle, name, begun.elapsed(), len_bytes);
         }
-        response
+        let RoutedResponse { mut body, seen, failures } = response.map_err(explain)?;
+        self.seen.note_position(keyspace_index, seen);
+        if let Response::Replies(replies) = &mut body {
+            failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());
+        }
+        Ok(body)
     }
 
     /// Checks whether the command is allowed and needs only one keyspace.
@@ -149,12 +140,17 @@ impl RedisSession {
         }
         let keyspace_index = |number| self.store.keyspace_indexes.get(usize::try_from(number).ok()?);
         let here = self.store.keyspace_index(command.database());
-        match other_database(command).and_then(keyspace_index) {
+        match command.other_database().and_then(keyspace_index) {
             Some(there) if *there != here => Err(Reply::error(
                 "ERR that database is in another keyspace: read the value and write it there instead",
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the command is allowed, and belongs to this keyspace.
+    fn is_for(&self, keyspace_index: usize, rules: &Rules<'_>, command: &Command) -> bool {
+        self.store.keyspace_index(command.database()) == keyspace_index && self.admit(rules, command).is_ok()
     }
 
     /// Executes commands in order, with one request for successive commands of a keyspace. Commands without permission
@@ -164,6 +160,10 @@ impl RedisSession {
         rules: &Rules<'_>,
         commands: Vec<Command>,
     ) -> Result<Response, CommandFailure> {
+        let keyspace_index = self.store.keyspace_index(commands.first().map_or(0, Command::database));
+        if commands.iter().all(|command| self.is_for(keyspace_index, rules, command)) {
+            return self.execute_in(keyspace_index, Request::Commands(commands)).await;
+        }
         let count = commands.len();
         let mut replies = Vec::with_capacity(count);
         let (mut rest, mut reply_budget) = (commands.into_iter().peekable(), None::<ReplyBudget>);
@@ -176,21 +176,16 @@ impl RedisSession {
             }
             let keyspace_index = self.store.keyspace_index(first.database());
             let mut chunk = vec![first];
-            let belongs = |next: &Command| {
-                self.store.keyspace_index(next.database()) == keyspace_index
-                    && self.admit(rules, next).is_ok()
-            };
-            while let Some(next) = rest.next_if(belongs) {
+            while let Some(next) = rest.next_if(|next| self.is_for(keyspace_index, rules, next)) {
                 chunk.push(next);
             }
-            let (chunk_len, leaderboards) = (chunk.len(), sharded_leaderboards::leaderboards(&chunk));
+            let chunk_len = chunk.len();
             match self.execute_in(keyspace_index, Request::Commands(chunk)).await {
                 Ok(Response::Replies(mut some)) => {
-                    if rest.peek().is_some() || !leaderboards.is_empty() {
+                    if rest.peek().is_some() {
                         let reply_budget =
                             reply_budget.get_or_insert_with(|| self.store.rules.reply_budget());
                         some.iter_mut().for_each(|reply| reply_budget.keep(reply));
-                        self.continue_elsewhere(&leaderboards, &mut some, reply_budget).await;
                     }
                     let are_all = some.len() == chunk_len;
                     replies.extend(some);
@@ -209,34 +204,6 @@ impl RedisSession {
         Ok(Response::Replies(replies))
     }
 
-    /// Fans out commands for sharded leaderboards, and replaces their replies. `commands` have their positions in
-    /// `replies`.
-    async fn continue_elsewhere(
-        &mut self,
-        commands: &[(usize, Command)],
-        replies: &mut [Reply],
-        reply_budget: &ReplyBudget,
-    ) {
-        for (position, command) in commands {
-            let Some(reply) = replies.get_mut(*position) else { return };
-            let is_new = *reply == Reply::OK;
-            let declared = if is_new { self.store.declared(command) } else { None };
-            let Some(spread) = Spread::of(reply, &command.arguments()[1]).or(declared) else {
-                continue;
-            };
-            *reply = match reply_budget.refusal().filter(|_| command.spec().is_read()) {
-                Some(refusal) => refusal,
-                None => {
-                    // The other commands are done, whatever happens to this one.
-                    let response =
-                        ScatterGather { databases: &mut *self, spread, command, is_new }.respond().await;
-                    response.unwrap_or_else(|failure| failure.reply())
-                }
-            };
-            reply_budget.keep(reply);
-        }
-    }
-
     /// Executes commands that take effect atomically, which must be in one keyspace.
     async fn execute_transaction(
         &mut self,
@@ -246,10 +213,6 @@ impl RedisSession {
     ) -> Result<Response, CommandFailure> {
         if let Some(refusal) = commands.iter().find_map(|command| self.admit(rules, command).err()) {
             return Ok(Response::Replies(vec![refusal]));
-        }
-        if commands.iter().any(|command| self.store.declared(command).is_some()) {
-            let text = "ERR a leaderboard with SHARDS must be created outside of MULTI";
-            return Ok(Response::Replies(vec![Reply::error(text)]));
         }
         let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
         let mut keyspace_indexes = databases.map(|database| self.store.keyspace_index(database));
@@ -374,11 +337,9 @@ impl Session for RedisSession {
         {
             commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
         }
-        if let Request::Requeue { command, reply } = request {
+        if let Request::Requeue { command, .. } = &request {
             // This needs no permission: the user may have lost it, and must not keep what was taken.
-            let keyspace = &self.store.keyspaces[self.store.keyspace_index(command.database())];
-            keyspace.requeue(command, Response::Replies(vec![reply])).await;
-            return Ok(Response::Replies(Vec::new()));
+            return self.execute_in(self.store.keyspace_index(command.database()), request).await;
         }
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
             tokio::time::sleep(left.min(RESUME_INTERVAL)).await;
@@ -397,14 +358,7 @@ impl Session for RedisSession {
                 rules.may_watch(watched.iter().map(|watched| &watched.key))?;
                 self.execute_transaction(&rules, watched, commands).await
             }
-            Request::Requeue { .. }
-            | Request::Session { .. }
-            | Request::ReadRows { .. }
-            | Request::Optimistic(_)
-            | Request::CrossShard(_)
-            | Request::Shard(_)
-            | Request::Barrier(_)
-            | Request::Shrink(_) => unreachable!("only nodes send these"),
+            Request::Requeue { .. } => unreachable!("it was executed above"),
         }
     }
 }
@@ -430,20 +384,6 @@ fn explain(
     }
 }
 
-/// The database to which a command moves or copies a key.
-fn other_database(command: &Command) -> Option<i64> {
-    let arguments = command.arguments();
-    let number = match command.spec().name {
-        "move" => arguments.get(2),
-        "copy" => {
-            let option = arguments.iter().skip(3).position(|option| option.eq_ignore_ascii_case(b"db"))?;
-            arguments.get(3 + option + 1)
-        }
-        _ => None,
-    };
-    number.and_then(|text| parse_integer(text))
-}
-
 fn login(auth: &Auth, name: &str) -> Option<Login> {
     auth.user(name).map(|user| Login { user: name.to_owned(), since: user.since })
 }
@@ -451,73 +391,4 @@ fn login(auth: &Auth, name: &str) -> Option<Login> {
 /// Whether a login is still valid.
 pub(super) fn accepts(auth: &Auth, login: &Login) -> bool {
     !auth.is_enabled() || auth.user(&login.user).is_some_and(|user| user.since == login.since)
-}
-
-/// Sends the commands for a leaderboard to all its shards at once.
-impl Databases for RedisSession {
-    async fn send_at_once(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, CommandFailure> {
-        let writes = commands.iter().any(|command| !command.spec().is_read());
-        let keyspace_indexes: Vec<usize> =
-            commands.iter().map(|command| self.store.keyspace_index(command.database())).collect();
-        let level = |keyspace_index: usize| self.store.keyspaces[keyspace_index].level();
-        let max_staleness = self.max_staleness.filter(|_| !writes);
-        if max_staleness.is_some()
-            && keyspace_indexes.iter().any(|keyspace_index| !level(*keyspace_index).has_leader())
-        {
-            return Err(CommandFailure::StalenessUnknown);
-        }
-        let updates = keyspace_indexes
-            .iter()
-            .map(|keyspace_index| self.seen.updates(*keyspace_index, level(*keyspace_index)).cloned());
-        let updates: Vec<Option<SeenUpdates>> = updates.collect();
-        let reply_budget = &self.store.rules.reply_budget();
-        let pending = commands.into_iter().zip(&keyspace_indexes).zip(updates).map(
-            |((command, keyspace_index), mut updates)| {
-                let (keyspace, seen) =
-                    (&self.store.keyspaces[*keyspace_index], self.seen.position(*keyspace_index));
-                let request = Request::Commands(vec![command]);
-                async move {
-                    let updates_seen = updates.as_mut();
-                    let options = RedisOptions {
-                        seen,
-                        max_staleness,
-                        updates: updates_seen,
-                        ..RedisOptions::default()
-                    };
-                    let mut response = keyspace.execute_redis(request, options).await;
-                    if let Ok(RedisResponse { body: Response::Replies(replies), .. }) = &mut response {
-                        replies.iter_mut().for_each(|reply| reply_budget.keep(reply));
-                    }
-                    (response, updates)
-                }
-            },
-        );
-        let responses = join_all(pending).await;
-        let mut replies = Vec::with_capacity(responses.len());
-        let mut failure = None;
-        for ((response, updates), keyspace_index) in responses.into_iter().zip(keyspace_indexes) {
-            if let Some(updates) = updates {
-                self.seen.note_updates(keyspace_index, &updates);
-            }
-            match response {
-                Ok(response) => {
-                    self.seen.note_position(keyspace_index, response.seen);
-                    if let Response::Replies(one) = response.body {
-                        replies.extend(one);
-                    }
-                }
-                Err(other) if !failure.is_some_and(RequestFailure::may_be_done) => failure = Some(other),
-                Err(_) => {}
-            }
-        }
-        match failure {
-            None => Ok(replies),
-            Some(_) if writes && !replies.is_empty() => Err(RequestFailure::TimedOut.into()),
-            Some(failure) => Err(failure.into()),
-        }
-    }
-
-    fn histograms(&self) -> &RankHistograms {
-        &self.store.histograms
-    }
 }

@@ -189,7 +189,6 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             // This keyspace does not support WATCH.
             Ok(Response::Replies(refusal)) => refusal.into_iter().next().expect("one reply"),
-            Ok(_) => unreachable!("`WATCH` returns the watched keys or a refusal"),
             Err(failure) => failure.reply(),
         }
     }

@@ -319,15 +319,6 @@ impl Session for InMemorySession {
                 self.store.inner.hold().requeue(&command, &reply);
                 Ok(Response::Replies(Vec::new()))
             }
-            Request::Session { .. }
-            | Request::ReadRows { .. }
-            | Request::Optimistic(_)
-            | Request::CrossShard(_)
-            | Request::Shard(_)
-            | Request::Barrier(_)
-            | Request::Shrink(_) => {
-                unreachable!("only nodes send these")
-            }
         }
     }
 }

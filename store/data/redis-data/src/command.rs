@@ -5,11 +5,13 @@
 use crate::argument::{is, printed};
 use crate::commands::sort::reads_computed_keys;
 use crate::failure::Failure;
-use crate::spec::{Group, Spec};
+use crate::spec::{Group, Run, Script, Spec};
 use crate::table;
 use bytes::Bytes;
-use quorate_resp::Reply;
+use quorate_resp::{Reply, parse_integer};
 
+/// The default number of databases, as in Redis.
+pub const DATABASES_DEFAULT: u16 = 16;
 /// How much of an unknown command's name and arguments is repeated in the error.
 const REPEATED_LEN_MAX_BYTES: usize = 128;
 
@@ -21,6 +23,17 @@ pub struct Command {
     pub(crate) database: u16,
     /// Why its script may not add data, if so.
     pub(crate) resource_limit: Option<ResourceLimit>,
+    pub(crate) mode: Mode,
+}
+
+/// What a router knows about a command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    Plain = 0,
+    /// `EVALSHA` whose script need not be searched in other shards.
+    Searched = 1,
+    /// It writes the result of other commands, which have their own keyspace notifications.
+    Silent = 2,
 }
 
 /// The resource that a node lacks to store more data.
@@ -79,7 +92,7 @@ impl Command {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
         }
-        Ok(Command { spec, arguments, database, resource_limit: None })
+        Ok(Command { spec, arguments, database, resource_limit: None, mode: Mode::Plain })
     }
 
     /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
@@ -111,17 +124,77 @@ impl Command {
         matches!(self.spec.name, "sort" | "sort_ro") && reads_computed_keys(&self.arguments)
     }
 
+    /// The size of its arguments.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        self.arguments.iter().map(Bytes::len).sum()
+    }
+
+    /// Whether it runs a script or a function.
+    #[must_use]
+    pub fn runs_script(&self) -> bool {
+        matches!(
+            self.spec.run,
+            Run::Script(Script::Text { .. } | Script::Name { .. } | Script::Function { .. })
+        )
+    }
+
+    /// The script of `EVAL`, `EVAL_RO` or `SCRIPT LOAD`.
+    #[must_use]
+    pub fn script_text(&self) -> Option<&Bytes> {
+        match (self.spec.run, &self.arguments[1..]) {
+            (Run::Script(Script::Text { .. }), [text, ..]) => Some(text),
+            (Run::Script(Script::Cache), [subcommand, text]) if is(subcommand, "load") => Some(text),
+            _ => None,
+        }
+    }
+
+    /// If this is `EVALSHA` of the script `name`, it becomes `EVAL` of the `text` that a router has found. Without a
+    /// text, no shard stops for the script again. Returns whether it has become `EVAL`.
+    pub fn resolve_script(&mut self, name: &[u8], text: Option<&Bytes>) -> bool {
+        let Run::Script(Script::Name { only_reads }) = self.spec.run else { return false };
+        if self.arguments[1] != name {
+            return false;
+        }
+        let Some(text) = text else {
+            self.mode = Mode::Searched;
+            return false;
+        };
+        let eval = Bytes::from_static(if only_reads { b"eval_ro" } else { b"eval" });
+        self.spec = table::find(&eval).expect("the command exists");
+        (self.arguments[0], self.arguments[1]) = (eval, text.clone());
+        true
+    }
+
+    /// Whether this is a blocking command that has taken elements, if this is its reply.
+    #[must_use]
+    pub fn has_taken(&self, reply: &Reply) -> bool {
+        let has_elements = matches!(reply, Reply::Bulk(_) | Reply::Array(_) | Reply::Table(_));
+        has_elements && self.spec.may_wait() && !self.spec.only_reads()
+    }
+
     /// Whether it moves or copies a key to another database, which may be in another keyspace.
     pub(crate) fn leaves_database(&self) -> bool {
         let has_option = || self.arguments.iter().skip(3).any(|arg| is(arg, "db"));
         self.spec.name == "move" || (self.spec.name == "copy" && has_option())
     }
 
-    /// Whether it names all keys that it uses, and stays in its client's database. A script that does not is refused
-    /// later.
+    /// The number of the database to which it moves or copies a key, if it names one.
     #[must_use]
-    pub fn names_its_keys(&self) -> bool {
-        self.keys().next().is_some() && !self.reads_computed_keys() && !self.leaves_database()
+    pub fn other_database(&self) -> Option<i64> {
+        let number = match self.spec.name {
+            "move" => self.arguments.get(2),
+            "copy" => self.arguments.windows(2).skip(3).rfind(|pair| is(&pair[0], "db")).map(|pair| &pair[1]),
+            _ => None,
+        };
+        parse_integer(number?)
+    }
+
+    /// Its keys with their databases, including the key that it creates in another database.
+    pub fn database_keys(&self) -> impl Iterator<Item = (u16, Bytes)> {
+        let other = self.other_database().and_then(|number| u16::try_from(number).ok());
+        let target = other.filter(|number| *number < DATABASES_DEFAULT).zip(self.keys().last().cloned());
+        self.keys().map(|key| (self.database, key.clone())).chain(target)
     }
 
     /// The keys in the arguments.

@@ -12,6 +12,7 @@ use crate::interpreter::Interpreter;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
 use crate::pubsub::{Message, SubscriberInterest};
+use crate::refusal::Refusal;
 use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
 use crate::rows::{self, KeyFilter, Stored};
 use crate::scope::KeyScope;
@@ -27,8 +28,6 @@ use quorate_table::{Batch, Read, TableError};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The default number of databases, as in Redis.
-pub const DATABASES_DEFAULT: u16 = 16;
 /// About how much memory an effect needs until it is committed, without its content: in lists and in the undo log.
 pub(crate) const EFFECT_LEN_BYTES: usize = 256;
 
@@ -335,6 +334,12 @@ impl Dataset {
         self.scope.slots()
     }
 
+    /// What scripts have lacked since the last call, if this is a shard. Then they were not executed, and the caller must
+    /// undo the other commands of their transaction.
+    pub fn take_missing(&mut self) -> Option<Refusal> {
+        self.scope.take_missing()
+    }
+
     pub(crate) fn scope(&self) -> &KeyScope {
         &self.scope
     }
@@ -354,7 +359,7 @@ impl Dataset {
 
     /// The loaded libraries, which match those in the database.
     pub(crate) fn libraries(&mut self) -> &mut Libraries {
-        self.interpreter.libraries(self.state.library(), self.state.prepared_transactions().len())
+        self.interpreter.libraries(self.state.library())
     }
 
     /// Notes that a script has accessed a locked key.

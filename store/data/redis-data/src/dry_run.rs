@@ -7,12 +7,12 @@
 //! **Invariant:** each shard has a clock of its own. So expiries are sent as the remaining time, and an expiry that the
 //! commands do not change is not sent.
 
-use crate::command::Command;
+use crate::command::{Command, Mode};
 use crate::dataset::Dataset;
 use crate::entry::UnixMs;
-use crate::evaluate::{Evaluated, Outcome, Transaction};
-use crate::missing_keys::MissingKeys;
-use crate::request::Response;
+use crate::evaluate::{Evaluated, Transaction};
+use crate::refusal::Refusal;
+use crate::shard_request::DryRun;
 use bytes::Bytes;
 use quorate_resp::Reply;
 use std::collections::BTreeSet;
@@ -21,20 +21,14 @@ use std::collections::BTreeSet;
 const KEEP_EXPIRY: [&str; 2] = ["REPLACE", "KEEPTTL"];
 
 fn command(database: u16, args: Vec<Bytes>) -> Command {
-    Command::parse(args, database).expect("the command exists")
+    Command { mode: Mode::Silent, ..Command::parse(args, database).expect("the command exists") }
 }
 
-impl Command {
-    /// Brings a key into the state from the replies to the commands of [`Dataset::read_states`].
-    #[must_use]
-    pub fn put_state(database: u16, key: Bytes, replies: &[Reply]) -> Command {
-        match replies {
-            [Reply::Bulk(dumped), Reply::Integer(left_ms)] => {
-                restore(database, key, dumped.clone(), *left_ms)
-            }
-            _ => command(database, vec![Bytes::from_static(b"DEL"), key]),
-        }
-    }
+fn too_large() -> Refusal {
+    Refusal::Error(Reply::error(
+        "ERR nothing was done: the keys are in several shards of this keyspace, and their values are too large (16 MiB \
+         in total). Put the same {tag} into the names of all keys",
+    ))
 }
 
 /// Creates a key that remains for `left_ms`, or forever if this is negative.
@@ -46,21 +40,41 @@ fn restore(database: u16, key: Bytes, dumped: Bytes, left_ms: i64) -> Command {
 }
 
 impl Dataset {
-    /// The commands that read the states of these keys. `None` if the values need more memory than this.
-    #[must_use]
-    pub fn read_states(&self, keys: &[(u16, Bytes)], len_max_bytes: usize) -> Option<Vec<Command>> {
+    /// For each key, a command that brings it into its current state.
+    ///
+    /// # Errors
+    /// If the values need more memory than `len_max_bytes`, or than a request may use.
+    ///
+    /// # Panics
+    /// If a database does not exist.
+    pub fn read_values(
+        &self,
+        now: UnixMs,
+        keys: &[(u16, Bytes)],
+        len_max_bytes: usize,
+    ) -> Result<Vec<Command>, Refusal> {
         let values = keys.iter().filter_map(|(database, key)| self.get(*database, key));
-        let len_bytes: usize = values.map(|held| held.value.memory_bytes()).sum();
-        let read = |(database, key): &(u16, Bytes)| {
-            let (database, key) = (*database, key.clone());
-            [&b"DUMP"[..], b"PTTL"].map(|name| command(database, vec![Bytes::from_static(name), key.clone()]))
+        if values.map(|held| held.value.memory_bytes()).sum::<usize>() > len_max_bytes {
+            return Err(too_large());
+        }
+        let value = |(database, key): &(u16, Bytes)| {
+            let read =
+                |name| self.read(now, 0, &command(*database, vec![Bytes::from_static(name), key.clone()]));
+            match [&b"DUMP"[..], b"PTTL"].map(read) {
+                [Reply::Bulk(dumped), Reply::Integer(left_ms)] => {
+                    Ok(restore(*database, key.clone(), dumped, left_ms))
+                }
+                [error, _] | [_, error] if error.is_error() => Err(Refusal::Error(error)),
+                _ => Ok(command(*database, vec![Bytes::from_static(b"DEL"), key.clone()])),
+            }
         };
-        (len_bytes <= len_max_bytes).then(|| keys.iter().flat_map(read).collect())
+        keys.iter().map(value).collect()
     }
 
-    /// The result that commands would have if their keys were in this state. `state` has a [`Command::put_state`] for
-    /// each key. The response is a [`Response::DryRun`], [`MissingKeys`] or another error. `None` if it would be longer
-    /// than `len_max_bytes`.
+    /// What commands would do if their keys had these [values](Dataset::read_values).
+    ///
+    /// # Errors
+    /// If they lack a key or a script, or the result would be longer than `len_max_bytes`.
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -68,35 +82,26 @@ impl Dataset {
         &mut self,
         now: UnixMs,
         seed: u64,
-        state: &[Command],
+        values: &[Command],
         commands: &[Command],
         len_max_bytes: usize,
-    ) -> Option<Response> {
+    ) -> Result<DryRun, Refusal> {
         let of = |commands: &[Command]| Transaction { watched: Vec::new(), commands: commands.to_vec() };
         let named = |command: &Command| (command.database, command.arguments[1].clone());
-        let keys: BTreeSet<(u16, Bytes)> = state.iter().map(named).collect();
+        let keys: BTreeSet<(u16, Bytes)> = values.iter().map(named).collect();
         // The values belong to other shards, which check their own limits when they get the changes.
         self.tentatively_without_eviction(|dataset| {
-            let put = dataset.evaluate_transaction(now, seed, &of(state));
-            let replies_to_put = replies(put.outcome).unwrap_or_else(|refusal| vec![refusal]);
-            if let Some(error) = replies_to_put.into_iter().find(Reply::is_error) {
-                return Some(Response::Replies(vec![error]));
-            }
+            let restored = dataset.evaluate_transaction(now, seed, &of(values)).outcome.of_transaction()?;
+            restored.into_iter().find(Reply::is_error).map_or(Ok(()), |error| Err(Refusal::Error(error)))?;
             dataset.begin_entry();
             let published = dataset.published().count();
             let expiries: Vec<_> = keys.iter().map(|key| dataset.expiry(key)).collect();
             dataset.scope_mut().set_named_keys(Some(keys.clone()));
             let evaluated = dataset.evaluate_short(now, seed, &of(commands), len_max_bytes);
             dataset.scope_mut().set_named_keys(None);
-            let missing = dataset.scope_mut().take_missing();
-            if !missing.is_empty() {
-                return Some(MissingKeys::response(missing));
-            }
-            let Evaluated { outcome, effects } = evaluated?;
-            let replies = match replies(outcome) {
-                Ok(replies) => replies,
-                Err(refusal) => return Some(Response::Replies(vec![refusal])),
-            };
+            dataset.take_missing().map_or(Ok(()), Err)?;
+            let Evaluated { outcome, effects } = evaluated.ok_or_else(too_large)?;
+            let replies = outcome.of_transaction()?;
             let changed = effects.iter().flat_map(|effect| {
                 let keys = effect.change.keys();
                 keys.map(|key| (effect.database, key.cloned().unwrap_or_default()))
@@ -105,49 +110,24 @@ impl Dataset {
             if !changed.is_subset(&keys) {
                 let text = "CROSSSLOT this also changes keys that it does not name, such as those of a leaderboard: \
                             put the same {tag} into the names of all keys";
-                return Some(Response::Replies(vec![Reply::error(text)]));
+                return Err(Refusal::Error(Reply::error(text)));
             }
+            let (changed, expiries): (Vec<_>, Vec<_>) =
+                keys.iter().cloned().zip(expiries).filter(|(key, _)| changed.contains(key)).unzip();
             // Their encoding is shorter, so this is only a first check.
-            dataset.read_states(&Vec::from_iter(changed.iter().cloned()), len_max_bytes.saturating_mul(4))?;
-            let messages = dataset.published().since(published).to_vec();
-            let changes = keys.iter().zip(expiries).filter(|(key, _)| changed.contains(key));
-            let changes = match changes.map(|(key, before)| dataset.change_to(now, key, before)).collect() {
-                Ok(changes) => changes,
-                Err(refusal) => return Some(Response::Replies(vec![refusal])),
-            };
-            let response = Response::DryRun { replies, changes, messages };
-            (response.len_bytes() <= len_max_bytes).then_some(response)
+            let mut changes = dataset.read_values(now, &changed, len_max_bytes.saturating_mul(4))?;
+            for ((change, key), before) in changes.iter_mut().zip(&changed).zip(expiries) {
+                if before.is_some() && before == dataset.expiry(key) && change.arguments.len() > 4 {
+                    change.arguments.truncate(4);
+                    change.arguments.extend(KEEP_EXPIRY.map(|arg| Bytes::from_static(arg.as_bytes())));
+                }
+            }
+            let result = DryRun { replies, changes, messages: dataset.published().since(published).to_vec() };
+            if result.len_bytes() <= len_max_bytes { Ok(result) } else { Err(too_large()) }
         })
     }
 
     fn expiry(&self, (database, key): &(u16, Bytes)) -> Option<i64> {
         self.get(*database, key).and_then(|held| held.expires_at_ms)
-    }
-
-    /// The command that brings a key into its current state. `before` is its expiry in the shard that owns it.
-    ///
-    /// # Errors
-    /// The reply, if there is no memory to read the value.
-    fn change_to(&self, now: UnixMs, key: &(u16, Bytes), before: Option<i64>) -> Result<Command, Reply> {
-        let read = self.read_states(std::slice::from_ref(key), usize::MAX).unwrap_or_default();
-        let replies: Vec<Reply> = read.iter().map(|command| self.read(now, 0, command)).collect();
-        if let Some(refusal) = replies.iter().find(|reply| reply.is_error()) {
-            return Err(refusal.clone());
-        }
-        let mut change = Command::put_state(key.0, key.1.clone(), &replies);
-        if before.is_some() && before == self.expiry(key) && change.arguments.len() > 4 {
-            change.arguments.truncate(4);
-            change.arguments.extend(KEEP_EXPIRY.map(|arg| Bytes::from_static(arg.as_bytes())));
-        }
-        Ok(change)
-    }
-}
-
-/// The replies of a transaction, or why it was refused.
-fn replies(outcome: Outcome) -> Result<Vec<Reply>, Reply> {
-    match outcome {
-        Outcome::Reply(Reply::Array(replies)) => Ok(replies),
-        Outcome::Reply(refusal) => Err(refusal),
-        Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
     }
 }

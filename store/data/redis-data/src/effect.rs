@@ -155,7 +155,7 @@ impl Change {
 
 impl Change {
     /// All keys that change. `None` stands for all of the database.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = Option<&Bytes>> {
+    pub fn keys(&self) -> impl Iterator<Item = Option<&Bytes>> {
         let to = if let Change::Rename { to, .. } | Change::Copy { to, .. } = self {
             Some(Some(to))
         } else {

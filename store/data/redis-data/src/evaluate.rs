@@ -3,7 +3,7 @@
 //! The evaluation changes the state immediately, before the effects are in any log, so that commands do not wait for
 //! each other. ADR 0012 describes who may see this state, and what happens if the leadership is lost.
 
-use crate::command::{Command, ResourceLimit};
+use crate::command::{Command, Mode, ResourceLimit};
 use crate::commands::leaderboard;
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::functions;
 use crate::notify::notify;
 use crate::prefetch::{self, TOGETHER};
+use crate::refusal::Refusal;
 use crate::requeue::requeue;
 use crate::script;
 use crate::spec::{BlockingResult, CommandResult, Group, Run, Script, Spec};
@@ -30,6 +31,21 @@ pub enum Outcome {
         /// The timeout; `None` means forever.
         timeout_ms: Option<u64>,
     },
+}
+
+impl Outcome {
+    /// The replies to the commands of a transaction with this outcome.
+    ///
+    /// # Errors
+    /// If the transaction was not executed.
+    pub fn of_transaction(self) -> Result<Vec<Reply>, Refusal> {
+        match self {
+            Outcome::Reply(Reply::Array(replies)) => Ok(replies),
+            Outcome::Reply(Reply::NullArray) => Err(Refusal::Changed),
+            Outcome::Reply(error) => Err(Refusal::Error(error)),
+            Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
+        }
+    }
 }
 
 /// A command's result, and the effects that must be in the log before anybody sees it.
@@ -233,6 +249,13 @@ impl Dataset {
         effects
     }
 
+    /// Notes if this is a shard that lacks the script of `EVALSHA`, and the router has not searched for it yet.
+    fn check_script(&mut self, command: &Command) {
+        if self.scope().is_limited() && command.mode != Mode::Searched && self.lacks_script(command) {
+            self.scope_mut().note_missing(Refusal::MissingScript(command.arguments[1].clone()));
+        }
+    }
+
     pub(crate) fn run(
         &mut self,
         now: UnixMs,
@@ -271,17 +294,21 @@ impl Dataset {
             Run::Script(Script::Function { only_reads }) => {
                 functions::call(&mut edit, only_reads, resource_limit).map(BlockingResult::Done)
             }
-            Run::Script(Script::Libraries) => {
-                functions::manage(&mut edit, resource_limit).map(BlockingResult::Done)
+            Run::Script(Script::Libraries) => functions::manage(&mut edit, resource_limit).map(BlockingResult::Done),
+            Run::Script(kind) => {
+                edit.dataset.check_script(command);
+                script::evaluate(&mut edit, kind, resource_limit).map(BlockingResult::Done)
             }
-            Run::Script(kind) => script::evaluate(&mut edit, kind, resource_limit).map(BlockingResult::Done),
             Run::Wait(attempt) => {
                 edit.dataset.remember_expiries(database, command.keys());
                 attempt(&mut edit)
             }
         });
         // The commands of a script have done this themselves.
-        if !matches!(command.spec.run, Run::Script(_)) && effects.len() > first {
+        if !matches!(command.spec.run, Run::Script(_))
+            && effects.len() > first
+            && command.mode != Mode::Silent
+        {
             self.notify(Some(command), &effects[first..]);
         }
         tried.unwrap_or_else(|failure| BlockingResult::Done(failure.into()))

@@ -9,7 +9,6 @@ use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::locks;
 use crate::lua::{FunctionInfo, Libraries, Library, ScriptArguments};
 use crate::script::{self, Rules};
 use crate::spec::CommandResult;
@@ -96,8 +95,7 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
         "restore" => restore(edit, rest),
         "delete" => {
             let library = edit.dataset.library_database();
-            let is_gone = !locks::is_record(&rest[0])
-                && edit.make_in(library, Change::Delete { key: rest[0].clone() }).changed;
+            let is_gone = edit.make_in(library, Change::Delete { key: rest[0].clone() }).changed;
             if is_gone { Ok(Reply::OK) } else { Err(Failure::fixed("ERR Library not found")) }
         }
         "flush" if rest.len() <= 1 && rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) => {
@@ -150,16 +148,7 @@ fn put(edit: &mut Edit<'_>, name: &str, code: &Bytes) {
 
 /// Removes all libraries.
 fn flush(edit: &mut Edit<'_>) {
-    let database = edit.dataset.library_database();
-    if !edit.dataset.has_prepared() {
-        edit.make_in(database, Change::Flush);
-        return;
-    }
-    let names = edit.dataset.database(database).iter().map(|(name, _)| name);
-    let libraries: Vec<Bytes> = names.filter(|name| !locks::is_record(name)).cloned().collect();
-    for key in libraries {
-        edit.make_in(database, Change::Delete { key });
-    }
+    edit.make_in(edit.dataset.library_database(), Change::Flush);
 }
 
 fn dump(dataset: &Dataset) -> CommandResult {

@@ -4,7 +4,6 @@
 //! **Invariant:** nobody calls a function of a library that is no longer in the database.
 
 use crate::database::Database;
-use crate::locks;
 use crate::lua::{Host, Libraries, Ran, ScriptArguments, Scripts, Supervisor};
 use crate::value::Value;
 use bytes::Bytes;
@@ -28,11 +27,11 @@ impl Interpreter {
         self.loaded_from = None;
     }
 
-    /// The libraries in this database, which also contains `others` other keys. Loads them if they have changed.
-    pub(crate) fn libraries(&mut self, database: &Database, others: usize) -> &mut Libraries {
+    /// The libraries in this database. Loads them if they have changed.
+    pub(crate) fn libraries(&mut self, database: &Database) -> &mut Libraries {
         let hash = Some(database.keys().hash());
         // Stopping a function unloads all libraries.
-        if self.loaded_from != hash || self.libraries.all().len() != database.len() - others {
+        if self.loaded_from != hash || self.libraries.all().len() != database.len() {
             // The codes are slices, so this copies none of them.
             let codes: Vec<Bytes> = codes(database).into_iter().cloned().collect();
             self.libraries.keep(codes.iter());
@@ -62,9 +61,7 @@ impl Interpreter {
 pub(crate) fn codes(database: &Database) -> Vec<&Bytes> {
     let mut codes: Vec<(&Bytes, &Bytes)> = Vec::with_capacity(database.len());
     for (name, entry) in database.iter() {
-        if let Value::String(text) = &entry.value
-            && !locks::is_record(name)
-        {
+        if let Value::String(text) = &entry.value {
             codes.push((name, text.bytes()));
         }
     }

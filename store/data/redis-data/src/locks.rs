@@ -1,27 +1,24 @@
 //! A shard's prepared transactions, their locks, and its commit decisions.
 //!
-//! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails. **Idea:** a
-//! *prepared transaction* is a string in the database of the libraries, which clients cannot select. So is a commit
-//! *decision* that other shards have not carried out yet. Both are replicated, stored, compared and undone like all
-//! data. **Invariant:** the locked keys are those of the prepared transactions. One without keys belongs to `FLUSHALL`
-//! or `FLUSHDB`, and locks all keys.
+//! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails. **Idea:** each
+//! prepared transaction is a record in a database that clients cannot select. So is each decision that other shards
+//! have not carried out yet. Both are replicated, stored, compared and undone like all data. **Invariant:** the locked
+//! keys are those of the prepared transactions.
 //!
 //! ```text
-//! name      =  1 promise, 2 decision | deciding shard | term | number
-//! promise   =  count, (key | is written u8)* | effects | count, (channel | payload)*
-//! decision  =  count, shard*
+//! key                   =  1 prepared transaction, 2 decision | coordinating shard | term | number
+//! prepared transaction  =  `Locks` | effects | messages
+//! decision              =  count, shard*
 //! ```
 
 use crate::database::Database;
 use crate::effect::Change;
 use crate::value::Value;
 use bytes::Bytes;
-use quorate_types::codec::{Codec, DecodeError, Reader, decode_whole};
+use quorate_types::codec::{Codec, Reader, decode_whole};
 use quorate_types::{Term, bug, layout};
 use std::collections::BTreeMap;
 
-pub(crate) const PREPARED: u8 = 1;
-pub(crate) const DECISION: u8 = 2;
 /// Decoding cannot fail, because the leader of this shard has encoded these records.
 pub(crate) const VALID: &str = "prepared transactions and decisions can be decoded";
 
@@ -29,25 +26,42 @@ pub(crate) const VALID: &str = "prepared transactions and decisions can be decod
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TransactionId {
     /// The shard that decides.
-    pub decider: u16,
+    pub coordinator: usize,
     /// The term of its leader. No later leader can decide to commit.
     pub term: Term,
     /// A sequence number within this term.
     pub number: u64,
 }
 
-impl TransactionId {
-    /// The key under which its prepared transaction or decision is stored.
-    pub(crate) fn name(self, kind: u8) -> Bytes {
-        (kind, self).encoded().into()
+/// The key of a record.
+#[derive(Clone, Copy)]
+pub(crate) enum Record {
+    Prepared(TransactionId),
+    Decision(TransactionId),
+}
+
+/// What a prepared transaction locks.
+#[derive(Clone, Debug)]
+pub(crate) struct Locks {
+    /// Whether it locks the whole shard: all keys, even those that do not exist, and the functions.
+    pub(crate) has_all: bool,
+    /// Its keys, and whether it writes them.
+    pub(crate) keys: Vec<(Bytes, bool)>,
+}
+
+layout! {
+    struct TransactionId { coordinator, term, number }
+    struct Locks { has_all, keys }
+    enum Record: "record of a transaction" {
+        1 = Prepared(id),
+        2 = Decision(id),
     }
 }
 
-layout! { struct TransactionId { decider, term, number } }
-
-/// Whether this is the name of a prepared transaction or a decision. Names of libraries consist of letters and digits.
-pub(crate) fn is_record(name: &[u8]) -> bool {
-    matches!(name.first(), Some(&(PREPARED | DECISION)))
+impl Record {
+    pub(crate) fn key(self) -> Bytes {
+        self.encoded().into()
+    }
 }
 
 /// How prepared transactions use a key.
@@ -61,10 +75,10 @@ pub(crate) struct Lock {
 /// The index of the prepared transactions and decisions.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PreparedTransactions {
-    /// The keys of each prepared transaction, and whether it writes them.
-    prepared_transactions: BTreeMap<TransactionId, Vec<(Bytes, bool)>>,
+    /// The keys of each prepared transaction.
+    prepared_transactions: BTreeMap<TransactionId, Vec<Bytes>>,
     /// The other shards of each decision.
-    decisions: BTreeMap<TransactionId, Vec<u16>>,
+    decisions: BTreeMap<TransactionId, Vec<usize>>,
     locks: BTreeMap<Bytes, Lock>,
     /// The prepared transaction that locks all keys. If there is one, there is no other.
     of_all: Option<TransactionId>,
@@ -73,13 +87,13 @@ pub(crate) struct PreparedTransactions {
 }
 
 impl PreparedTransactions {
-    /// Loads the prepared transactions and decisions from the database of the libraries.
+    /// Loads the prepared transactions and decisions from their database.
     pub(crate) fn of(database: &Database) -> PreparedTransactions {
         let mut prepared_transactions = PreparedTransactions::default();
         bug!(LocksNotLoaded, return prepared_transactions);
-        for (name, entry) in database.iter() {
+        for (key, entry) in database.iter() {
             if let Value::String(text) = &entry.value {
-                prepared_transactions.add(name, text.bytes());
+                prepared_transactions.add(key, text.bytes());
             }
         }
         bug!(DecisionsNotLoaded, prepared_transactions.decisions.clear());
@@ -91,7 +105,7 @@ impl PreparedTransactions {
         self.prepared_transactions.len() + self.decisions.len()
     }
 
-    /// Updates the index after a change to the database of the libraries.
+    /// Updates the index after a change to their database.
     pub(crate) fn follow(&mut self, change: &Change) {
         match change {
             Change::PutString { key, value, .. } => self.add(key, value),
@@ -100,39 +114,36 @@ impl PreparedTransactions {
         }
     }
 
-    fn add(&mut self, name: &Bytes, value: &Bytes) {
-        if !is_record(name) {
-            return;
-        }
-        let (id, mut value) = (id(name), Reader::new(value.clone()));
-        if name[0] == DECISION {
-            self.decisions.insert(id, value.read().expect(VALID));
-            return;
-        }
-        let keys = locked_keys(&mut value).expect(VALID);
-        if keys.is_empty() {
+    fn add(&mut self, key: &Bytes, value: &Bytes) {
+        let mut value = Reader::new(value.clone());
+        let id = match decode_whole(key.clone()).expect(VALID) {
+            Record::Decision(id) => return drop(self.decisions.insert(id, value.read().expect(VALID))),
+            Record::Prepared(id) => id,
+        };
+        let Locks { mut has_all, keys } = value.read().expect(VALID);
+        bug!(FlushUnlocked, has_all = false);
+        if has_all {
             self.of_all = Some(id);
-            bug!(FlushUnlocked, self.of_all = None);
         }
-        for (key, is_written) in &keys {
+        let lock = |(key, is_written): (Bytes, bool)| {
+            // A copy, because a lock can outlive this record.
+            let key = Bytes::copy_from_slice(&key);
             let lock = self.locks.entry(key.clone()).or_default();
             lock.prepared_transactions += 1;
             lock.is_written |= is_written;
-        }
+            key
+        };
+        let keys = keys.into_iter().map(lock).collect();
         self.prepared_transactions.insert(id, keys);
     }
 
-    fn remove(&mut self, name: &Bytes) {
-        if !is_record(name) {
-            return;
-        }
-        let id = id(name);
-        if name[0] == DECISION {
-            self.decisions.remove(&id);
-            return;
-        }
+    fn remove(&mut self, key: &Bytes) {
+        let id = match decode_whole(key.clone()).expect(VALID) {
+            Record::Decision(id) => return drop(self.decisions.remove(&id)),
+            Record::Prepared(id) => id,
+        };
         self.of_all.take_if(|other| *other == id);
-        for (key, _) in self.prepared_transactions.remove(&id).unwrap_or_default() {
+        for key in self.prepared_transactions.remove(&id).unwrap_or_default() {
             let lock = self.locks.get_mut(&key).expect("a prepared transaction locks its keys");
             lock.prepared_transactions -= 1;
             if lock.prepared_transactions == 0 {
@@ -166,7 +177,7 @@ impl PreparedTransactions {
         self.prepared_transactions.keys().copied()
     }
 
-    pub(crate) fn decisions(&self) -> &BTreeMap<TransactionId, Vec<u16>> {
+    pub(crate) fn decisions(&self) -> &BTreeMap<TransactionId, Vec<usize>> {
         &self.decisions
     }
 
@@ -179,12 +190,4 @@ impl PreparedTransactions {
     pub(crate) fn meet_lock(&mut self) {
         self.has_met_lock = true;
     }
-}
-
-fn id(name: &Bytes) -> TransactionId {
-    decode_whole(name.slice(1..)).expect(VALID)
-}
-
-pub(crate) fn locked_keys(input: &mut Reader) -> Result<Vec<(Bytes, bool)>, DecodeError> {
-    input.list(|input| Ok((Bytes::copy_from_slice(&input.bytes()?), input.bool()?)))
 }

@@ -6,53 +6,34 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Effect, Expiry};
 use crate::entry::UnixMs;
 use crate::evaluate::{Evaluated, Outcome, Transaction};
-use crate::locks::{DECISION, PREPARED, TransactionId, VALID, locked_keys};
-use crate::pubsub::{Kind, Message};
+use crate::locks::{Locks, Record, TransactionId, VALID};
+use crate::request_codec::messages;
 use crate::reserve::ENTRY_FULL;
 use crate::spec::Run;
 use crate::value::{StringEncoding, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::bug;
-use quorate_types::codec::{Reader, Write, encode_list};
+use quorate_types::codec::{Codec, Reader, encode_list};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The keys that a prepared transaction locks, and whether it writes them.
-fn used_keys<'a>(transaction: &'a Transaction, effects: &'a [Effect]) -> BTreeMap<&'a Bytes, bool> {
-    /// Replaces the keys that an injected bug leaves out, because a prepared transaction without keys locks all.
-    static UNUSED: Bytes = Bytes::new();
-    let mut keys = BTreeMap::new();
-    let watched = transaction.watched.iter().map(|(_, key, _)| {
-        bug!(WatchedKeysUnlocked, return (&UNUSED, false));
-        (key, false)
-    });
+/// What a transaction with these effects must lock. Only databases before `databases` have keys of clients.
+fn locks(transaction: &Transaction, effects: &[Effect], databases: u16) -> Locks {
+    let mut watched = &transaction.watched[..];
+    bug!(WatchedKeysUnlocked, watched = &[]);
     let named = transaction
         .commands
         .iter()
         .flat_map(|command| command.keys().map(|key| (key, !command.spec.only_reads())));
-    let written = effects.iter().filter_map(|effect| Some((effect.change.key()?, true)));
-    for (mut key, is_written) in watched.chain(named).chain(written) {
-        bug!(ReadKeysUnlocked, key = if is_written { key } else { &UNUSED });
-        *keys.entry(key).or_default() |= is_written;
+    let written = effects.iter().filter(|effect| effect.database < databases);
+    let written = written.filter_map(|effect| Some((effect.change.key()?, true)));
+    let mut keys = BTreeMap::new();
+    for (key, is_written) in watched.iter().map(|(_, key, _)| (key, false)).chain(named).chain(written) {
+        *keys.entry(key.clone()).or_default() |= is_written;
     }
-    keys
-}
-
-/// Encodes a prepared transaction.
-fn content(transaction: &Transaction, effects: &[Effect], messages: &[Message]) -> Vec<u8> {
-    let (mut value, keys) = (Vec::new(), used_keys(transaction, effects));
-    value.put_varint(keys.len() as u64);
-    for (key, is_written) in keys {
-        value.put_bytes(key);
-        value.put_bool(is_written);
-    }
-    encode_effects(effects, &mut value);
-    value.put_varint(messages.len() as u64);
-    for Message { channel, payload, .. } in messages {
-        value.put_bytes(channel);
-        value.put_bytes(payload);
-    }
-    value
+    bug!(ReadKeysUnlocked, keys.retain(|_, is_written| *is_written));
+    let has_all = transaction.commands.iter().any(|command| command.keys().next().is_none());
+    Locks { has_all, keys: keys.into_iter().collect() }
 }
 
 impl Dataset {
@@ -68,7 +49,7 @@ impl Dataset {
     }
 
     /// The decisions of this shard that others may not have carried out yet, with these shards.
-    pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[u16])> {
+    pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[usize])> {
         self.state().prepared_transactions().decisions().iter().map(|(id, shards)| (*id, &shards[..]))
     }
 
@@ -89,6 +70,7 @@ impl Dataset {
             // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
             let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");
             return matches!(command.spec.run, Run::Write(_))
+                || self.state().prepared_transactions().lock_all()
                 || reads_all && self.state().prepared_transactions().write_any();
         }
         keys.any(|key| self.is_locked(command.database, key, writes, now))
@@ -124,35 +106,33 @@ impl Dataset {
             if dataset.is_entry_full() {
                 return Some((Evaluated::without_effects(ENTRY_FULL.into()), Vec::new()));
             }
-            let value = content(transaction, &evaluated.effects, dataset.published().since(published));
+            let mut value = locks(transaction, &evaluated.effects, dataset.databases()).encoded();
+            encode_effects(&evaluated.effects, &mut value);
+            messages::encode(dataset.published().since(published), &mut value);
             Some((evaluated, value))
         })?;
         if !matches!(evaluated.outcome, Outcome::Reply(Reply::Array(_))) {
             return Some(evaluated);
         }
-        let effects = vec![self.put_record(id.name(PREPARED), value)];
+        let effects = vec![self.put_record(Record::Prepared(id), value)];
         Some(Evaluated { effects, ..evaluated })
     }
 
     /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if there is no such
     /// transaction.
     pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
-        let (name, database) = (id.name(PREPARED), self.library_database());
-        let prepare = self.database(database).get(&name).map(|entry| &entry.value);
+        let prepare = self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| &entry.value);
         let Some(Value::String(text)) = prepare else { return Vec::new() };
         let mut prepare = Reader::new(text.bytes().clone());
-        let mut effects = vec![self.remove_record(name)];
+        let mut effects = vec![self.remove_record(Record::Prepared(id))];
         if commits {
-            let _ = locked_keys(&mut prepare).expect(VALID);
+            let _: Locks = prepare.read().expect(VALID);
             for effect in decode_effects(&mut prepare).expect(VALID) {
                 self.apply(&effect);
                 self.note_logged(&effect);
                 effects.push(effect);
             }
-            let message = |input: &mut Reader| {
-                Ok(Message { kind: Kind::Channel, channel: input.bytes()?, payload: input.bytes()? })
-            };
-            for message in prepare.list(message).expect(VALID) {
+            for message in messages::decode(&mut prepare).expect(VALID) {
                 self.publish(message);
             }
         }
@@ -178,32 +158,37 @@ impl Dataset {
 
     /// Records that this shard has decided to commit a transaction that these other shards have prepared. Returns the
     /// effect, which was applied.
-    pub fn decide(&mut self, id: TransactionId, shards: &[u16]) -> Effect {
+    pub fn decide(&mut self, id: TransactionId, shards: &[usize]) -> Effect {
         let mut value = Vec::new();
         encode_list(shards, &mut value);
-        self.put_record(id.name(DECISION), value)
+        self.put_record(Record::Decision(id), value)
     }
 
     /// Forgets a decision that all shards have carried out. Returns the effect, which was applied.
     pub fn forget_decision(&mut self, id: TransactionId) -> Effect {
-        self.remove_record(id.name(DECISION))
+        self.remove_record(Record::Decision(id))
     }
 
-    fn put_record(&mut self, key: Bytes, value: Vec<u8>) -> Effect {
+    fn transaction_database(&self) -> u16 {
+        self.script_database() + 1
+    }
+
+    fn put_record(&mut self, record: Record, value: Vec<u8>) -> Effect {
         let change = Change::PutString {
-            key,
+            key: record.key(),
             value: value.into(),
             encoding: StringEncoding::Auto,
             expiry: Expiry::Never,
         };
-        let effect = Effect { database: self.library_database(), change };
+        let effect = Effect { database: self.transaction_database(), change };
         self.apply(&effect);
         self.note_logged(&effect);
         effect
     }
 
-    fn remove_record(&mut self, key: Bytes) -> Effect {
-        let effect = Effect { database: self.library_database(), change: Change::Delete { key } };
+    fn remove_record(&mut self, record: Record) -> Effect {
+        let effect =
+            Effect { database: self.transaction_database(), change: Change::Delete { key: record.key() } };
         self.apply(&effect);
         effect
     }
@@ -223,7 +208,7 @@ mod tests {
             let mut dataset = Dataset::new(1);
             dataset.record();
             let _ = dataset.evaluate(UnixMs(0), 0, &command("SET key 1 PXAT 50"));
-            let id = TransactionId { decider: 1, term: Term(1), number: 1 };
+            let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
             let read = Transaction { watched: Vec::new(), commands: vec![command("GET key")] };
             dataset.prepare(UnixMs(0), 0, id, &read, usize::MAX).unwrap();
             [50, 51].map(|now| dataset.is_blocked(&command("GET key"), UnixMs(now)))

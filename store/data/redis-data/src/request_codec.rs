@@ -1,10 +1,14 @@
-//! The encoding of requests and responses between members: followers forward them to the leader.
+//! The encoding of requests to shards and of their responses: followers forward them to the leader.
 
 use crate::cache_budget::CacheShare;
-use crate::command::{Command, ResourceLimit};
+use crate::command::{Command, Mode, ResourceLimit};
 use crate::entry::Version;
 use crate::pubsub::{Message, PeerMessage};
-use crate::request::{BarrierRequest, OptimisticRequest, Request, Response, ShardRequest, Watched};
+use crate::refusal::Refusal;
+use crate::request::Watched;
+use crate::shard_request::{
+    BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, ShardRequest, ShardResponse, Step, Vote,
+};
 use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
@@ -13,65 +17,83 @@ use quorate_types::layout;
 const DEPTH_MAX: usize = 8;
 
 layout! {
-    enum Request: "request" {
+    enum ShardRequest: "request" {
         1 = Commands(commands),
         2 = Watch(keys),
         3 = Transaction { watched, commands },
         4 = Requeue { command, reply as one_reply },
         5 = Session { seen, request if is_in_session },
         6 = ReadRows { backup, chunk },
-        7 = CrossShard(request if is_cross_shard),
-        18 = Shrink(share),
-        in 8..=10 = Shard,
-        in 11..=13 = Optimistic,
-        in 14..=17 = Barrier,
-    }
-    enum ShardRequest: "request of a shard" {
-        8 = Prepare { id, waits, watched, commands },
+        7 = Coordinate(transaction),
+        8 = Prepare { id, waits, step, lock },
         9 = Finish { id, commits },
         10 = Query { id },
+        11 = ReadValues { watched, keys, len_max_bytes },
+        12 = DryRun { values, commands },
+        13 = Barrier(request),
+        14 = Lock { id, keys, duration_ms },
+        15 = Unlock { id },
+        16 = Shrink(share),
     }
     enum BarrierRequest: "request for a backup" {
-        14 = Begin { backup },
-        15 = Resume { upto },
-        16 = Read { barrier, reader, chunk },
-        17 = End { backup },
+        1 = Begin { backup },
+        2 = Resume { upto },
+        3 = Read { barrier, reader, chunk },
+        4 = End { backup },
     }
-    enum OptimisticRequest: "optimistic request" {
-        11 = Read { watched, keys, len_max_bytes },
-        12 = DryRun { state, commands },
-        13 = Write { watched, commands },
-    }
+    struct CrossShardTransaction { steps, aborts_on_error, lock }
+    struct Step { watched, commands }
+    struct LockId(number)
     struct CacheShare(millionths)
     struct Watched { epoch, database, key, version }
     struct Version { number, is_there }
 
-    enum Response: "response" {
+    enum ShardResponse: "response" {
         1 = Replies(replies as replies),
         2 = Watching(watched),
         3 = Session { shown, response if is_response_in_session },
         4 = Rows { rows, is_last },
-        5 = DryRun { replies as replies, changes, messages as messages },
+        5 = DryRun(result),
+        6 = Stopped { replies as replies, refusal },
+        7 = Refused(refusal),
+        8 = Values(values),
+        9 = Committed(shards as replies_of_shards),
+        10 = Vote(vote),
+        11 = Decision { id, decision },
+        12 = Barrier(index),
+        13 = RowsGone,
+        14 = Done,
+    }
+    struct DryRun { replies as replies, changes, messages as messages }
+    enum Refusal: "refusal" {
+        1 = Changed,
+        2 = MissingKeys(keys),
+        3 = MissingScript(name),
+        4 = Error(error as one_reply),
+    }
+    enum Vote: "vote" {
+        1 = Prepared(replies as replies),
+        2 = Locked,
+        3 = Rejected(refusal),
+    }
+    enum Decision: "decision" {
+        1 = Commit,
+        2 = Abort,
+        3 = Undecided,
     }
 }
 
 /// Sessions cannot be nested.
-fn is_in_session(request: &impl AsRef<Request>) -> bool {
-    !matches!(request.as_ref(), Request::Session { .. } | Request::CrossShard(_))
+fn is_in_session(request: &impl AsRef<ShardRequest>) -> bool {
+    !matches!(request.as_ref(), ShardRequest::Session { .. })
 }
 
-fn is_cross_shard(request: &impl AsRef<Request>) -> bool {
-    let request = request.as_ref();
-    let is_write = matches!(request, Request::Optimistic(OptimisticRequest::Write { .. }));
-    is_write || matches!(request, Request::Commands(_) | Request::Transaction { .. })
-}
-
-fn is_response_in_session(response: &impl AsRef<Response>) -> bool {
-    !matches!(response.as_ref(), Response::Session { .. })
+fn is_response_in_session(response: &impl AsRef<ShardResponse>) -> bool {
+    !matches!(response.as_ref(), ShardResponse::Session { .. })
 }
 
 /// Messages of publish/subscribe, as between nodes.
-mod messages {
+pub(crate) mod messages {
     use super::{DecodeError, Message, PeerMessage, Reader, Write};
 
     pub fn encode(messages: &[Message], out: &mut Vec<u8>) {
@@ -87,11 +109,11 @@ mod messages {
     }
 }
 
-/// One number (the database, plus 65536 times the resource limit that the leader must respect), then the arguments.
+/// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, and the mode.
 impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
-        out.put_varint(resource_limit << u16::BITS | u64::from(self.database));
+        out.put_varint(((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database));
         encode_list(&self.arguments, out);
     }
 
@@ -99,7 +121,13 @@ impl Codec for Command {
         let number = input.varint()?;
         let command = Command::parse(input.read()?, number as u16);
         let mut command = command.map_err(|_| DecodeError::Invalid { field: "command" })?;
-        match number >> u16::BITS {
+        command.mode = match number >> (u16::BITS + 2) {
+            0 => Mode::Plain,
+            1 => Mode::Searched,
+            2 => Mode::Silent,
+            _ => return Err(DecodeError::Invalid { field: "mode of a command" }),
+        };
+        match number >> u16::BITS & 3 {
             0 => {}
             1 => command.note_resource_limit(ResourceLimit::Memory),
             2 => command.note_resource_limit(ResourceLimit::Disk),
@@ -126,6 +154,19 @@ mod replies {
 
     pub fn decode(input: &mut Reader) -> Result<Vec<Reply>, DecodeError> {
         input.list(|input| super::reply(input, 0))
+    }
+}
+
+mod replies_of_shards {
+    use super::{DecodeError, Reader, Reply, Write, replies};
+
+    pub fn encode(shards: &[Vec<Reply>], out: &mut Vec<u8>) {
+        out.put_varint(shards.len() as u64);
+        shards.iter().for_each(|all| replies::encode(all, out));
+    }
+
+    pub fn decode(input: &mut Reader) -> Result<Vec<Vec<Reply>>, DecodeError> {
+        input.list(replies::decode)
     }
 }
 
@@ -219,7 +260,8 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::{
-        BarrierRequest, Command, OptimisticRequest, Reply, Request, Response, ShardRequest, Version, Watched,
+        BarrierRequest, Command, CrossShardTransaction, Decision, DryRun, LockId, Mode, Refusal, Reply,
+        ShardRequest as Request, ShardResponse as Response, Step, Version, Vote, Watched,
     };
     use crate::locks::TransactionId;
     use crate::pubsub::{Kind, Message};
@@ -233,7 +275,7 @@ mod tests {
     }
 
     fn id() -> TransactionId {
-        TransactionId { decider: 255, term: Term(300), number: 7 }
+        TransactionId { coordinator: 255, term: Term(300), number: 7 }
     }
 
     fn version() -> VersionVector {
@@ -247,6 +289,8 @@ mod tests {
 
     #[test]
     fn requests_round_trip() {
+        let step = || Step { watched: watched(), commands: commands() };
+        let in_mode = |mode| commands().into_iter().map(|command| Command { mode, ..command }).collect();
         for request in [
             Request::Commands(commands()),
             Request::Watch(vec![(0, Bytes::new()), (9, Bytes::from_static(b"k"))]),
@@ -254,30 +298,27 @@ mod tests {
             Request::Requeue { command: commands().remove(0), reply: Reply::Array(vec![Reply::Integer(1)]) },
             Request::Session { seen: version(), request: Box::new(Request::Commands(commands())) },
             Request::ReadRows { backup: u64::MAX, chunk: 300 },
-            Request::CrossShard(Box::new(Request::Commands(commands()))),
-            Request::Shard(ShardRequest::Prepare {
-                id: id(),
-                waits: true,
-                watched: watched(),
-                commands: commands(),
-            }),
-            Request::Shard(ShardRequest::Finish { id: id(), commits: true }),
-            Request::Shard(ShardRequest::Query { id: id() }),
+            Request::Coordinate(Box::new(CrossShardTransaction {
+                steps: [(255, step()), (3, Step::default())].into(),
+                aborts_on_error: true,
+                lock: Some(LockId(u64::MAX)),
+            })),
+            Request::Prepare { id: id(), waits: true, step: Box::new(step()), lock: None },
+            Request::Finish { id: id(), commits: true },
+            Request::Query { id: id() },
+            Request::Lock { id: LockId(7), keys: vec![(9, Bytes::from_static(b"k"))], duration_ms: 300 },
+            Request::Unlock { id: LockId(7) },
             Request::Barrier(BarrierRequest::Begin { backup: u64::MAX }),
             Request::Barrier(BarrierRequest::Resume { upto: LogIndex(300) }),
             Request::Barrier(BarrierRequest::Read { barrier: LogIndex(300), reader: u64::MAX, chunk: 2 }),
             Request::Barrier(BarrierRequest::End { backup: u64::MAX }),
             Request::Shrink(crate::CacheShare(300)),
-            Request::Optimistic(OptimisticRequest::DryRun { state: commands(), commands: commands() }),
-            Request::Optimistic(OptimisticRequest::Read {
+            Request::DryRun { values: in_mode(Mode::Silent), commands: in_mode(Mode::Searched) },
+            Request::ReadValues {
                 watched: watched(),
                 keys: vec![(9, Bytes::from_static(b"k"))],
                 len_max_bytes: 300,
-            }),
-            Request::CrossShard(Box::new(Request::Optimistic(OptimisticRequest::Write {
-                watched: watched(),
-                commands: commands(),
-            }))),
+            },
         ] {
             let bytes = request.encoded();
             let mut reader = Reader::new(Bytes::from(bytes.clone()));
@@ -311,9 +352,32 @@ mod tests {
         let rows = Response::Rows { rows: Bytes::from_static(b"rows"), is_last: true };
         let message =
             Message { kind: Kind::ShardChannel, channel: Bytes::new(), payload: Bytes::from_static(b"m") };
-        let dry_run =
-            Response::DryRun { replies: vec![Reply::OK], changes: commands(), messages: vec![message] };
-        for response in [Response::Replies(replies), Response::Watching(watched()), session, rows, dry_run] {
+        for response in [
+            Response::Committed(vec![replies.clone(), Vec::new()]),
+            Response::Replies(replies),
+            Response::Watching(watched()),
+            session,
+            rows,
+            Response::DryRun(DryRun {
+                replies: vec![Reply::OK],
+                changes: commands(),
+                messages: vec![message],
+            }),
+            Response::Stopped {
+                replies: vec![Reply::OK],
+                refusal: Refusal::MissingKeys(vec![(9, "k".into())]),
+            },
+            Response::Refused(Refusal::MissingScript("name".into())),
+            Response::Refused(Refusal::Changed),
+            Response::Values(commands()),
+            Response::Vote(Vote::Prepared(vec![Reply::Null])),
+            Response::Vote(Vote::Locked),
+            Response::Vote(Vote::Rejected(Refusal::Error(Reply::error("ERR no")))),
+            Response::Decision { id: id(), decision: Decision::Undecided },
+            Response::Barrier(Some(LogIndex(300))),
+            Response::RowsGone,
+            Response::Done,
+        ] {
             let mut bytes = Vec::new();
             response.encode(&mut bytes);
             assert_eq!(Response::decode(&mut Reader::new(Bytes::from(bytes))), Ok(response));

@@ -1,5 +1,6 @@
 //! The keys that a dataset is responsible for, if it is a shard of a keyspace.
 
+use crate::refusal::Refusal;
 use crate::slot::{has_tag, slot};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -11,8 +12,8 @@ pub(crate) struct KeyScope {
     slots: Option<RangeInclusive<u16>>,
     /// The keys of a dry run. They can belong to other shards, so they replace the slots.
     named_keys: Option<BTreeSet<(u16, Bytes)>>,
-    /// The other keys that scripts have tried to access in this dry run.
-    missing: BTreeSet<(u16, Bytes)>,
+    /// The first thing that a script has lacked.
+    missing: Option<Refusal>,
 }
 
 impl KeyScope {
@@ -32,15 +33,13 @@ impl KeyScope {
         self.named_keys.is_some()
     }
 
-    /// Notes that a script has tried to access these keys, which it cannot use.
-    pub(crate) fn note_missing(&mut self, keys: Vec<(u16, Bytes)>) {
-        if self.named_keys.is_some() {
-            self.missing.extend(keys);
-        }
+    /// Notes what a script lacks. Later scripts of its transaction do not count, because they miss its changes.
+    pub(crate) fn note_missing(&mut self, missing: Refusal) {
+        self.missing.get_or_insert(missing);
     }
 
-    pub(crate) fn take_missing(&mut self) -> BTreeSet<(u16, Bytes)> {
-        std::mem::take(&mut self.missing)
+    pub(crate) fn take_missing(&mut self) -> Option<Refusal> {
+        self.missing.take()
     }
 
     /// Whether keys that begin with this one can be in other shards of the keyspace.

@@ -7,6 +7,7 @@
 
 use crate::argument::{integer, is, printed};
 use crate::command::{Command, ResourceLimit};
+use crate::commands::leaderboard::Spread;
 use crate::context::Edit;
 use crate::dataset::Dataset;
 use crate::effect::{Change, Effect};
@@ -14,8 +15,9 @@ use crate::entry::UnixMs;
 use crate::failure::Failure;
 use crate::interpreter::Interpreter;
 use crate::lua::{Host, Ran, Script, ScriptArguments, digest_of};
-use crate::missing_keys::{MissingKeys, all_shards};
 use crate::pubsub::{Kind as Channel, Message};
+use crate::refusal::{self, Refusal};
+use crate::scope::KeyScope;
 use crate::spec::flag::NOSCRIPT;
 use crate::spec::{BlockingResult, CommandResult, Group, Script as Kind};
 use crate::stored_scripts::{Source, TEXTS_LEN_MAX_BYTES, compile, store};
@@ -33,7 +35,7 @@ const NAME_LEN_BYTES: usize = 40;
 const START_STEPS: usize = 200;
 /// The work to create an interpreter.
 pub(crate) const INTERPRETER_STEPS: usize = 100_000;
-const NO_SCRIPT: Failure = Failure::fixed("NOSCRIPT No matching script. Please use EVAL.");
+const NO_SCRIPT: Failure = Failure::fixed(refusal::NO_SCRIPT);
 /// Commands of connections and servers that exist, but not for scripts.
 const NOT_FOR_SCRIPTS: [&str; 35] = [
     "acl",
@@ -201,8 +203,8 @@ pub(crate) fn run(
         (*edit.dataset, *edit.effects) = (commands.dataset, commands.effects);
         *edit.dataset.interpreter() = interpreter;
         if !commands.missing.is_empty() {
-            edit.dataset.scope_mut().note_missing(commands.missing);
-            return Err(MissingKeys::reply());
+            edit.dataset.scope_mut().note_missing(Refusal::MissingKeys(commands.missing));
+            return Err(missing_keys());
         }
         edit.budget().check()?;
         let reply = result?;
@@ -317,7 +319,7 @@ impl Commands {
             let missing = command.keys().filter(|key| !scope.contains(command.database, key));
             self.missing.extend(missing.map(|key| (command.database, key.clone())));
         }
-        (!self.missing.is_empty()).then(MissingKeys::reply)
+        (!self.missing.is_empty()).then(missing_keys)
     }
 
     /// Shows a command to clients that use `MONITOR`.
@@ -360,6 +362,24 @@ impl Commands {
             _ => Reply::error("ERR Unknown Redis command called from script"),
         }
     }
+}
+
+/// The error of a command that concerns all shards of the keyspace.
+fn all_shards(scope: &KeyScope, command: &Command) -> Option<Reply> {
+    if command.spec.name == "lb.create" {
+        let (name, options) = (&command.arguments[1], &command.arguments[2..]);
+        if Spread::declared(name, options, scope.is_limited()).is_some() {
+            return Some(Reply::error("ERR a leaderboard with SHARDS must be created outside of scripts"));
+        }
+    }
+    (scope.is_limited() && (command.keys().next().is_none() || command.reads_computed_keys())).then(|| {
+        let name = command.spec.name.to_uppercase();
+        Reply::error(format!("ERR '{name}' concerns all shards of this keyspace: use it outside of scripts"))
+    })
+}
+
+fn missing_keys() -> Reply {
+    Refusal::MissingKeys(Vec::new()).reply()
 }
 
 fn only_reads() -> Reply {
@@ -426,6 +446,7 @@ fn load(edit: &mut Edit<'_>, text: &Bytes, resource_limit: Option<ResourceLimit>
         return Err(Reply::error("ERR the script is too long to be stored (8 MiB): run it with EVAL"));
     }
     let script = compile(edit.dataset, digest_of(text), text)?;
+    // Before a dry run, the script was stored already.
     if store(edit, script.digest(), text, Source::Load, resource_limit.is_some()) {
         Ok(Reply::Bulk(script.name().into()))
     } else {

@@ -19,7 +19,7 @@ use quorate_table::{Batch, Read, TableError};
 use quorate_types::{RowHash, StateHash};
 
 /// The number of databases that clients cannot select.
-const HIDDEN_DATABASES: usize = 2;
+const HIDDEN_DATABASES: usize = 3;
 
 /// A point in the history of a [`ReplicatedState`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,8 +31,8 @@ pub(crate) struct Position {
 /// The default has no database, and allocates nothing.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ReplicatedState {
-    /// By number. Clients cannot select the last two. One has the libraries of functions and the prepared
-    /// transactions, and the other one has the scripts.
+    /// By number. Clients cannot select the last three: those of the function libraries, of the scripts, and of the
+    /// cross-shard transactions.
     databases: Vec<Database>,
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
@@ -51,7 +51,7 @@ impl ReplicatedState {
         let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
-        let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - HIDDEN_DATABASES]);
+        let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - 1]);
         ReplicatedState { databases, undo_log: UndoLog::new(incarnations), prepared_transactions, pages }
     }
 
@@ -72,6 +72,11 @@ impl ReplicatedState {
     /// The database of the scripts.
     pub(crate) fn scripts(&self) -> &Database {
         &self.databases[self.selectable().len() + 1]
+    }
+
+    /// The database of the prepared transactions and decisions.
+    pub(crate) fn transactions(&self) -> &Database {
+        &self.databases[self.databases.len() - 1]
     }
 
     pub(crate) fn database(&self, number: u16) -> &Database {
@@ -132,7 +137,7 @@ impl ReplicatedState {
         let applied = apply(&mut self.databases, effect, &mut self.undo_log);
         if applied.changed {
             self.undo_log.end_change();
-            if usize::from(effect.database) + HIDDEN_DATABASES == self.databases.len() {
+            if usize::from(effect.database) + 1 == self.databases.len() {
                 self.prepared_transactions.follow(&effect.change);
             }
         }
@@ -174,14 +179,14 @@ impl ReplicatedState {
     /// Undoes all effects since `to`, the newest first.
     pub(crate) fn retract(&mut self, to: Position) {
         assert!(self.undo_log.remembers(to.steps), "what is committed is not taken back");
-        let (library, mut lifted, mut has_prepared) = (self.selectable().len(), None, false);
+        let (mut lifted, mut has_prepared) = (None, false);
         while let Some(step) = self.undo_log.pop(to.steps) {
             let database = usize::from(step.database);
             lifted = self.databases[database].restore(step, lifted);
-            has_prepared |= database == library;
+            has_prepared |= database + 1 == self.databases.len();
         }
         if has_prepared {
-            self.prepared_transactions = PreparedTransactions::of(self.library());
+            self.prepared_transactions = PreparedTransactions::of(self.transactions());
         }
         self.undo_log.incarnations = Incarnations::since(to.next_incarnation);
     }
@@ -198,7 +203,7 @@ impl ReplicatedState {
 mod tests {
     use super::{Effect, ReplicatedState, Stored};
     use crate::effect::{Change, Expiry};
-    use crate::locks::{PREPARED, TransactionId};
+    use crate::locks::{Record, TransactionId};
     use crate::value::StringEncoding;
     use bytes::Bytes;
     use quorate_types::Term;
@@ -208,11 +213,11 @@ mod tests {
         let mut state = ReplicatedState::new(Stored::default(), 1);
         state.record(true);
         let (before, hash) = (state.position(), state.hash());
-        let key = TransactionId { decider: 0, term: Term(1), number: 1 }.name(PREPARED);
+        let key = Record::Prepared(TransactionId { coordinator: 0, term: Term(1), number: 1 }).key();
         // A prepared transaction that writes the key `a`.
-        let value = Bytes::from_static(&[1, 1, b'a', 1]);
+        let value = Bytes::from_static(&[0, 1, 1, b'a', 1]);
         let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
-        state.apply(&Effect { database: 1, change });
+        state.apply(&Effect { database: 3, change });
         assert!(state.prepared_transactions().lock(&"a".into()).is_some());
         state.retract(before);
         assert!(state.prepared_transactions().lock_nothing());

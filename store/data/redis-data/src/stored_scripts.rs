@@ -70,20 +70,20 @@ impl Dataset {
             && self.find_script(&command.arguments[1]).is_none()
     }
 
-    /// Stores the scripts of the `EVAL` commands among these, without running them. Returns the effects, which were
+    /// Stores the scripts of `EVAL` and `SCRIPT LOAD` among these commands, without running them. Returns the effects, which were
     /// applied. A [dry run](Dataset::dry_run) needs this, because it changes nothing.
     pub fn store_scripts(&mut self, now: UnixMs, commands: &[Command]) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.budget().begin();
-        for command in
-            commands.iter().filter(|command| matches!(command.spec.run, Run::Script(Script::Text { .. })))
-        {
-            let (text, is_full) = (&command.arguments[1], command.resource_limit.is_some() || self.is_full());
+        for command in commands {
+            let Some(text) = command.script_text() else { continue };
+            let source = if command.runs_script() { Source::Eval } else { Source::Load };
+            let is_full = command.resource_limit.is_some() || self.is_full();
             let digest = digest_of(text);
-            if self.stored_script(&digest).is_none() && compile(self, digest, text).is_ok() {
+            if compile(self, digest, text).is_ok() {
                 let mut edit =
                     Edit { dataset: self, database: 0, now, seed: 0, arguments: &[], effects: &mut effects };
-                store(&mut edit, &digest, text, Source::Eval, is_full);
+                store(&mut edit, &digest, text, source, is_full);
             }
         }
         self.end_request();

@@ -134,7 +134,7 @@ fn due_keys_come_in_order_and_in_bounds() {
 
 /// Prepares a transaction that reads one key and increments another one.
 fn prepare(dataset: &mut Dataset) -> (TransactionId, Vec<Effect>) {
-    let id = TransactionId { decider: 3, term: Term(2), number: 1 };
+    let id = TransactionId { coordinator: 3, term: Term(2), number: 1 };
     let request = transaction(&[], &["GET read", "INCR written"]);
     let Evaluated { outcome, effects } =
         dataset.prepare(UnixMs(0), 0, id, &request, usize::MAX).expect("a short reply");
@@ -231,7 +231,7 @@ fn functions_and_decisions_are_in_one_database() {
     let load = ["FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"];
     let load = load.map(|arg| Bytes::copy_from_slice(arg.as_bytes())).to_vec();
     dataset.evaluate(UnixMs(0), 0, &Command::parse(load, 0).unwrap());
-    let id = TransactionId { decider: 0, term: Term(1), number: 9 };
+    let id = TransactionId { coordinator: 0, term: Term(1), number: 9 };
     dataset.decide(id, &[1, 255]);
     let call = dataset.evaluate(UnixMs(0), 0, &command("FCALL f 0"));
     assert_eq!(call.outcome, Outcome::Reply(Reply::Integer(1)));

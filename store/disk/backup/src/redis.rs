@@ -8,12 +8,13 @@ use crate::export::{ExportError, Exported};
 use quorate_crdt::MergedData;
 use quorate_redis_data::rdb::Writer;
 use quorate_redis_data::{Dataset, TransactionId, UnixMs};
-use quorate_table::{Snapshot, TableError};
+use quorate_table::{MemoryTables, Snapshot, SnapshotWriter, TableError};
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Seek};
 use std::path::Path;
+use std::sync::Arc;
 
 const BUFFER_LEN_BYTES: usize = 1 << 20;
 /// How many keys are written before checking whether the caller still wants the file.
@@ -47,6 +48,8 @@ pub struct ShardsExport {
     writer: Writer<BufWriter<File>>,
     /// The transactions that the shards so far have committed. `None` before the first shard.
     decided: Option<BTreeSet<TransactionId>>,
+    /// The chunks of the current shard so far.
+    rows: Option<SnapshotWriter>,
     now: UnixMs,
 }
 
@@ -56,7 +59,26 @@ impl ShardsExport {
     /// # Errors
     /// [`ExportError`]; the same for all other methods.
     pub fn new(now: UnixMs, scratch: &Path) -> Result<ShardsExport, ExportError> {
-        Ok(ShardsExport { writer: begin_file(scratch)?, decided: None, now })
+        Ok(ShardsExport { writer: begin_file(scratch)?, decided: None, rows: None, now })
+    }
+
+    /// Adds a chunk of the rows of a shard. The first one replaces all earlier ones. Returns the rows after the last one.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn add_rows(
+        &mut self,
+        chunk: &Bytes,
+        is_first: bool,
+    ) -> Result<Option<Arc<dyn Snapshot>>, ExportError> {
+        let corrupt = |error| TableError::Corrupt { detail: format!("the rows of a shard: {error}").into() };
+        let earlier = self.rows.take().filter(|_| !is_first);
+        let mut rows = earlier.unwrap_or_else(|| SnapshotWriter::new(Box::new(MemoryTables::new())));
+        if rows.store(chunk).map_err(corrupt)? {
+            return Ok(Some(rows.finish().map_err(corrupt)?.snapshot()));
+        }
+        self.rows = Some(rows);
+        Ok(None)
     }
 
     /// Writes a shard, with the arguments of [`export_redis`]. All shards must be from one moment, and the last one

@@ -12,7 +12,7 @@ use crate::tracer::micros;
 use crate::waiters::Completion;
 use quorate_consensus::raft::Entry;
 use quorate_node::{EntryGuard, EntrySummary, Input, Machine, MachineEffect, MachineInput, ToMachine};
-use quorate_redis_data::Request;
+use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, Time, TraceContext};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -83,9 +83,10 @@ impl ApplySender {
 }
 
 /// The weight of a request, in ordinary requests. A thread uses it to decide whether to wake the machine's own thread.
-fn weight(request: &Request) -> usize {
+fn weight(request: &ShardRequest) -> usize {
     match request {
-        Request::Commands(commands) | Request::Transaction { commands, .. } => match commands.len() {
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => match commands.len()
+        {
             count @ 2.. if request.runs_scripts() => count * SCRIPT_WEIGHT,
             count => count,
         },
@@ -404,14 +405,14 @@ fn log_postponed(keyspace: &str, lease: quorate_types::LeaseId, limit_len_bytes:
 
 #[cfg(test)]
 mod tests {
-    use quorate_redis_data::{Command, Request};
+    use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::Bytes;
 
     #[test]
     fn scripts_weigh_more_only_in_a_pipeline() {
         let weight = |args: &[&'static str], count| {
             let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-            super::weight(&Request::Commands(vec![Command::parse(args, 0).unwrap(); count]))
+            super::weight(&ShardRequest::Commands(vec![Command::parse(args, 0).unwrap(); count]))
         };
         assert_eq!([1, 8].map(|count| weight(&["GET", "key"], count)), [1, 8]);
         assert_eq!([1, 8].map(|count| weight(&["EVAL", "return 1", "0"], count)), [1, 64]);

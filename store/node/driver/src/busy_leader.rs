@@ -14,7 +14,7 @@ use quorate_node::{
     CONFIRMATION_INTERVAL, EndedScript, Input, MachineInput, Origin, RedisRequest, RedisResponse,
     ScriptSupervisor, ToGroup, ToMachine, WhileBusy,
 };
-use quorate_redis_data::{Response, Supervisor};
+use quorate_redis_data::{ShardResponse, Supervisor};
 use quorate_resp::Reply;
 use quorate_types::{GroupId, Lock, LogIndex};
 use std::collections::VecDeque;
@@ -84,7 +84,7 @@ impl BusyLeader {
             let response = match WhileBusy::of(&request.body) {
                 // A blocking command times out. If it is from another member, that renews it.
                 WhileBusy::Wait if request.may_wait() && request.deadline <= self.clock.now() => {
-                    Response::Replies(vec![Reply::NullArray])
+                    ShardResponse::Replies(vec![Reply::NullArray])
                 }
                 WhileBusy::Refuse(response) if is_busy => response,
                 WhileBusy::Kill(response) if is_busy => {
@@ -113,7 +113,7 @@ impl BusyLeader {
         must_stop || is_over
     }
 
-    fn respond(&self, origin: Origin, body: Response) {
+    fn respond(&self, origin: Origin, body: ShardResponse) {
         let response = Ok(RedisResponse { body, seen: LogIndex(0) });
         match origin {
             Origin::Here(sequence) => {

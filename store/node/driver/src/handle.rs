@@ -11,7 +11,8 @@ use crate::shared::{GroupShared, NodeFailure, NodeShared};
 use crate::tracer::Tracer;
 use quorate_kv::Quota;
 use quorate_membership::Member;
-use quorate_node::declaration::Declarations;
+use quorate_node::declaration::{self, Declarations};
+use quorate_router::Routing;
 use quorate_types::{ClusterId, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,6 +36,8 @@ pub(crate) struct HandleInner {
     pub shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// All shards by keyspace.
     pub keyspaces: BTreeMap<String, Arc<[Arc<ShardHandle>]>>,
+    /// What the routers of each keyspace share.
+    pub routings: BTreeMap<String, Arc<Routing>>,
 }
 
 impl HandleInner {
@@ -54,7 +57,15 @@ impl HandleInner {
         }
         let keyspaces = keyspaces.into_iter().map(|(name, shards)| (name, shards.into())).collect();
         let shards = shards.into_iter().map(|shard| (shard.group.id, shard)).collect();
-        HandleInner { config, cluster, me, peer_directory, clock, shared, shards, keyspaces }
+        let routing = |keyspace: &declaration::Keyspace| {
+            let (timeout, meter) = (config.timing.request_timeout(), config.memory_meter.clone());
+            (
+                keyspace.name.clone(),
+                Arc::new(Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter)),
+            )
+        };
+        let routings = config.declarations.iter().map(routing).collect();
+        HandleInner { config, cluster, me, peer_directory, clock, shared, shards, keyspaces, routings }
     }
 
     /// The part of a group that all threads see.

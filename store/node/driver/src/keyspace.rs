@@ -7,8 +7,9 @@ use crate::tracer::Span;
 use crate::waiters::Completion;
 use crate::watch_stream::WatchStream;
 use quorate_kv::{Envelope, View};
-use quorate_node::declaration::{Data, Durability, Level, route};
+use quorate_node::declaration::{Data, Durability, Level};
 use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
+use quorate_router::{Routing, route};
 use quorate_types::{LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,18 +23,14 @@ impl Handle {
     /// The keyspace `name`, if it is declared.
     #[must_use]
     pub fn keyspace(&self, name: &str) -> Option<Keyspace> {
-        let shards = self.inner.keyspaces.get(name)?.clone();
-        Some(Keyspace { node: self.inner.clone(), shards, position: 0 })
+        let (shards, routing) =
+            (self.inner.keyspaces.get(name)?.clone(), self.inner.routings.get(name)?.clone());
+        Some(Keyspace { node: self.inner.clone(), shards, routing, position: 0 })
     }
 
     /// All keyspaces, sorted by name.
     pub fn keyspaces(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        let keyspace = |shards: &Arc<[Arc<ShardHandle>]>| Keyspace {
-            node: self.inner.clone(),
-            shards: shards.clone(),
-            position: 0,
-        };
-        self.inner.keyspaces.values().map(keyspace)
+        self.inner.keyspaces.keys().filter_map(|name| self.keyspace(name))
     }
 }
 
@@ -43,6 +40,7 @@ impl Handle {
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,
     pub(crate) shards: Arc<[Arc<ShardHandle>]>,
+    pub(crate) routing: Arc<Routing>,
     pub(crate) position: usize,
 }
 
@@ -100,6 +98,12 @@ impl Keyspace {
         declared.expect("every keyspace of a node is declared")
     }
 
+    /// Whether the keyspace declares shards.
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        self.declaration().is_sharded()
+    }
+
     /// The declared consistency level.
     #[must_use]
     pub fn level(&self) -> Level {
@@ -154,7 +158,11 @@ impl Keyspace {
     }
 
     pub(crate) fn check_serving(&self) -> Result<(), RequestFailure> {
-        if self.shard().group.diverged().is_some() {
+        self.check_serving_in(self.shard())
+    }
+
+    pub(crate) fn check_serving_in(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
+        if shard.group.diverged().is_some() {
             Err(RequestFailure::Corrupt)
         } else if self.node.shared.is_leaving() {
             Err(RequestFailure::NoLeader)

@@ -84,6 +84,11 @@ impl Waiters {
         (Waiting { waiters: self, sequence }, receiver)
     }
 
+    /// Forgets a request whose guard was [detached](Waiting::detach).
+    pub fn forget(&self, sequence: u64) {
+        self.shard(sequence).remove(&sequence);
+    }
+
     /// Ends all waiting requests when the node stops.
     pub fn close(&self) {
         for shard in &self.shards {
@@ -137,7 +142,7 @@ impl Waiting<'_> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.waiters.shard(self.sequence).remove(&self.sequence);
+        self.waiters.forget(self.sequence);
     }
 }
 

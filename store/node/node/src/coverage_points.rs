@@ -43,9 +43,7 @@ quorate_types::coverage_points! {
     FORWARDED_OUTCOME_UNKNOWN, "node: the outcome of a Redis request was unknown because its leader was gone";
     WAIT_RENEWED, "node: a follower renewed a blocking Redis command";
     WAITS_OF_LOST_MEMBER_ENDED, "node: clients stopped waiting at the leader because their node did not respond";
-    TRANSACTION_DECIDED, "node: a cross-shard transaction was committed";
     TRANSACTION_LOCKED, "node: a cross-shard transaction began again because a key was locked";
-    SHARDS_READ, "node: keys in several shards were read at one moment";
     PREPARE_RESOLVED, "node: a shard queried the outcome of a transaction that it had prepared";
     BARRIER_READ, "node: a backup read the rows of a shard as they were at its barrier";
     BARRIER_TOO_OLD, "node: a shard had continued before the others reached the moment of a backup";

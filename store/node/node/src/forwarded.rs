@@ -4,7 +4,7 @@ use crate::input::Effect;
 use crate::machine::redis::FORWARDED_LEN_MAX_BYTES;
 use crate::peer::PeerMessage;
 use crate::redis_messages::{Origin, RedisMessage, RedisResponse, ToMachine};
-use quorate_redis_data::Response;
+use quorate_redis_data::{Refusal, ShardResponse};
 use quorate_resp::Reply;
 use quorate_types::{GroupId, NodeId, RequestFailure};
 
@@ -37,15 +37,22 @@ pub(crate) fn fail(group: GroupId, origin: Origin, failure: RequestFailure, out:
 }
 
 /// Replaces a response that is too long for a client of another member.
-fn too_long(response: &Response) -> Response {
-    let count = match response {
-        Response::Replies(replies) => replies.len(),
-        Response::Session { response, .. } => return too_long(response),
-        _ => 1,
-    };
-    let text = "ERR the command was executed, but the reply is too long to forward (48 MiB): request less \
-         at a time, or connect to the leader";
-    Response::Replies(vec![Reply::error(text); count])
+fn too_long(response: &ShardResponse) -> ShardResponse {
+    let error = Reply::error(
+        "ERR the command was executed, but the reply is too long to forward (48 MiB): request less at a time, or connect \
+         to the leader",
+    );
+    match response {
+        ShardResponse::Replies(replies) => ShardResponse::Replies(vec![error; replies.len()]),
+        ShardResponse::Stopped { replies, refusal } => {
+            ShardResponse::Stopped { replies: vec![error; replies.len()], refusal: refusal.clone() }
+        }
+        ShardResponse::Committed(shards) => {
+            ShardResponse::Committed(shards.iter().map(|all| vec![error.clone(); all.len()]).collect())
+        }
+        ShardResponse::Session { response, .. } => too_long(response),
+        _ => ShardResponse::Refused(Refusal::Error(error)),
+    }
 }
 
 pub(crate) fn send(group: GroupId, to: NodeId, message: RedisMessage, out: &mut Vec<Effect>) {

@@ -161,14 +161,14 @@ pub(crate) fn forwarded(request: &RedisRequest, timeout: Duration) -> ForwardedR
 mod tests {
     use super::*;
     use crate::peer::PeerMessage;
-    use quorate_redis_data::{Command, Request};
+    use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::Bytes;
 
     /// Sends values of these sizes, which the sender also keeps.
     fn batches(sender: &mut Forwarder<usize>, term: u64, lens_bytes: &[usize]) -> Vec<RequestBatch> {
         let request = |len_bytes: &usize| {
             let args = vec![Bytes::from_static(b"SET"), Bytes::from_static(b"a"), vec![0; *len_bytes].into()];
-            let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
+            let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
             (
                 forwarded(&RedisRequest::new(Origin::Here(1), body, Time(0)), Duration::from_micros(1)),
                 *len_bytes,

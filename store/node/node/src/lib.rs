@@ -15,14 +15,12 @@
 mod coverage_points;
 mod crash_loop;
 pub mod declaration;
-mod fan_out;
 mod forwarded;
 mod forwarder;
 mod group;
 mod input;
 mod machine;
 mod node;
-mod optimistic;
 mod peer;
 pub mod plan;
 mod read_rounds;
@@ -39,7 +37,6 @@ pub use coverage_points::COVERAGE_POINTS;
 pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
 pub use crash_loop::summary::EntrySummary;
 pub use crash_loop::{CrashRecovery, EntryGuard, EntryRecorder};
-pub use fan_out::{FanOut, ShardMap};
 pub use group::Group;
 pub use group::restore::{RecoveredLog, TablesBehindLog, restore};
 pub use input::{
@@ -59,7 +56,6 @@ pub use machine::redis::{
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
 pub use node::Node;
-pub use optimistic::{Optimistic, Progress};
 pub use peer::{Lane, PeerMessage};
 pub use quorate_consensus::raft::CatchUp;
 pub use redis_messages::{

@@ -7,7 +7,7 @@ use quorate_node::{
     Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
     ReplicaOptions, WallClocks,
 };
-use quorate_redis_data::{Command, Request, Response, UnixMs};
+use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{Engine, MemoryEngine, TableError};
 use quorate_types::codec::Codec;
@@ -145,11 +145,11 @@ impl Cluster {
                     Effect::CompactLog { upto, .. } => member.log.retain(|entry| entry.index > upto),
                     Effect::Respond { sequence, response } => {
                         let mut body = response.body;
-                        if let Response::Session { shown, response } = body {
+                        if let ShardResponse::Session { shown, response } = body {
                             self.shown.insert(sequence, shown);
                             body = *response;
                         }
-                        let Response::Replies(replies) = body else { panic!("nobody watches") };
+                        let ShardResponse::Replies(replies) = body else { panic!("nobody watches") };
                         self.outcomes.insert(sequence, Ok(replies));
                     }
                     Effect::Ignored { .. } => self.ignored += 1,
@@ -191,14 +191,14 @@ impl Cluster {
     }
 
     fn send_request(&mut self, node: u64, args: &str) -> u64 {
-        self.request(node, Request::Commands(vec![command(args)]))
+        self.request(node, ShardRequest::Commands(vec![command(args)]))
     }
 
-    fn request(&mut self, node: u64, body: Request) -> u64 {
+    fn request(&mut self, node: u64, body: ShardRequest) -> u64 {
         self.demand(node, body, Quorum::default())
     }
 
-    fn demand(&mut self, node: u64, body: Request, quorum: Quorum) -> u64 {
+    fn demand(&mut self, node: u64, body: ShardRequest, quorum: Quorum) -> u64 {
         self.last += 1;
         let deadline = Time(self.now.0 + 5_000_000_000);
         let request = RedisRequest {
@@ -460,7 +460,7 @@ fn a_client_can_set_the_quorum_of_a_request() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     cluster.cut_off = vec![NodeId(3)];
-    let request_of = |args| Request::Commands(vec![command(args)]);
+    let request_of = |args| ShardRequest::Commands(vec![command(args)]);
     let quorum = |reads, writes| Quorum { reads, writes };
     let quick = cluster.demand(1, request_of("SET key 1"), quorum(None, Some(1)));
     assert!(cluster.outcomes.contains_key(&quick), "its own disk is enough");
@@ -491,9 +491,9 @@ fn a_client_can_set_the_quorum_of_a_request() {
 }
 
 /// A command of a session that has seen these updates.
-fn in_session(seen: &VersionVector, args: &str) -> Request {
-    let request = Box::new(Request::Commands(vec![command(args)]));
-    Request::Session { seen: seen.clone(), request }
+fn in_session(seen: &VersionVector, args: &str) -> ShardRequest {
+    let request = Box::new(ShardRequest::Commands(vec![command(args)]));
+    ShardRequest::Session { seen: seen.clone(), request }
 }
 
 #[test]
@@ -542,7 +542,7 @@ fn a_transaction_with_a_refused_command_changes_nothing() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     let commands = ["INCR stock", "LPUSH orders 1"].map(command).to_vec();
-    let request = cluster.request(1, Request::Transaction { watched: Vec::new(), commands });
+    let request = cluster.request(1, ShardRequest::Transaction { watched: Vec::new(), commands });
     cluster.run(10);
     assert!(matches!(&cluster.outcomes[&request], Ok(replies) if replies[0].is_error()));
     assert_eq!(cluster.get(1, "GET stock"), Reply::Null);

@@ -7,7 +7,7 @@ use quorate_kv::{Command, Envelope};
 use quorate_node::{
     Effect, Group, Input, Origin, PeerMessage, Quorum, RedisMessage, RedisRequest, SoleLeader, WriteRequest,
 };
-use quorate_redis_data::{Command as RedisCommand, Request};
+use quorate_redis_data::{Command as RedisCommand, ShardRequest};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Term, Time};
 
 const GROUP: GroupId = GroupId(1);
@@ -76,7 +76,7 @@ fn a_redis_command_is_sent_again() {
     let args = ["SET", "k", "v"].map(|arg| Bytes::from_static(arg.as_bytes())).to_vec();
     let request = RedisRequest {
         origin: Origin::Here(9),
-        body: Request::Commands(vec![RedisCommand::parse(args, 0).expect("a command")]),
+        body: ShardRequest::Commands(vec![RedisCommand::parse(args, 0).expect("a command")]),
         deadline: Time::from_millis(60_000),
         seen: LogIndex(0),
         max_staleness: None,

@@ -145,9 +145,7 @@ impl Step {
         match (self, call) {
             (Step::Read, _) => End::failed(why),
             (_, ApiCall::Get { .. } | ApiCall::Count { .. }) => End::failed(why),
-            (Step::Redis(redis::Step::Watch | redis::Step::Compare(_) | redis::Step::Backup(_)), _) => {
-                End::failed(why)
-            }
+            (Step::Redis(redis::Step::Watch | redis::Step::Compare(_)), _) => End::failed(why),
             // Whatever happened to the lease, the lock was taken or never requested.
             (Step::GiveUp, _) => End::mismatch("the lock is taken"),
             (Step::Grant, ApiCall::Lock { .. }) if may_be_done => {

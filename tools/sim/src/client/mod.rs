@@ -6,7 +6,6 @@
 //! history that `quorate-check` checks. **Invariant:** the behavior of a client depends only on the scenario and on the
 //! responses that it received, never on other clients.
 
-mod backup;
 mod call;
 mod causal;
 mod command;
@@ -31,7 +30,7 @@ pub use coverage_points::COVERAGE_POINTS;
 pub(crate) use descriptions::describe_call;
 pub use process::Tally;
 pub use recording::{Guarantee, Histories};
-pub use request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
+pub use request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent};
 
 use crate::scenario::{Keyspace, Operation, Scenario};
 use crate::trace::Trace;

@@ -4,12 +4,13 @@ use super::call::{self, Step};
 use super::descriptions::describe_call;
 use super::numbered::{self, Attempted, NextAction, Numbers};
 use super::recording::Recorder;
-use super::request::{ClientRequest, RequestId, RequestKind, Response, StreamEvent};
-use super::state::{ClientMemory, End, Next, Request, Why};
+use super::request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent};
+use super::state::{End, ClientMemory, Next, Request, Why};
 use super::watching::{WatchUpdate, Watching};
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};
 use quorate_check::history::Value;
+use quorate_redis_data::Command;
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -242,6 +243,7 @@ impl Process {
             self.begin_watch(operation, turn);
             return;
         }
+        self.knows.calls += 1;
         let (step, next) = call::begin(call, &self.knows);
         self.running = Some(Running::new(operation, *node, Waits::Response(step)));
         self.go_on(next, turn);
@@ -307,14 +309,18 @@ impl Process {
             Request::Write(envelope) => RequestKind::Write { request: name, envelope, timeout },
             Request::Read(max_staleness) => RequestKind::Read { request: name, timeout, max_staleness },
             Request::LocalRead => RequestKind::LocalRead { request: name },
-            Request::Shard(shard, body) => RequestKind::Shard { request: name, shard, body, timeout },
-            Request::Redis(body) => {
+            Request::Redis(work) => {
+                let commands = if let RedisWork::Execute(body) = &work { body.commands() } else { &[] };
+                self.knows.sent_scripts = commands.iter().filter_map(Command::script_text).cloned().collect();
                 let call = &turn.operations[running.operation].call;
                 let (leave, max_staleness) = (call.leave_after(), call.max_staleness());
                 running.leave_at = leave.map(|after| turn.now + after);
                 let timeout = leave.is_none().then_some(timeout);
                 let (keyspace, seen) = (self.knows.keyspace, self.knows.position);
-                RequestKind::Redis { request: name, keyspace, body, seen, max_staleness, timeout }
+                RequestKind::Redis {
+                    request: name,
+                    call: RedisCall { keyspace, work, seen, max_staleness, timeout },
+                }
             }
         };
         turn.out.push(ClientRequest { node: NodeId(running.node), what });

@@ -5,19 +5,20 @@
 //! register has changed.
 
 mod lists;
+mod pipelines;
+mod scripts;
 
-use super::backup::Backup;
 use super::command::{self, SeenList};
 use super::replies::{delivered, is_crossing, standing, value};
-use super::state::{ClientMemory, End, Next, Request, Why, mops, number};
+use super::request::RedisWork;
+use super::state::{End, ClientMemory, Next, Request, Why, mops, number};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
-use quorate_node::{Optimistic, Progress, RedisResponse, ShardMap};
-use quorate_redis_data::{Command, MissingKeys, Request as RedisRequest, Response, SLOTS, Watched};
+use quorate_redis_data::{Command, Request as RedisRequest, Response, Watched};
 use quorate_resp::Reply;
+use quorate_router::RoutedResponse;
 use quorate_types::Bytes;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
 
 /// The pending request of a call.
 #[derive(Debug)]
@@ -30,25 +31,19 @@ pub(super) enum Step {
     /// Writes the register if it has not changed.
     Write,
     Lists(lists::Watching),
-    /// Reads keys from a backup.
-    Backup(Backup),
-    /// Runs a script that does not declare all its keys.
-    Undeclared(RedisRequest),
-    /// Runs a script with keys of several shards.
-    Optimistic {
-        script: Optimistic,
-        /// Requests that come next.
-        left: VecDeque<RedisRequest>,
-        responses: Vec<Response>,
-    },
+    /// Executes other commands first, which must have these replies.
+    Pipeline(Vec<Reply>),
 }
+
+/// In a sharded keyspace, calls that only read several keys take turns: this many ways include a backup and a script.
+const WAYS_TO_READ: u64 = 4;
+
+/// A script with the reply of `MGET`.
+const READ_ALL: &str = "return redis.call('MGET', unpack(KEYS))";
 
 /// A script with the effect and the reply of `INCR`.
 const INCREMENT: &str = "local value = redis.call('GET', KEYS[1]) or 0 redis.call('SET', KEYS[1], value + 1) \
                          return value + 1";
-
-/// Keys with the same slot are in the same shard, however many shards there are.
-const SLOT_BY_SLOT: ShardMap = ShardMap { count: SLOTS as usize, have_leaders: true };
 
 /// A script with the effect of a transfer. It returns the new balances, or nothing if there is too little money.
 const TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[2] < tonumber(ARGV[1]) then return false end \
@@ -126,9 +121,15 @@ fn account(account: u64) -> String {
     format!("account/{account}")
 }
 
-fn balances() -> Command {
-    let accounts: Vec<String> = (1..=ACCOUNTS).map(account).collect();
-    in_bank(&["MGET"].into_iter().chain(accounts.iter().map(String::as_str)).collect::<Vec<_>>())
+/// Reads all accounts, sometimes with a script.
+fn balances(knows: &ClientMemory) -> Command {
+    let (accounts, count): (Vec<String>, _) = ((1..=ACCOUNTS).map(account).collect(), ACCOUNTS.to_string());
+    let after = |first| Vec::from_iter(std::iter::once(first).chain(accounts.iter().map(String::as_str)));
+    if knows.is_sharded && knows.calls % WAYS_TO_READ == 2 {
+        scripts::call(BANK, READ_ALL, &after(&count), knows)
+    } else {
+        in_bank(&after("MGET"))
+    }
 }
 
 fn balance(reply: &Reply) -> i64 {
@@ -179,7 +180,7 @@ fn streamed(call: &ApiCall) -> Vec<Command> {
 }
 
 fn send(request: RedisRequest) -> Next {
-    Next::Send(Request::Redis(request))
+    Next::Send(Request::Redis(RedisWork::Execute(request)))
 }
 
 /// Increments a counter `times` times. In causal keyspaces, every second counter is incremented in transactions.
@@ -209,11 +210,18 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
         return together(commands);
     }
-    if let Some((backup, next)) = reads(call).and_then(|reads| Backup::instead_of(&reads, knows)) {
-        return (Step::Backup(backup), next);
+    if let Some(reads) = reads(call).filter(|_| knows.is_sharded && knows.calls % WAYS_TO_READ == 1) {
+        return (Step::Only, Next::Send(Request::Redis(RedisWork::ReadBackup(reads))));
     }
     match call {
         ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => one(parse(&["GET", &register(*key)])),
+        ApiCall::Put { key, value }
+            if knows.is_sharded && !knows.is_cache && knows.calls.is_multiple_of(2) =>
+        {
+            let (mut commands, replies) = pipelines::with_replies(*value, knows);
+            commands.push(parse(&["SET", &register(*key), &filled(*value)]));
+            (Step::Pipeline(replies), send(RedisRequest::Commands(commands)))
+        }
         ApiCall::Put { key, value } => one(parse(&["SET", &register(*key), &filled(*value)])),
         ApiCall::PutFor { key, value, ttl_ms } => {
             one(parse(&["SET", &register(*key), &filled(*value), "PX", &ttl_ms.to_string()]))
@@ -222,8 +230,11 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             one(parse(&["SET", &register(*key), &filled(*to), "NX"]))
         }
         ApiCall::CompareAndSet { key, .. } => watch(0, register(*key)),
-        ApiCall::Transfer { from, to, amount } => transfer(*from, *to, *amount),
-        ApiCall::Balances => one(balances()),
+        ApiCall::Transfer { from, to, amount } if amount.is_multiple_of(2) => {
+            one(transfer(*from, *to, *amount, knows))
+        }
+        ApiCall::Transfer { from, .. } => watch(BANK, account(*from)),
+        ApiCall::Balances => one(balances(knows)),
         ApiCall::ClearAccounts => one(in_bank(&["FLUSHDB"])),
         ApiCall::Delete { key, end } => {
             let keys: Vec<String> = (*key..*end).map(register).collect();
@@ -233,7 +244,7 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::Transact { reads, appends } => lists::begin(reads, appends),
         // With a leader, a script increments the other counter.
         ApiCall::Increment { counter } if counter % 2 == 1 && knows.keyspace.has_leader() => {
-            one(parse(&["EVAL", INCREMENT, "1", &format!("counter/{counter}")]))
+            one(scripts::call(0, INCREMENT, &["1", &format!("counter/{counter}")], knows))
         }
         ApiCall::Increment { counter } => one(parse(&["INCR", &format!("counter/{counter}")])),
         ApiCall::Count { counter } => one(parse(&["GET", &format!("counter/{counter}")])),
@@ -278,25 +289,28 @@ fn watch(database: u16, key: String) -> (Step, Next) {
     (Step::Watch, send(RedisRequest::Watch(vec![(database, key.into())])))
 }
 
-/// Begins to move money between two accounts, with a script if the amount is even. If it is at least [`CREDIT`], the
-/// script does not declare the second account.
-fn transfer(from: u64, to: u64, amount: u64) -> (Step, Next) {
-    if !amount.is_multiple_of(2) {
-        return watch(BANK, account(from));
-    }
-    let is_declared = amount.cast_signed() < CREDIT;
-    let (text, count) = if is_declared { (TRANSFER, "2") } else { (UNDECLARED_TRANSFER, "1") };
-    let (amount, credit) = (amount.to_string(), CREDIT.to_string());
-    let script = in_bank(&["EVAL", text, count, &account(from), &account(to), &amount, &credit]);
-    let request = RedisRequest::Commands(vec![script]);
-    if is_declared { optimistically(&request) } else { (Step::Undeclared(request.clone()), send(request)) }
+/// A script that moves money between two accounts. If the amount is at least [`CREDIT`], it does not declare the second
+/// account.
+fn transfer(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Command {
+    let (text, count) =
+        if amount.cast_signed() < CREDIT { (TRANSFER, "2") } else { (UNDECLARED_TRANSFER, "1") };
+    scripts::call(
+        BANK,
+        text,
+        &[count, &account(from), &account(to), &amount.to_string(), &CREDIT.to_string()],
+        knows,
+    )
 }
 
-fn optimistically(script: &RedisRequest) -> (Step, Next) {
-    let (script, requests) = Optimistic::begin(script, SLOT_BY_SLOT).expect("it is a script");
-    let mut step = Step::Optimistic { script, left: requests.into(), responses: Vec::new() };
-    let next = step.send_next().expect("it first watches its keys");
-    (step, next)
+/// The commands that move money after the client has checked the balance. Sometimes one of them is a script.
+fn moves(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Vec<Command> {
+    let (from, to, amount) = (account(from), account(to), amount.to_string());
+    let credit = if knows.is_sharded && knows.calls.is_multiple_of(2) {
+        scripts::call(BANK, "return redis.call('INCRBY', KEYS[1], ARGV[1])", &["1", &to, &amount], knows)
+    } else {
+        in_bank(&["INCRBY", &to, &amount])
+    };
+    vec![in_bank(&["DECRBY", &from, &amount]), credit]
 }
 
 fn together(commands: Vec<Command>) -> (Step, Next) {
@@ -304,27 +318,6 @@ fn together(commands: Vec<Command>) -> (Step, Next) {
 }
 
 impl Step {
-    /// Sends the next request of a script. `None` if all of them have a response.
-    fn send_next(&mut self) -> Option<Next> {
-        let Step::Optimistic { left, .. } = self else { return None };
-        left.pop_front().map(send)
-    }
-
-    /// Handles a response to the request of a script. Returns the replies at the end; until then, there is a next
-    /// request.
-    fn on_script_response(&mut self, response: Response) -> Option<Vec<Reply>> {
-        let Step::Optimistic { script, left, responses } = self else { unreachable!("it runs a script") };
-        responses.push(response);
-        if left.is_empty() {
-            match script.on_responses(std::mem::take(responses)) {
-                Progress::Send(requests) => left.extend(requests),
-                Progress::Done(Response::Replies(replies), _) => return Some(replies),
-                Progress::Done(other, _) => unreachable!("{other:?} has no replies"),
-            }
-        }
-        None
-    }
-
     /// Handles the response to a request of `call`.
     ///
     /// # Panics
@@ -332,31 +325,21 @@ impl Step {
     pub(super) fn on_response(
         &mut self,
         call: &ApiCall,
-        response: RedisResponse,
+        response: RoutedResponse,
         knows: &mut ClientMemory,
     ) -> Next {
         knows.position = knows.position.max(response.seen);
-        let mut body = response.body;
-        if let Step::Backup(backup) = self {
-            match backup.on_response(body, response.seen) {
-                ControlFlow::Continue(next) => return next,
-                ControlFlow::Break(replies) => (*self, body) = (Step::Only, Response::Replies(replies)),
-            }
-        }
-        if matches!(self, Step::Optimistic { .. })
-            && !matches!(&body, Response::Replies(replies) if is_crossing(replies))
-        {
-            let Some(replies) = self.on_script_response(body) else {
-                return self.send_next().expect("there are more requests");
-            };
-            body = Response::Replies(replies);
-        }
-        self.continue_call(call, body, knows)
+        // A failed transaction has executed no script.
+        let has_executed =
+            matches!(&response.body, Response::Replies(replies) if replies[..] != [Reply::NullArray]);
+        let scripts = std::mem::take(&mut knows.sent_scripts);
+        knows.stored_scripts.extend(scripts.into_iter().filter(|_| has_executed));
+        self.continue_call(call, response.body, knows)
     }
 
     fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &ClientMemory) -> Next {
         match (&mut *self, call, body) {
-            (_, _, Response::Replies(replies)) if is_crossing(&replies) => {
+            (_, _, Response::Replies(replies)) if is_crossing(&replies) && !knows.keyspace.has_leader() => {
                 Next::End(End::failed(Why::Message("the keys are in several shards")))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
@@ -386,16 +369,14 @@ impl Step {
                 if balance(&replies[0]) + CREDIT < amount.cast_signed() {
                     return Next::End(End::failed(Why::Message("the account has too little money")));
                 }
-                let (watched, amount) = (std::mem::take(watched), amount.to_string());
+                let watched = std::mem::take(watched);
                 *self = Step::Write;
-                let moves = [["DECRBY", &account(*from), &amount], ["INCRBY", &account(*to), &amount]];
-                let commands = moves.map(|one| in_bank(&one)).to_vec();
-                send(RedisRequest::Transaction { watched, commands })
+                send(RedisRequest::Transaction { watched, commands: moves(*from, *to, *amount, knows) })
             }
-            (Step::Undeclared(script), _, Response::Replies(replies)) if MissingKeys::is(&replies[0]) => {
-                let (step, next) = optimistically(script);
-                *self = step;
-                next
+            (Step::Pipeline(expected), _, Response::Replies(replies)) => {
+                let (first, last) = replies.split_at(expected.len());
+                assert_eq!(first, expected, "a pipeline got wrong replies");
+                Next::End(end(call, last))
             }
             (_, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
                 Next::End(transferred(&replies, knows))
@@ -427,9 +408,6 @@ fn transferred(replies: &[Reply], knows: &ClientMemory) -> End {
         }
         [Reply::NullArray] => End::failed(Why::Message("the balance has changed")),
         [Reply::Null] => End::failed(Why::Message("the account has too little money")),
-        [Reply::Error(text)] if text.starts_with(b"ERR nothing was done") => {
-            End::failed(Why::Message("the balances have changed too often"))
-        }
         other => panic!("a transfer got the response {other:?}"),
     }
 }

@@ -3,7 +3,8 @@
 use crate::scenario::Keyspace;
 use quorate_kv::watch::{WatchMessage, WatchRequest};
 use quorate_kv::{Envelope, View};
-use quorate_node::{RedisResponse, WriteResult};
+use quorate_node::WriteResult;
+use quorate_router::RoutedResponse;
 use quorate_types::{LogIndex, NodeId, RequestFailure};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,19 +34,7 @@ pub enum RequestKind {
     LocalRead { request: RequestId },
     /// A Redis request. The response is [`Response::Redis`], [`Response::Failed`] or [`Response::Gone`], unless the
     /// client disconnects.
-    Redis {
-        request: RequestId,
-        keyspace: Keyspace,
-        body: quorate_redis_data::Request,
-        /// The newest log index that the client has seen.
-        seen: LogIndex,
-        /// The maximum staleness of reads, as in [`quorate_node::RedisRequest`].
-        max_staleness: Option<Duration>,
-        /// If absent, the timeout of the command applies.
-        timeout: Option<Duration>,
-    },
-    /// A request without keys to one shard of the Redis keyspace, with the same responses.
-    Shard { request: RequestId, shard: usize, body: quorate_redis_data::Request, timeout: Duration },
+    Redis { request: RequestId, call: RedisCall },
     /// The client of a Redis request has disconnected.
     Leave { request: RequestId },
     /// Opens a watch stream for this client. If the node crashes, the stream ends with [`StreamEvent::Gone`].
@@ -56,6 +45,27 @@ pub enum RequestKind {
     CloseStream { client: u64 },
 }
 
+/// A request to a keyspace with Redis data.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RedisCall {
+    pub keyspace: Keyspace,
+    pub work: RedisWork,
+    /// The newest log index that the client has seen.
+    pub seen: LogIndex,
+    /// The maximum staleness of reads, as in [`quorate_node::RedisRequest`].
+    pub max_staleness: Option<Duration>,
+    /// The timeout of each request to a shard. A blocking command has its own.
+    pub timeout: Option<Duration>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum RedisWork {
+    Execute(quorate_redis_data::Request),
+    /// Makes a backup of a sharded keyspace, and executes these commands on it. Each of them reads one key. The reply is
+    /// that of a transaction.
+    ReadBackup(Vec<quorate_redis_data::Command>),
+}
+
 /// A response to a client.
 #[derive(Clone, Debug)]
 pub enum Response {
@@ -63,7 +73,7 @@ pub enum Response {
     Written(WriteResult),
     /// The view that a read is served from.
     Readable(Arc<View>),
-    Redis(RedisResponse),
+    Redis(RoutedResponse),
     /// The request failed. The value says whether it may have had an effect.
     Failed(RequestFailure),
     /// The node is down or stopped during the request. With `sent`, the request may have had an effect. Otherwise it

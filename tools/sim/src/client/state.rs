@@ -1,12 +1,13 @@
 //! The state of a client between requests, its requests, and the results of calls.
 
 use super::command::SeenList;
+use super::request::RedisWork;
 use crate::scenario::{Keyspace, Scenario};
 use crate::trace::CallOutcome;
 use quorate_check::history::{Outcome as Recorded, Value};
 use quorate_kv::{Envelope, Refusal};
-use quorate_types::{LogIndex, RequestFailure, Revision};
-use std::collections::BTreeMap;
+use quorate_types::{Bytes, LogIndex, RequestFailure, Revision};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -24,8 +25,14 @@ pub(super) struct ClientMemory {
     pub(super) keyspace: Keyspace,
     /// Whether keys can be evicted at any time.
     pub(super) is_cache: bool,
-    /// The number of shards, if the keyspace is sharded.
-    pub(super) shards: Option<usize>,
+    /// Whether the keyspace has shards with leaders.
+    pub(super) is_sharded: bool,
+    /// The number of calls that this client has begun.
+    pub(super) calls: u64,
+    /// The scripts that the keyspace has executed for this client.
+    pub(super) stored_scripts: BTreeSet<Bytes>,
+    /// The scripts in the pending request.
+    pub(super) sent_scripts: Vec<Bytes>,
 }
 
 impl ClientMemory {
@@ -33,8 +40,8 @@ impl ClientMemory {
         let (value_bytes, keyspace) = (scenario.settings.value_bytes, scenario.keyspace_of(client));
         let is_cache = scenario.redis.as_ref().is_some_and(|redis| redis.maxmemory.is_some());
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
-        let shards = redis.and_then(|redis| redis.shards).map(usize::from);
-        ClientMemory { value_bytes, keyspace, is_cache, shards, ..ClientMemory::default() }
+        let is_sharded = redis.is_some_and(|redis| redis.shards.is_some());
+        ClientMemory { value_bytes, keyspace, is_cache, is_sharded, ..ClientMemory::default() }
     }
 
     pub(super) fn learn(&mut self, revision: Revision) {
@@ -49,9 +56,7 @@ pub(super) enum Request {
     /// Returns a view with at most this staleness.
     Read(Duration),
     LocalRead,
-    Redis(quorate_redis_data::Request),
-    /// A request without keys to one shard of the Redis keyspace.
-    Shard(usize, quorate_redis_data::Request),
+    Redis(RedisWork),
 }
 
 /// The result of a call.

@@ -54,7 +54,7 @@ use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::Level;
 use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
-use quorate_redis_data::Request;
+use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use redis_data::RedisData;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl Oracle {
         now: Time,
         node: NodeId,
         request: RequestId,
-        body: &Request,
+        body: &ShardRequest,
         seen: LogIndex,
         max_staleness: Option<Duration>,
         due: Option<Time>,

@@ -14,7 +14,7 @@ use quorate_consensus::raft::{self, Payload};
 use quorate_node::declaration::Level;
 use quorate_node::{EntrySequence, RedisEntry, RedisResponse};
 use quorate_redis_data::value::{End, GroupChange, StreamChange};
-use quorate_redis_data::{Change, Command, Dataset, Request, Response, UnixMs};
+use quorate_redis_data::{Change, Command, Dataset, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::btree_map::Entry;
@@ -30,7 +30,7 @@ const UNIQUE: [&[u8]; 4] = [b"register/", b"list/", b"queue/", b"stream/"];
 type Written = (Bytes, Bytes);
 
 struct OpenRequest {
-    body: Request,
+    body: ShardRequest,
     /// The response must not be older than this log index.
     floor: LogIndex,
 }
@@ -76,9 +76,9 @@ fn unique(command: &Command) -> Option<Written> {
         .then(|| (key.clone(), value.clone()))
 }
 
-fn commands(body: &Request) -> &[Command] {
+fn commands(body: &ShardRequest) -> &[Command] {
     match body {
-        Request::Commands(commands) | Request::Transaction { commands, .. } => commands,
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => commands,
         _ => &[],
     }
 }
@@ -89,8 +89,8 @@ fn command(args: &[&[u8]]) -> Command {
 }
 
 /// The queue whose first element a request removes.
-fn taken_from(body: &Request) -> Option<&Bytes> {
-    let Request::Commands(commands) = body else { return None };
+fn taken_from(body: &ShardRequest) -> Option<&Bytes> {
+    let ShardRequest::Commands(commands) = body else { return None };
     let first = commands.first()?;
     if let Some(stream) = streams::taken_from(first) {
         return Some(stream);
@@ -275,7 +275,7 @@ impl RedisData {
         &mut self,
         now: Time,
         request: RequestId,
-        body: &Request,
+        body: &ShardRequest,
         seen: LogIndex,
         requested: Option<Duration>,
     ) {
@@ -303,7 +303,7 @@ impl RedisData {
     }
 
     /// The response says that `body` had no effect.
-    fn undo(&mut self, body: &Request, why: impl std::fmt::Debug) -> Check {
+    fn undo(&mut self, body: &ShardRequest, why: impl std::fmt::Debug) -> Check {
         for written in commands(body).iter().filter_map(unique) {
             if let Some(index) = self.written.get(&written) {
                 let description = format!(
@@ -327,7 +327,10 @@ impl RedisData {
             );
             return broken(Invariant::TrueResponses, description);
         }
-        let Response::Replies(replies) = &response.body else { return Ok(()) };
+        if let ShardResponse::Refused(refusal) = &response.body {
+            return self.undo(&body, refusal);
+        }
+        let ShardResponse::Replies(replies) = &response.body else { return Ok(()) };
         if body.is_read() {
             return self.check_read(request, &body, floor, replies, seen);
         }
@@ -343,7 +346,7 @@ impl RedisData {
                 // Otherwise the client would have received an element. So the queue must have been empty.
                 _ => {
                     let len = command(&[b"LLEN", queue]);
-                    let body = Request::Commands(vec![len]);
+                    let body = ShardRequest::Commands(vec![len]);
                     return self.check_read(request, &body, floor, &[Reply::Integer(0)], seen);
                 }
             };
@@ -369,13 +372,13 @@ impl RedisData {
     fn check_read(
         &self,
         request: RequestId,
-        body: &Request,
+        body: &ShardRequest,
         floor: LogIndex,
         replies: &[Reply],
         seen: LogIndex,
     ) -> Check {
         let replies = match (body, replies) {
-            (Request::Transaction { .. }, [Reply::Array(all)]) => &all[..],
+            (ShardRequest::Transaction { .. }, [Reply::Array(all)]) => &all[..],
             _ => replies,
         };
         let shows = |dataset: &Dataset| {
@@ -389,7 +392,7 @@ impl RedisData {
     fn check_shown(
         &self,
         request: RequestId,
-        body: &Request,
+        body: &ShardRequest,
         floor: LogIndex,
         replies: &[Reply],
         seen: LogIndex,

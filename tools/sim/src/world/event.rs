@@ -54,6 +54,8 @@ pub enum Local {
     Tick { at: Time },
     /// The timer of a state machine. Void if it has been set again.
     MachineTick { group: GroupId, at: Time },
+    /// The timer of the router for a client's request. Void if it has been set again.
+    RouterTick { request: u64, at: Time },
     /// The log has written a batch.
     LogDone,
     /// The log reports durable writes, and releases the messages that waited for them.

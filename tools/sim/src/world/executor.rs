@@ -3,6 +3,7 @@
 use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
+use super::requests::Requests;
 use super::{Event, Local, MS, World, coverage_points, descriptions};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
@@ -27,6 +28,7 @@ impl World {
                     self.tick_node(id);
                 }
             }
+            Local::RouterTick { request, at } => self.redis().on_timer(request, at),
             Local::MachineTick { group, at } => {
                 if host.on_timer(Some(group), at, env) {
                     self.step_machine(id, group, MachineInput::Tick);
@@ -171,7 +173,7 @@ impl World {
                     self.kv(id).on_readable(sequence);
                 }
             }
-            Effect::Fail { sequence, failure } if self.requests.is_of_redis(sequence) => {
+            Effect::Fail { sequence, failure } if Requests::is_of_redis(sequence) => {
                 self.redis().on_response(sequence, Err(failure));
             }
             Effect::Fail { sequence, failure } => self.kv(id).on_failed(sequence, failure),

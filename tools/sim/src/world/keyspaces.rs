@@ -1,8 +1,8 @@
 //! The keyspaces of a run. All use the same nodes, logs and disks.
 
 use crate::scenario::{Keyspace, Scenario};
-use quorate_node::ShardMap;
 use quorate_node::declaration::{self, Declarations, Durability, Level};
+use quorate_router::ShardMap;
 use quorate_types::GroupId;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,6 +11,7 @@ use std::fmt::Write;
 pub struct Keyspaces {
     pub declarations: Declarations,
     shards: BTreeMap<Keyspace, Vec<GroupId>>,
+    shard_maps: BTreeMap<Keyspace, ShardMap>,
 }
 
 impl Keyspaces {
@@ -54,8 +55,14 @@ impl Keyspaces {
             declare(settings.keyspace(), settings.level, settings.durability, &copies);
         }
         let declarations = Declarations::parse(&text).expect("the declarations are valid");
-        let shards = |keyspace: Keyspace| Some((keyspace, declarations.get(keyspace.name())?.shards()));
-        Keyspaces { shards: Keyspace::ALL.into_iter().filter_map(shards).collect(), declarations }
+        let declared = || {
+            Keyspace::ALL
+                .into_iter()
+                .filter_map(|keyspace| Some((keyspace, declarations.get(keyspace.name())?)))
+        };
+        let shards = declared().map(|(keyspace, declared)| (keyspace, declared.shards())).collect();
+        let shard_maps = declared().map(|(keyspace, declared)| (keyspace, declared.shard_map())).collect();
+        Keyspaces { declarations, shards, shard_maps }
     }
 
     /// The group ids of the shards of a keyspace.
@@ -70,7 +77,7 @@ impl Keyspaces {
     /// The mapping from keys to the shards of a keyspace.
     #[must_use]
     pub fn shard_map(&self, keyspace: Keyspace) -> ShardMap {
-        ShardMap { count: self.shards(keyspace).len(), have_leaders: keyspace.has_leader() }
+        self.shard_maps[&keyspace]
     }
 
     /// How many replicas a leaderless keyspace needs to serve reads and writes.

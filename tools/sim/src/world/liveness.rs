@@ -13,7 +13,7 @@ use quorate_consensus::raft::Configuration;
 use quorate_kv::{Command, PutRequest};
 use quorate_membership::{GroupPlacement, MemberCommand};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, LogIndex, NodeId, Time};
+use quorate_types::{GroupId, NodeId, Time};
 use std::time::Duration;
 
 /// Maximum response time of a healed cluster, without network and disk latency.
@@ -160,18 +160,15 @@ impl<'a> LivenessCheck<'a> {
         world.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
         self.next_probe += 2;
         for (keyspace, group) in world.env.keyspaces.all().collect::<Vec<_>>() {
-            let bodies = match keyspace {
-                Keyspace::Default => continue,
-                Keyspace::Redis => probes::for_group(group, &world.env.keyspaces),
-                _ if probes::can_serve(keyspace, group, healed, &world.env) => probes::for_replica(),
-                Keyspace::Causal | Keyspace::Eventual => continue,
-            };
-            for (request, body) in (self.next_probe..).zip(bodies) {
-                if keyspace == Keyspace::Redis {
-                    world.redis().request(node, request, body, LogIndex(0), None, Some(PROBE_TIMEOUT));
-                } else {
-                    world.redis().request_replica(node, group, request, body, PROBE_TIMEOUT);
-                }
+            if keyspace == Keyspace::Default
+                || !keyspace.has_leader() && !probes::can_serve(keyspace, group, healed, &world.env)
+            {
+                continue;
+            }
+            for (request, call) in
+                (self.next_probe..).zip(probes::for_shard(keyspace, group, &world.env.keyspaces))
+            {
+                world.redis().request(node, request, call);
             }
             self.next_probe += 2;
         }

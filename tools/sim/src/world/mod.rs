@@ -11,6 +11,7 @@
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
+mod backup;
 mod checks;
 pub(crate) mod clock;
 mod connections;
@@ -35,9 +36,9 @@ pub(crate) mod noise;
 mod probes;
 mod redis;
 mod requests;
+mod routers;
 mod running;
 mod sessions;
-mod sharded;
 mod suspicions;
 mod timeline;
 mod wall_clocks;
@@ -195,17 +196,8 @@ impl World {
                 RequestKind::OpenStream { client } => self.kv(node).open_stream(client),
                 RequestKind::Watch { client, request } => self.kv(node).watch(client, request),
                 RequestKind::CloseStream { client } => self.kv(node).close_stream(client),
-                RequestKind::Redis { request, keyspace, body, seen, max_staleness, timeout } => match timeout
-                {
-                    Some(timeout) if !keyspace.has_leader() => {
-                        self.redis().request_leaderless(node, keyspace, request, body, timeout);
-                    }
-                    _ => self.redis().request(node, request, body, seen, max_staleness, timeout),
-                },
-                RequestKind::Shard { request, shard, body, timeout } => {
-                    self.redis().request_shard(node, request, shard, body, timeout);
-                }
-                RequestKind::Leave { request } => self.redis().cancel(node, request),
+                RequestKind::Redis { request, call } => self.redis().request(node, request, call),
+                RequestKind::Leave { request } => self.redis().cancel(request),
             }
         }
     }

@@ -2,33 +2,42 @@
 
 use super::environment::Environment;
 use super::keyspaces::Keyspaces;
+use super::requests::PROBE_TIMEOUT;
+use crate::client::{RedisCall, RedisWork};
 use crate::scenario::Keyspace;
 use quorate_redis_data::{Command, Request};
-use quorate_types::{Bytes, GroupId, NodeId};
+use quorate_types::{Bytes, GroupId, LogIndex, NodeId};
 
 /// The number of candidate keys, enough for each shard to have some.
 const PROBE_KEYS: u64 = 10_000;
 
-/// The requests for a Raft group. No client waits for elements of queues any more, so new elements must stay there.
+/// The requests for a shard. No client waits for elements of queues any more, so new elements must stay there.
 #[must_use]
-pub fn for_group(group: GroupId, keyspaces: &Keyspaces) -> [Request; 2] {
-    let shards = keyspaces.shard_map(Keyspace::Redis);
-    let is_here = |key: &&str| keyspaces.shards(Keyspace::Redis)[shards.of(key.as_bytes())] == group;
+pub fn for_shard(keyspace: Keyspace, group: GroupId, keyspaces: &Keyspaces) -> [RedisCall; 2] {
+    let shards = keyspaces.shard_map(keyspace);
+    let is_here = |key: &&str| keyspaces.shards(keyspace)[shards.of(key.as_bytes())] == group;
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
     let others: Vec<String> = others.filter(|key| is_here(&key.as_str())).take(2).collect();
     let mut others = others.iter().map(String::as_str);
     let mut other = || others.next().expect("each shard has some of the candidate keys");
-    let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
-    let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
-    let lists = if queues.is_empty() { vec![other()] } else { queues };
-    let put = |list| [["RPUSH", list, "last"].to_vec(), ["LLEN", list].to_vec()];
-    [request(lists.into_iter().flat_map(put)), request([vec!["GET", read]])]
-}
-
-/// The requests for a shard of a leaderless keyspace.
-#[must_use]
-pub fn for_replica() -> [Request; 2] {
-    [request([vec!["SET", "probe", "last"]]), request([vec!["GET", "probe"]])]
+    let requests = if keyspace.has_leader() {
+        let queues: Vec<&str> = ["queue/1", "queue/2"].into_iter().filter(is_here).collect();
+        let read = Some("register/1").filter(is_here).unwrap_or_else(&mut other);
+        let lists = if queues.is_empty() { vec![other()] } else { queues };
+        let put = |list| [["RPUSH", list, "last"].to_vec(), ["LLEN", list].to_vec()];
+        [request(lists.into_iter().flat_map(put)), request([vec!["GET", read]])]
+    } else {
+        let key = other();
+        [request([vec!["SET", key, "last"]]), request([vec!["GET", key]])]
+    };
+    let (seen, timeout) = (LogIndex(0), Some(PROBE_TIMEOUT));
+    requests.map(|body| RedisCall {
+        keyspace,
+        work: RedisWork::Execute(body),
+        seen,
+        max_staleness: None,
+        timeout,
+    })
 }
 
 fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {

@@ -1,29 +1,27 @@
-//! Redis requests between clients and nodes. As in the driver, they go directly to the state machine, or to the
-//! executor if the keyspace has no leader.
+//! Redis requests between clients and nodes. As in the driver, a router gets each request. Its requests to shards go
+//! directly to the state machine, or to the executor if the keyspace has no leader.
 
 use super::MS;
+use super::backup::BackupReader;
 use super::environment::Environment;
-use super::event::Local;
+use super::event::{Local, Timer};
 use super::hosts::Hosts;
 use super::noise::Topic;
 use super::requests::{PROBE_TIMEOUT, Requests, due};
-use super::sessions::{Sessions, durability_seen};
-use crate::client::{RequestId, Response};
-use crate::scenario::Keyspace;
+use super::routers::Routed;
+use super::sessions::Sessions;
+use crate::client::{RedisCall, RedisWork, RequestId, Response};
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
-use quorate_redis_data::{Command, Request};
-use quorate_resp::Reply;
+use quorate_redis_data::{Response as Replies, ShardRequest};
+use quorate_router::{
+    self as router, BackupStep, CallId, Effect, RoutedResponse, Router, Routing, Session, ShardCall,
+};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum time until a request reaches the executor.
 const REQUEST_MAX_NS: u64 = MS;
-
-/// A request of a client at this node, without a limit on staleness.
-fn execution(request: RequestId, body: Request, deadline: Time) -> RedisRequest {
-    let origin = Origin::Here(request);
-    RedisRequest { origin, body, deadline, seen: LogIndex(0), max_staleness: None, is_repeated: false }
-}
 
 /// The front ends of all hosts.
 pub struct RedisFrontEnd<'a> {
@@ -43,184 +41,192 @@ impl<'a> RedisFrontEnd<'a> {
         RedisFrontEnd { hosts, requests, sessions, env }
     }
 
-    pub fn request(
-        &mut self,
-        node: NodeId,
-        request: RequestId,
-        body: Request,
-        seen: LogIndex,
-        max_staleness: Option<Duration>,
-        timeout: Option<Duration>,
-    ) {
+    pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
         if !self.hosts.is_up(node) {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         }
-        let (group, body, seen, max_staleness) = match self.place(body) {
-            Ok((group, body)) if self.env.keyspaces.shards(Keyspace::Redis).len() == 1 => {
-                (group, body, seen, max_staleness)
-            }
-            // A position in the log of one shard says nothing about another one.
-            Ok((group, body)) => (group, body, LogIndex(0), None),
-            Err(refusal) => {
-                let body = quorate_redis_data::Response::Replies(vec![refusal]);
-                return self.requests.respond(
-                    request,
-                    Response::Redis(RedisResponse { body, seen }),
-                    self.env,
-                );
-            }
+        let RedisCall { keyspace, work, seen, max_staleness, timeout } = call;
+        let (shards, timeout) = (self.env.keyspaces.shard_map(keyspace), timeout.unwrap_or(PROBE_TIMEOUT));
+        let client = Requests::client(request, &self.env.scenario);
+        let updates = client.and_then(|client| self.sessions.token(client, keyspace, self.env));
+        let routing = Arc::new(Routing::new(shards, timeout, node.0, None));
+        let router = Router::new(routing, Session { seen, max_staleness, updates, only_shards: None });
+        let (is_write, input, backup) = match work {
+            RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
+            RedisWork::ReadBackup(reads) => (false, router::Input::Backup, Some(BackupReader::new(reads))),
         };
-        self.send(node, request, group, body, seen, max_staleness, timeout);
+        self.requests.add(request, node, self.env.keyspaces.shards(keyspace)[0], is_write);
+        // A position in the log of one shard says nothing about another one.
+        let (seen, max_staleness) =
+            if shards.is_sharded { (LogIndex(0), None) } else { (seen, max_staleness) };
+        let (timer, shown) = (Timer::default(), BTreeMap::new());
+        self.step(
+            request,
+            Routed { router, node, keyspace, seen, max_staleness, timeout, timer, shown, backup },
+            input,
+        );
     }
 
-    /// Sends a request without keys to one shard.
-    pub fn request_shard(
-        &mut self,
-        node: NodeId,
-        request: RequestId,
-        shard: usize,
-        body: Request,
-        timeout: Duration,
-    ) {
-        if !self.hosts.is_up(node) {
-            return self.requests.respond(request, Response::Gone { sent: false }, self.env);
-        }
-        let group = self.env.keyspaces.shards(Keyspace::Redis)[shard];
-        self.send(node, request, group, body, LogIndex(0), None, Some(timeout));
-    }
-
-    fn send(
-        &mut self,
-        node: NodeId,
-        request: RequestId,
-        group: GroupId,
-        body: Request,
-        seen: LogIndex,
-        max_staleness: Option<Duration>,
-        timeout: Option<Duration>,
-    ) {
-        let now = self.env.now();
-        self.requests.add(request, node, group, !body.is_read());
-        let is_served = !self.hosts[&node].up().machine(group).has_failed();
-        let due = timeout.filter(|_| is_served).map(|timeout| due(now, timeout));
-        self.env.oracle(group).on_redis_request(now, node, request, &body, seen, max_staleness, due);
-        // Blocking commands have their own timeout.
-        let max_wait =
-            timeout.or_else(|| body.waiting().and_then(Command::timeout_ms).map(Duration::from_millis));
-        let local = self.hosts[&node].clock.local(now);
-        let deadline = max_wait.map_or(Time(u64::MAX), |max_wait| local + max_wait);
-        if let Some(command) = body.waiting() {
-            self.requests.add_taker(request, node, command.clone());
-        }
-        let requests = vec![RedisRequest { seen, max_staleness, ..execution(request, body, deadline) }];
-        self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
-    }
-
-    /// The group that executes a request, as in production.
-    fn place(&self, body: Request) -> Result<(GroupId, Request), Reply> {
-        let shards = self.env.keyspaces.shards(Keyspace::Redis);
-        if shards.len() == 1 {
-            return Ok((shards[0], body));
-        }
-        let (shard, body) = self.env.keyspaces.shard_map(Keyspace::Redis).place(body)?;
-        Ok((shards[shard], body))
-    }
-
-    /// Returns elements to their queue, because the client that should receive them has disconnected.
-    fn requeue(&mut self, request: RequestId, node: NodeId, command: Command, response: RedisResponse) {
-        if let Some(body) = Request::requeue(command, response.body).filter(|_| self.hosts.is_up(node)) {
-            let deadline = self.hosts[&node].clock.local(self.env.now()) + PROBE_TIMEOUT;
-            let (group, body) = self.place(body).expect("the element was taken from one key");
-            let requests = vec![execution(request, body, deadline)];
-            self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests }, self.env);
+    /// The client of a request has disconnected.
+    pub fn cancel(&mut self, request: RequestId) {
+        self.requests.remove(request);
+        if let Some(routed) = self.requests.routers.remove(request) {
+            self.step(request, routed, router::Input::Disconnect);
         }
     }
 
-    /// Cancels the request of a client that has disconnected.
-    pub fn cancel(&mut self, node: NodeId, request: RequestId) {
-        if let Some((_, group)) = self.requests.remove(request)
-            && self.hosts.is_up(node)
-        {
-            self.requests.on_canceled(self.env.now());
-            self.env.oracle(group).on_redis_cancel(request);
-            self.hosts[&node].send_to_redis(
-                group,
-                ToMachine::Cancel { origin: Origin::Here(request) },
-                self.env,
-            );
+    /// The timer of a router was set to this time.
+    pub fn on_timer(&mut self, request: RequestId, at: Time) {
+        let Some(mut routed) = self.requests.routers.remove(request) else { return };
+        if routed.timer.expire(at) {
+            self.step(request, routed, router::Input::Tick);
+        } else {
+            self.requests.routers.insert(request, routed);
         }
     }
 
-    /// Handles the result of a request.
-    pub fn on_response(&mut self, request: RequestId, mut reply: Result<RedisResponse, RequestFailure>) {
-        let taker = self.requests.remove_taker(request);
-        if let Some((node, group)) = self.requests.remove(request) {
+    /// Handles the result of a request to a shard.
+    pub fn on_response(&mut self, id: RequestId, response: Result<RedisResponse, RequestFailure>) {
+        let call = self.requests.routers.remove_call(id);
+        let mut routed = call.and_then(|(request, _)| self.requests.routers.remove(request));
+        // The checks ignore canceled requests.
+        if let Some((node, group)) = self.requests.remove(id) {
+            let mut plain = response.clone();
+            let shown = plain.as_mut().ok().and_then(|response| Sessions::take_shown(&mut response.body));
+            if let Some(((request, _), (routed, shown))) = call.zip(routed.as_mut().zip(shown)) {
+                let client = Requests::client(request, &self.env.scenario).expect("only clients have tokens");
+                self.sessions.check_responder((client, group), node, self.hosts, self.env);
+                routed.shown.insert(group, shown);
+            }
             let now = self.env.now();
-            if let Ok(response) = &mut reply
-                && let Some(client) = self.requests.client(request, &self.env.scenario)
-            {
-                self.sessions.take_token((client, group), &mut response.body, node, self.hosts, self.env);
+            self.env.checks.on_redis_response(now, group, id, self.sessions.responder(), &plain);
+        }
+        if let Some(((request, call), routed)) = call.zip(routed) {
+            let input = match response {
+                Ok(RedisResponse { body, seen }) => router::Input::Response { call, body, seen },
+                Err(failure) => router::Input::Failed { call, failure },
+            };
+            self.step(request, routed, input);
+        }
+    }
+
+    /// Passes an input to a router, carries out its effects, and keeps it unless it has ended.
+    fn step(&mut self, request: RequestId, mut routed: Routed, input: router::Input) {
+        let (now, mut next, mut effects) = (self.env.now(), Some(input), Vec::new());
+        while let Some(input) = next.take() {
+            routed.router.step(self.hosts[&routed.node].clock.local(now), input, &mut effects);
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Send(call) => self.send(request, &routed, call),
+                    Effect::Cancel(call) => self.cancel_call(request, call),
+                    Effect::Publish(_) | Effect::Warn(_) => {}
+                    Effect::Respond(response) => self.respond(request, &mut routed, response),
+                    Effect::Backup(Ok(BackupStep::Rows { shard, rows, is_first, is_last })) => {
+                        routed
+                            .backup
+                            .iter_mut()
+                            .for_each(|backup| backup.add(shard, rows.clone(), is_first, is_last));
+                        next = Some(router::Input::Continue);
+                    }
+                    Effect::Backup(end) => {
+                        let shards = self.env.keyspaces.shard_map(routed.keyspace);
+                        let backup =
+                            routed.backup.take().filter(|_| end.is_ok()).ok_or(RequestFailure::NotApplied);
+                        let body = backup.map(|backup| Replies::Replies(vec![backup.reply(shards)]));
+                        let response =
+                            body.map(|body| RoutedResponse { body, seen: LogIndex(0), failures: Vec::new() });
+                        self.respond(request, &mut routed, response);
+                    }
+                }
             }
-            self.env.checks.on_redis_response(now, group, request, self.sessions.responder(), &reply);
-            self.requests.respond(request, reply.map_or_else(Response::Failed, Response::Redis), self.env);
-        } else if let (Some((node, command)), Ok(response)) = (taker, reply) {
-            self.requeue(request, node, command, response);
+        }
+        let host = &self.hosts[&routed.node];
+        let at = routed.router.next_deadline().map(|deadline| host.clock.when(deadline).max(Time(now.0 + 1)));
+        if let Some(at) = at.filter(|at| routed.timer.set(*at)) {
+            self.env.timeline.schedule_local_at(host.incarnation(), at, Local::RouterTick { request, at });
+        }
+        if !routed.router.is_idle() {
+            self.requests.routers.insert(request, routed);
         }
     }
 
-    /// Sends commands to a leaderless keyspace.
-    pub fn request_leaderless(
+    fn respond(
         &mut self,
-        node: NodeId,
-        keyspace: Keyspace,
         request: RequestId,
-        body: Request,
-        timeout: Duration,
+        routed: &mut Routed,
+        response: Result<RoutedResponse, RequestFailure>,
     ) {
-        let commands = match (body, self.env.keyspaces.shards(keyspace)) {
-            (body, &[shard]) => return self.request_replica(node, shard, request, body, timeout),
-            (Request::Commands(commands), _) => commands,
-            (body, _) => unreachable!("clients of leaderless keyspaces never send {body:?}"),
-        };
-        for (shard_index, id, body) in
-            self.requests.sharded.split(request, commands, self.env.keyspaces.shard_map(keyspace))
+        self.requests.remove(request);
+        if let Some((client, token)) =
+            Requests::client(request, &self.env.scenario).zip(routed.router.session().updates.take())
         {
-            self.request_replica(node, self.env.keyspaces.shards(keyspace)[shard_index], id, body, timeout);
+            self.sessions.on_response(client, routed.keyspace, token, std::mem::take(&mut routed.shown));
         }
+        let response = match response {
+            Ok(response) if response.failures.is_empty() => Response::Redis(response),
+            // Some commands were executed.
+            Ok(_) => Response::Failed(RequestFailure::TimedOut),
+            Err(failure) => Response::Failed(failure),
+        };
+        self.requests.respond(request, response, self.env);
     }
 
-    pub fn request_replica(
+    fn send(&mut self, request: RequestId, routed: &Routed, call: ShardCall) {
+        let ShardCall { id, shard, body, deadline, seen, max_staleness } = call;
+        let (node, group, now) =
+            (routed.node, self.env.keyspaces.shards(routed.keyspace)[shard], self.env.now());
+        let id = self.requests.routers.add_call(request, id);
+        self.requests.add(id, node, group, !body.is_read());
+        let due = due(now, routed.timeout);
+        let request =
+            RedisRequest { seen, max_staleness, ..RedisRequest::new(Origin::Here(id), body, deadline) };
+        if !routed.keyspace.has_leader() {
+            return self.send_to_replica(node, group, id, request, due);
+        }
+        // Blocking commands have their own timeout.
+        let is_due = request.body.waiting().is_none() && !self.hosts[&node].up().machine(group).has_failed();
+        let oracle = self.env.oracle(group);
+        oracle.on_redis_request(
+            now,
+            node,
+            id,
+            &request.body,
+            routed.seen,
+            routed.max_staleness,
+            is_due.then_some(due),
+        );
+        self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests: vec![request] }, self.env);
+    }
+
+    fn send_to_replica(
         &mut self,
         node: NodeId,
         group: GroupId,
-        request: RequestId,
-        body: Request,
-        timeout: Duration,
+        id: RequestId,
+        request: RedisRequest,
+        due: Time,
     ) {
-        if !self.hosts.is_up(node) {
-            return self.requests.respond(request, Response::Gone { sent: false }, self.env);
-        }
-        self.requests.add(request, node, group, !body.is_read());
-        let is_paused = self.hosts.is_paused(node);
-        let (now, due) = (self.env.now(), due(self.env.now(), timeout));
+        let (now, is_paused) = (self.env.now(), self.hosts.is_paused(node));
         let oracle = self.env.checks.leaderless_shard(group).expect("every shard has one");
-        oracle.on_request(now, node, request, &body, due);
+        let plain =
+            if let ShardRequest::Session { request, .. } = &request.body { request } else { &request.body };
+        oracle.on_request(now, node, id, plain, due);
         if is_paused {
             oracle.on_paused(node);
         }
         if self.hosts[&node].disk.is_slow() {
             oracle.on_slow_disk(node);
         }
-        let deadline = self.hosts[&node].clock.local(now) + timeout;
-        let client =
-            durability_seen(group, self.env).and_then(|_| self.requests.client(request, &self.env.scenario));
-        let body = match client {
-            Some(client) => self.sessions.add_token((client, group), body),
-            None => body,
-        };
-        let request = execution(request, body, deadline);
         let delay = self.env.timeline.decide(Topic::Round, node).below(REQUEST_MAX_NS);
         let input = Input::Redis { group, requests: vec![request], quorum: Quorum::default() };
         self.env.timeline.schedule_local(self.hosts[&node].incarnation(), delay, Local::Report(input));
+    }
+
+    fn cancel_call(&mut self, request: RequestId, call: CallId) {
+        let Some(id) = self.requests.routers.find_call(request, call) else { return };
+        let Some((node, group)) = self.requests.remove(id) else { return };
+        self.requests.on_canceled(self.env.now());
+        self.env.oracle(group).on_redis_cancel(id);
+        self.hosts[&node].send_to_redis(group, ToMachine::Cancel { origin: Origin::Here(id) }, self.env);
     }
 }

@@ -2,13 +2,11 @@
 
 use super::environment::Environment;
 use super::event::{Event, Timer};
-use super::sharded::{FIRST_SHARD, ShardedRequests};
+use super::routers::{FIRST_SHARD, Routers};
 use crate::client::{ClientRequest, Clients, RequestId, Response, StreamEvent, client_of};
 use crate::scenario::Scenario;
 use crate::violation::Invariant;
-use quorate_node::RedisResponse;
-use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_redis_data::Command;
+use quorate_router::RoutedResponse;
 use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -43,12 +41,10 @@ pub struct Requests {
     /// For the next action of the clients.
     timer: Timer,
     waiting: BTreeMap<RequestId, Waiting>,
-    /// Blocking commands that can remove elements for a waiting client, with their nodes.
-    takers: BTreeMap<RequestId, (NodeId, Command)>,
     /// When a client last disconnected while it waited for a response.
     canceled_at: Time,
     proposals: u64,
-    pub sharded: ShardedRequests,
+    pub routers: Routers,
     /// Requests of clients. They are handled after the current event, because the effects of a node come first.
     queued: VecDeque<ClientRequest>,
     /// Whether clients have received responses, so that their next action may have changed.
@@ -63,10 +59,9 @@ impl Requests {
             clients: Clients::new(scenario),
             timer: Timer::default(),
             waiting: BTreeMap::new(),
-            takers: BTreeMap::new(),
             canceled_at: Time(0),
             proposals: 0,
-            sharded: ShardedRequests::default(),
+            routers: Routers::default(),
             queued: VecDeque::new(),
             have_responses: false,
             is_over: false,
@@ -78,11 +73,10 @@ impl Requests {
         self.clients
     }
 
-    /// Whether this is a request to the Redis keyspace, of a client that is waiting or has disconnected.
+    /// Whether this is a request of a router.
     #[must_use]
-    pub fn is_of_redis(&self, request: RequestId) -> bool {
-        let waiting = self.waiting.get(&request);
-        waiting.map_or(self.takers.contains_key(&request), |waiting| waiting.group != DEFAULT_GROUP)
+    pub fn is_of_redis(request: RequestId) -> bool {
+        request >= FIRST_SHARD
     }
 
     /// Whether any request is pending.
@@ -100,8 +94,7 @@ impl Requests {
 
     /// The client of a request, unless the simulator itself sent it.
     #[must_use]
-    pub fn client(&self, request: RequestId, scenario: &Scenario) -> Option<u64> {
-        let request = self.sharded.whole(request);
+    pub fn client(request: RequestId, scenario: &Scenario) -> Option<u64> {
         (request < FIRST_PROBE).then(|| client_of(&scenario.operations, request))
     }
 
@@ -162,15 +155,6 @@ impl Requests {
         self.waiting.remove(&request).map(|waiting| (waiting.node, waiting.group))
     }
 
-    /// Registers a blocking command. It stays registered if its client disconnects.
-    pub fn add_taker(&mut self, request: RequestId, node: NodeId, command: Command) {
-        self.takers.insert(request, (node, command));
-    }
-
-    pub fn remove_taker(&mut self, request: RequestId) -> Option<(NodeId, Command)> {
-        self.takers.remove(&request)
-    }
-
     /// A client has disconnected while it waited for a response.
     pub fn on_canceled(&mut self, now: Time) {
         self.canceled_at = now;
@@ -180,6 +164,7 @@ impl Requests {
     pub fn abort_at(&mut self, node: NodeId, env: &mut Environment) {
         let gone: Vec<RequestId> =
             self.waiting.iter().filter(|(_, waiting)| waiting.node == node).map(|(id, _)| *id).collect();
+        self.routers.abort_at(node);
         for request in gone {
             self.waiting.remove(&request);
             self.respond(request, Response::Gone { sent: true }, env);
@@ -187,12 +172,6 @@ impl Requests {
     }
 
     pub fn respond(&mut self, request: RequestId, response: Response, env: &mut Environment) {
-        if request >= FIRST_SHARD {
-            if let Some((whole, response)) = self.sharded.on_response(request, response) {
-                self.respond(whole, response, env);
-            }
-            return;
-        }
         if request >= FIRST_PROPOSAL {
             return;
         }
@@ -214,7 +193,7 @@ impl Requests {
 
     /// Checks the response to a last request. If a client has just disconnected, the leader may not know it yet. Then
     /// it takes an element for this client, which is put back later.
-    fn on_probe_response(&self, response: &RedisResponse, env: &mut Environment) {
+    fn on_probe_response(&self, response: &RoutedResponse, env: &mut Environment) {
         let healed = Time::from_millis(env.scenario.faulty_ms + env.scenario.healing_ms);
         if healed.since(self.canceled_at) < CANCELLATION_MAX {
             return;

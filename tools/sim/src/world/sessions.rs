@@ -1,19 +1,20 @@
-//! Session tokens of leaderless keyspaces, as in the driver. A request contains what its client has seen, and the
-//! response contains what it sees now.
+//! Session tokens of leaderless keyspaces. Clients keep the tokens that routers return. Separately, this module records
+//! what replicas have shown to each client, and checks that none of it is missing later.
 
 use super::environment::Environment;
 use super::hosts::Hosts;
+use crate::scenario::Keyspace;
 use crate::violation::Invariant;
 use quorate_leaderless::Leaderless;
 use quorate_node::declaration::Durability;
 use quorate_node::{Input, PeerMessage, RedisMessage, Replica};
-use quorate_redis_data::{Request, Response};
+use quorate_redis_data::ShardResponse;
+use quorate_router::SeenUpdates;
 use quorate_types::{GroupId, NodeId, VersionVector};
 use std::collections::BTreeMap;
 
 /// The durability of a shard whose clients use session tokens. `None` if they do not.
-#[must_use]
-pub fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
+fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
     let mut with_tokens = env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
     let settings = with_tokens.find(|of| env.keyspaces.shards(of.keyspace()).contains(&group))?;
     Some(settings.durability)
@@ -26,6 +27,7 @@ type Session = (u64, GroupId);
 pub struct Sessions {
     /// What each client with a session token has seen of each shard.
     seen: BTreeMap<Session, VersionVector>,
+    tokens: BTreeMap<(u64, Keyspace), SeenUpdates>,
     responder: Option<NodeId>,
 }
 
@@ -46,25 +48,37 @@ impl Sessions {
         self.responder
     }
 
+    /// The token of a client, if the clients of this keyspace use tokens.
     #[must_use]
-    pub fn add_token(&self, session: Session, body: Request) -> Request {
-        let seen = self.seen.get(&session).cloned().unwrap_or_default();
-        Request::Session { seen, request: Box::new(body) }
+    pub fn token(&self, client: u64, keyspace: Keyspace, env: &Environment) -> Option<SeenUpdates> {
+        durability_seen(env.keyspaces.shards(keyspace)[0], env)?;
+        Some(self.tokens.get(&(client, keyspace)).cloned().unwrap_or_default())
     }
 
-    /// Moves the token of a response to its session, if there is one. The responding node, which can be a different one
-    /// than `node`, must have everything that the client has seen before.
-    pub fn take_token(
+    /// A client gets a response with this token. Its shards have `shown` these updates.
+    pub fn on_response(
         &mut self,
-        (client, group): Session,
-        body: &mut Response,
-        node: NodeId,
-        hosts: &Hosts,
-        env: &mut Environment,
+        client: u64,
+        keyspace: Keyspace,
+        token: SeenUpdates,
+        shown: BTreeMap<GroupId, VersionVector>,
     ) {
-        let Response::Session { shown, response } = body else { return };
-        let seen = self.seen.insert((client, group), std::mem::take(shown)).unwrap_or_default();
-        *body = std::mem::replace(response, Response::Replies(Vec::new()));
+        self.tokens.insert((client, keyspace), token);
+        self.seen.extend(shown.into_iter().map(|(group, shown)| ((client, group), shown)));
+    }
+
+    /// Removes the updates that a response shows, if it belongs to a session.
+    pub fn take_shown(body: &mut ShardResponse) -> Option<VersionVector> {
+        let ShardResponse::Session { shown, response } = body else { return None };
+        let shown = std::mem::take(shown);
+        *body = std::mem::replace(response, ShardResponse::Done);
+        Some(shown)
+    }
+
+    /// Checks that the responding node, which can be a different one than `node`, has everything that the client has
+    /// seen before.
+    pub fn check_responder(&self, session: Session, node: NodeId, hosts: &Hosts, env: &mut Environment) {
+        let ((client, group), seen) = (session, self.seen.get(&session).cloned().unwrap_or_default());
         // The other node may have crashed since it responded.
         let is_here = self.responder.is_none() || durability_seen(group, env) == Some(Durability::Disk);
         if env.members_change() || !is_here {

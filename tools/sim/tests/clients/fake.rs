@@ -391,7 +391,7 @@ impl World {
                 };
                 self.after(back_us, Due::Response(request, Response::Readable(view)));
             }
-            RequestKind::Redis { .. } | RequestKind::Shard { .. } | RequestKind::Leave { .. } => {
+            RequestKind::Redis { .. } | RequestKind::Leave { .. } => {
                 unreachable!("this cluster has no Redis data")
             }
             RequestKind::OpenStream { client } => {

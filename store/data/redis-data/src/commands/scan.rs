@@ -54,6 +54,14 @@ impl<'a> Options<'a> {
     }
 }
 
+/// Parses the cursor of `SCAN`.
+///
+/// # Errors
+/// The reply, if it is invalid.
+pub fn scan_cursor(text: &[u8]) -> Result<u64, Reply> {
+    Ok(cursor(text)?)
+}
+
 /// Parses a cursor like C's `strtoul`: signs are allowed, and minus counts down from 2^64.
 fn cursor(text: &[u8]) -> Result<u64, Failure> {
     let (is_negative, digits) = match text.split_first() {

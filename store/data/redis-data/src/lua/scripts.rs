@@ -27,6 +27,16 @@ pub fn digest_of(text: &[u8]) -> Digest {
     Sha1::digest(text).into()
 }
 
+fn hexadecimal(digest: &Digest) -> String {
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The name of a script in `EVALSHA`: its SHA-1 in hexadecimal digits.
+#[must_use]
+pub fn script_name(text: &[u8]) -> String {
+    hexadecimal(&digest_of(text))
+}
+
 /// The digest that a client names with hexadecimal digits, in any case.
 pub fn parse_digest(name: &[u8]) -> Option<Digest> {
     let mut digest = Digest::default();
@@ -55,7 +65,7 @@ impl Script {
     /// The name by which clients call it.
     #[must_use]
     pub fn name(&self) -> String {
-        self.digest.iter().map(|byte| format!("{byte:02x}")).collect()
+        hexadecimal(&self.digest)
     }
 
     /// Whether it declares that it never writes.

@@ -1,45 +1,36 @@
 //! Requests of Redis clients.
 //!
-//! [`Keyspace::execute_redis`] executes them. With a leader, it gives a request to the state machine of this
-//! node, which evaluates it or sends it to the leader. Without one, the replicas of its keys execute it.
+//! A [router](quorate_router) decides which shards get them. This module runs it, and reports the state of the data.
 
-mod barrier;
-mod blocking;
-mod reply_budget;
-mod sharded;
+mod routed;
 
-use crate::apply_thread::ApplyJob;
 use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::shard_handle::ShardHandle;
 use crate::waiters::Completion;
-use blocking::BlockingRequest;
 use quorate_node::declaration::DEFAULT_WRITE_QUORUM;
-use quorate_node::{
-    Input, MachineInput, Origin, Quorum, RedisRequest, RedisResponse, RedisStatus, ReplicaStatus, ToGroup,
-    ToMachine,
-};
-use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardUsage};
+use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
+use quorate_redis_data::{DatabaseSize, Request, ShardResponse, ShardUsage};
 use quorate_resp::Reply;
+use quorate_router::{
+    self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates, Session,
+};
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time, VersionVector};
+use routed::Routed;
 use std::ops::Add;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-pub use barrier::{BarrierError, ShardBarrier};
-pub use reply_budget::ReplyBudget;
-pub use sharded::SeenUpdates;
-
 /// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
 #[derive(Default)]
 pub struct RedisOptions<'a> {
-    /// The log position that the client's session has [seen](RedisResponse::seen). With a leader, the response is not
+    /// The log position that the client's session has [seen](RoutedResponse::seen). With a leader, the response is not
     /// older.
     pub seen: LogIndex,
     /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces that are
-    /// [sharded](Keyspace::is_sharded) or have no leader.
+    /// sharded or have no leader.
     pub max_staleness: Option<Duration>,
     /// The updates that a session has seen, if it moves between nodes of a keyspace without a leader. The node first
     /// waits for these updates, and adds those that the response shows.
@@ -49,6 +40,31 @@ pub struct RedisOptions<'a> {
     /// Unblocks a [blocking command](quorate_redis_data::Spec::may_wait). Then its response is empty, unless it was
     /// served at that moment.
     pub unblocked: Option<oneshot::Receiver<()>>,
+    /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
+    pub only_shards: Option<Vec<usize>>,
+}
+
+/// A backup of a keyspace with Redis data. The shards keep their rows for it until it is dropped, at most for an hour.
+pub struct Backup<'a> {
+    keyspace: &'a Keyspace,
+    routed: Routed<'a>,
+    /// The input for the next step.
+    next: router::Input,
+}
+
+impl Backup<'_> {
+    /// The next step. With leaders, the first one pauses all shards for about two commits, and at most for a second in
+    /// each attempt. Do not call this after the last step or after an error.
+    ///
+    /// # Errors
+    /// [`BackupFailure`]. Nothing was changed.
+    pub async fn next(&mut self) -> Result<BackupStep, BackupFailure> {
+        let input = std::mem::replace(&mut self.next, router::Input::Continue);
+        let Effect::Backup(step) = self.routed.run(self.keyspace.node.clock.now(), input).await else {
+            unreachable!("a backup has no response")
+        };
+        step
+    }
 }
 
 impl Keyspace {
@@ -60,113 +76,77 @@ impl Keyspace {
     /// [`RequestFailure`], which says whether anything may have been changed.
     pub async fn execute_redis(
         &self,
-        mut request: Request,
+        request: Request,
         options: RedisOptions<'_>,
-    ) -> Result<RedisResponse, RequestFailure> {
-        let (can_repeat, begun_at) = (request.can_repeat(), self.node.clock.now());
+    ) -> Result<RoutedResponse, RequestFailure> {
         let count = match &request {
             // The latency of a blocking command is not meaningful.
             _ if request.waiting().is_some() => 0,
-            // `execute_each` counts them.
-            Request::Commands(_) if self.is_sharded() => 0,
             Request::Commands(commands) => commands.len(),
             _ => 1,
         };
-        let response = if self.is_sharded() || !self.level().has_leader() {
-            self.execute_in_shards(request, options).await
-        } else {
-            match self.read_from_now(&mut request).await {
-                Ok(()) => self.execute_once(request, options).await,
-                Err(error) => Err(error),
-            }
-        };
-        self.count(begun_at, count, response.is_ok());
-        response.map_err(|error| match error {
-            RequestFailure::TimedOut if can_repeat => RequestFailure::NotApplied,
-            other => other,
-        })
-    }
-
-    /// Replaces `$` in a blocking stream read with the last ID, so that a retry misses nothing.
-    async fn read_from_now(&self, request: &mut Request) -> Result<(), RequestFailure> {
-        let reads = request.waiting().map(Command::last_entries).unwrap_or_default();
-        if !reads.is_empty() {
-            // The leader executes every transaction, whatever level the keyspace has.
-            let reads = Request::Transaction { watched: Vec::new(), commands: reads };
-            let found = self.execute_once(reads, RedisOptions::default()).await?;
-            if let (Request::Commands(commands), Response::Replies(replies)) = (request, found.body)
-                && let [Reply::Array(entries)] = &replies[..]
-            {
-                commands[0].read_after(entries);
-            }
+        let begun_at = self.node.clock.now();
+        let response = self.route_request(begun_at, router::Input::Execute(request), options).await;
+        let failed = response.as_ref().map_or(count, |response| response.failures.len());
+        for (count, is_ok) in
+            [(count - failed, true), (failed, false)].into_iter().filter(|(count, _)| *count > 0)
+        {
+            self.count(begun_at, count, is_ok);
         }
-        Ok(())
+        response
     }
 
-    /// Sends a request to the thread that executes it, and waits for the response. This ignores
-    /// [`RedisOptions::updates`].
-    async fn execute_once(
+    async fn route_request(
         &self,
-        body: Request,
+        now: Time,
+        input: router::Input,
         options: RedisOptions<'_>,
-    ) -> Result<RedisResponse, RequestFailure> {
-        self.check_serving()?;
-        // Without a leader, no command waits for data or runs scripts.
-        let has_leader = self.level().has_leader();
-        let blocking = body.waiting().filter(|_| has_leader).cloned();
-        let runs_scripts = has_leader && body.runs_scripts();
-        let deadline = match blocking.as_ref().map(Command::timeout_ms) {
-            Some(None) => Time(u64::MAX),
-            Some(Some(ms)) => self.node.clock.now() + Duration::from_millis(ms),
-            None => self.deadline(RequestOptions::default()),
+    ) -> Result<RoutedResponse, RequestFailure> {
+        let RedisOptions { seen, max_staleness, updates, quorum, unblocked, only_shards } = options;
+        let session = Session { seen, max_staleness, updates: updates.as_deref().cloned(), only_shards };
+        let mut routed = Routed::new(self, session, quorum, unblocked);
+        let Effect::Respond(response) = routed.run(now, input).await else {
+            unreachable!("a request is no backup")
         };
-        let (waiting, completion) = self.node.shared.waiters.register();
-        let origin = Origin::Here(waiting.sequence);
-        let RedisOptions { seen, max_staleness, .. } = options;
-        let request = RedisRequest { origin, body, deadline, seen, max_staleness, is_repeated: false };
-        let via_group = self.submit(request, options.quorum)?;
-        let completion = match blocking {
-            Some(command) => {
-                let request = Some((waiting, completion));
-                BlockingRequest { keyspace: self, command, request, via_group }
-                    .wait(options.unblocked)
-                    .await?
-            }
-            // Once it has begun, a script may take as long as it needs. There is a response in any case.
-            None if runs_scripts => completion.await.map_err(|_| RequestFailure::Stopped)?,
-            None => self.wait(completion, deadline).await?,
-        };
-        match completion {
-            // A replica that differs may send a wrong response, although the effects are in the log.
-            Completion::Redis(_) if self.shard().group.diverged().is_some() => Err(RequestFailure::TimedOut),
-            Completion::Redis(response) => Ok(response),
-            Completion::Failed(failure) => Err(failure),
-            Completion::Write(_) | Completion::ReadReady => unreachable!("request numbers are unique"),
+        if let Some(updates) = updates {
+            *updates = routed.session().updates.take().unwrap_or_default();
         }
+        response
     }
 
-    /// Sends a request to the machine, which evaluates it if this node leads. Otherwise, the group sends it to the
-    /// leader. Returns whether it went to the group or to a replica instead: the machine may be replacing its data, and
-    /// a keyspace without a leader has none.
-    fn submit(&self, request: RedisRequest, quorum: Quorum) -> Result<bool, RequestFailure> {
-        let group = self.shard().group.id;
-        if !self.level().has_leader() {
-            if self.node.peer_directory.bootstrapping.is_pending() {
-                // Another member may know that this one has lost its data.
-                return Err(RequestFailure::NoLeader);
-            }
-            self.send(Event::Redis(group, request, quorum))?;
-        } else if self.shard().group.is_reloading() {
-            self.send(Event::Input(Input::Redis { group, requests: vec![request], quorum }))?;
-        } else {
-            self.send_to_machine(ToMachine::Execute { requests: vec![request] });
-            return Ok(false);
-        }
-        Ok(true)
+    /// Adds everything to the session that a read on this node would show now, in a keyspace without a leader.
+    ///
+    /// # Errors
+    /// [`RequestFailure`] if a shard does not respond.
+    pub async fn note_updates(&self, session: &mut SeenUpdates) -> Result<(), RequestFailure> {
+        let options = RedisOptions { updates: Some(session), ..RedisOptions::default() };
+        self.route_request(self.node.clock.now(), router::Input::Observe, options).await.map(drop)
+    }
+
+    /// A backup of everything that was acknowledged before its first step.
+    #[must_use]
+    pub fn backup(&self) -> Backup<'_> {
+        let routed = Routed::new(self, Session::default(), Quorum::default(), None);
+        Backup { keyspace: self, routed, next: router::Input::Backup }
+    }
+
+    /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and this waits for them.
+    ///
+    /// # Errors
+    /// [`RequestFailure`]. Nothing was changed.
+    pub async fn local_rows(&self, upto: LogIndex) -> Result<Arc<dyn Snapshot>, RequestFailure> {
+        let _ = self.view(Freshness::Session(upto), RequestOptions::default()).await?;
+        Ok(self.shard().group.stored().rows)
+    }
+
+    /// The memory that this node has for the replies to commands that arrived together.
+    #[must_use]
+    pub fn reply_budget(&self) -> ReplyBudget {
+        self.routing.reply_budget()
     }
 
     /// Waits until `copies` other nodes have everything that a session wrote here, but no longer than a request may
-    /// take. `written` is [`RedisResponse::seen`] of its last write. Returns how many have it. With a leader, a
+    /// take. `written` is [`RoutedResponse::seen`] of its last write. Returns how many have it. With a leader, a
     /// majority has every acknowledged write. In a sharded keyspace, the declared number of nodes has it.
     ///
     /// # Errors
@@ -180,18 +160,20 @@ impl Keyspace {
         if self.level().has_leader() {
             return Ok(self.shard().group.status.borrow().members.voters().len() / 2);
         }
-        if self.is_sharded() {
-            return Ok(self.write_copies() - 1);
+        if let Some(copies) = self.declaration().fixed_write_quorum() {
+            return Ok(copies - 1);
         }
         let deadline = self.deadline(RequestOptions { timeout, ..RequestOptions::default() });
         let (waiting, completion) = self.node.shared.waiters.register();
         let (group, sequence) = (self.shard().group.id, waiting.sequence);
         self.send(Event::Input(Input::Wait { group, sequence, written, copies, deadline }))?;
         match self.wait(completion, deadline).await? {
-            Completion::Redis(RedisResponse { body: Response::Replies(replies), .. }) => match replies[..] {
-                [Reply::Integer(copied)] => Ok(usize::try_from(copied).unwrap_or(0)),
-                _ => unreachable!("the response is one number"),
-            },
+            Completion::Redis(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {
+                match replies[..] {
+                    [Reply::Integer(copied)] => Ok(usize::try_from(copied).unwrap_or(0)),
+                    _ => unreachable!("the response is one number"),
+                }
+            }
             Completion::Failed(failure) => Err(failure),
             _ => unreachable!("the response is one number"),
         }
@@ -248,7 +230,7 @@ impl Keyspace {
     pub fn updates(&self) -> impl Iterator<Item = (usize, VersionVector)> {
         let replicas = self.shards.iter().map(|shard| shard.group.redis().replica.clone());
         let all = replicas.enumerate().filter_map(|(shard_index, replica)| Some((shard_index, replica?)));
-        let keeps = |(_, replica): &(usize, ReplicaStatus)| replica.shards > 0 || !self.is_sharded();
+        let keeps = |(_, replica): &(usize, ReplicaStatus)| replica.shards > 0;
         all.filter(keeps).map(|(shard_index, replica)| (shard_index, replica.version))
     }
 
@@ -264,37 +246,6 @@ impl Keyspace {
             false => shard.group.redis().status.up_to_date_at.map(|at| now.since(at)),
         };
         self.shards.iter().map(of_shard).collect::<Option<Vec<_>>>()?.into_iter().max()
-    }
-
-    /// Rows that contain everything that was acknowledged before this call, in a keyspace with one leader.
-    /// Rows are written about once a second, and this waits for them.
-    ///
-    /// # Errors
-    /// [`RequestFailure`]. Nothing was changed.
-    pub async fn redis_snapshot(&self) -> Result<Arc<dyn Snapshot>, RequestFailure> {
-        let seen = self.redis_position().await?;
-        let _ = self.view(Freshness::Session(seen), RequestOptions::default()).await?;
-        Ok(self.shard().group.stored().rows)
-    }
-
-    /// A log index that includes everything that was acknowledged before this call.
-    async fn redis_position(&self) -> Result<LogIndex, RequestFailure> {
-        // The leader executes every transaction, whatever level the keyspace has.
-        let request = Request::Transaction { watched: Vec::new(), commands: Vec::new() };
-        let RedisResponse { body, seen } = self.execute_once(request, RedisOptions::default()).await?;
-        // Otherwise, the leader is busy with a script.
-        let is_executed =
-            matches!(body, Response::Replies(replies) if matches!(replies[..], [Reply::Array(_)]));
-        if is_executed { Ok(seen) } else { Err(RequestFailure::NotApplied) }
-    }
-
-    fn send_to_machine(&self, message: ToMachine) {
-        let unix = self.node.clock.unix();
-        self.shard().apply.send(ApplyJob::new(MachineInput::Redis { message, unix }));
-    }
-
-    fn send_to_group(&self, message: ToGroup) -> Result<(), RequestFailure> {
-        self.send(Event::Input(Input::FromMachine { group: self.shard().group.id, message }))
     }
 }
 

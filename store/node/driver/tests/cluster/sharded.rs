@@ -2,7 +2,7 @@
 
 use super::{configs, default_of};
 use quorate_driver::{
-    Keyspace, Member, NodeConfig, RedisOptions, RequestOptions, Running, SeenUpdates, start,
+    BackupStep, Keyspace, Member, NodeConfig, RedisOptions, RequestOptions, Running, SeenUpdates, start,
 };
 use quorate_kv::Command as KvCommand;
 use quorate_membership::MemberCommand;
@@ -100,10 +100,15 @@ async fn check_session(nodes: &[Running]) {
 
 /// Every node can read all shards.
 async fn check_backup(nodes: &[Running]) {
-    for (backup, node) in (1..).zip(nodes) {
-        for shard in visits(node).shards() {
-            let (rows, is_last) = shard.read_rows(backup, 0).await.expect("a node has it");
-            assert!(is_last && !rows.is_empty());
+    for keyspace in nodes.iter().map(visits) {
+        let mut backup = keyspace.backup();
+        for expected in (0..keyspace.shards().count()).rev() {
+            let step = backup.next().await.expect("a node has it");
+            let BackupStep::Rows { shard, rows, is_first: true, is_last: true } = step else {
+                panic!("{step:?}")
+            };
+            assert!(shard == expected && !rows.is_empty());
         }
+        assert_eq!(backup.next().await, Ok(BackupStep::Done));
     }
 }

@@ -3,10 +3,9 @@
 //! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
 //! range of Redis Cluster hash slots.
 
-use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
-use quorate_redis_data::{SLOTS, slot};
+use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, DEFAULT_WRITE_QUORUM};
+use quorate_router::ShardMap;
 use quorate_types::{GroupId, RowHash, StateHash};
-use std::ops::RangeInclusive;
 
 /// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
 /// messages.
@@ -29,6 +28,23 @@ impl Keyspace {
     #[must_use]
     pub fn is_sharded(&self) -> bool {
         self.replicas.is_some() || self.shards.is_some()
+    }
+
+    /// The shards, for a router.
+    #[must_use]
+    pub fn shard_map(&self) -> ShardMap {
+        ShardMap {
+            count: self.shards().len(),
+            is_sharded: self.is_sharded(),
+            have_leaders: self.level.has_leader(),
+        }
+    }
+
+    /// How many nodes have each acknowledged write, if a session cannot wait for more: its position says nothing about
+    /// the other shards.
+    #[must_use]
+    pub fn fixed_write_quorum(&self) -> Option<usize> {
+        self.is_sharded().then(|| self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into())
     }
 
     /// The group ids of the keyspace, one per shard. Each shard has its own members and replication. The ids do not
@@ -62,21 +78,6 @@ impl Keyspace {
         // 0 is never used, and 1 belongs to the default keyspace.
         vec![GroupId(folded.max(DEFAULT_GROUP.0 + 1))]
     }
-}
-
-/// The shard of a key, below `shards`. Each shard has an equal range of the [slots](quorate_redis_data::slot) of Redis
-/// Cluster.
-#[must_use]
-pub fn route(key: &[u8], shards: usize) -> usize {
-    if shards == 1 { 0 } else { usize::from(slot(key)) * shards / usize::from(SLOTS) }
-}
-
-/// The slots of a shard.
-#[must_use]
-pub fn slots(shard: usize, shards: usize) -> RangeInclusive<u16> {
-    let first = |shard: usize| (shard * usize::from(SLOTS)).div_ceil(shards);
-    let slot = |slot: usize| u16::try_from(slot).expect("there are less than 2^16 slots");
-    slot(first(shard))..=slot(first(shard + 1) - 1)
 }
 
 /// Checks that the keyspace can be sharded as declared.
@@ -117,7 +118,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DEFAULT_LEADERLESS_SHARDS, SLOTS, route, slot, slots};
+    use super::DEFAULT_LEADERLESS_SHARDS;
     use crate::declaration::{Declarations, Keyspace};
 
     fn one(name: &str, level: &str) -> String {
@@ -187,21 +188,5 @@ mod tests {
         });
         check(&all.concat(), "more than 512 shards");
         check(&(one("orders", "linearizable") + "shards = 2\n"), "need `data = \"redis\"`");
-    }
-
-    /// The slots of `foo` and `a{b` are 12,182 and 13,340 of 16,384.
-    #[test]
-    fn each_shard_holds_an_equal_range_of_slots() {
-        let shards = |key: &[u8]| [1, 2, 4, 5].map(|shards| route(key, shards));
-        assert_eq!(shards(b"foo"), [0, 1, 2, 3]);
-        assert_eq!(shards(b"x{foo}"), shards(b"foo"), "keys with the same tag are in the same shard");
-        assert_eq!(shards(b"a{b"), [0, 1, 3, 4]);
-        assert_eq!(shards(b""), [0, 0, 0, 0]);
-        for count in [1, 3, 128, 255] {
-            let all: Vec<u16> = (0..count).flat_map(|shard| slots(shard, count)).collect();
-            assert!(all.into_iter().eq(0..SLOTS));
-            let key = b"foo";
-            assert!(slots(route(key, count), count).contains(&slot(key)));
-        }
     }
 }

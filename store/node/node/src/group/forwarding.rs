@@ -18,7 +18,7 @@
 //!
 //! A client that disconnects gets a response nevertheless: the leader may have taken an element for it before it
 //! learned of that. If nobody is there to receive the response, the element is put back
-//! ([`quorate_redis_data::Request::Requeue`]).
+//! ([`quorate_redis_data::ShardRequest::Requeue`]).
 
 use crate::coverage_points;
 use crate::forwarded::{fail, respond, send};
@@ -28,7 +28,7 @@ use crate::machine::redis::SoleLeader;
 use crate::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
-use quorate_redis_data::Response;
+use quorate_redis_data::ShardResponse;
 use quorate_resp::Reply;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
@@ -370,7 +370,7 @@ impl Forwarding {
 
 /// Whether a blocking command got no element.
 fn is_empty(response: &RedisResponse) -> bool {
-    matches!(&response.body, Response::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
+    matches!(&response.body, ShardResponse::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
 }
 
 #[cfg(test)]
@@ -381,7 +381,7 @@ mod tests {
     use crate::peer::PeerMessage;
     use crate::redis_messages::ForwardedRequest;
     use quorate_consensus::raft::ForwardId;
-    use quorate_redis_data::{Command, Request};
+    use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::Bytes;
 
     #[test]
@@ -421,9 +421,9 @@ mod tests {
         );
     }
 
-    fn command(args: &[&'static str]) -> Request {
+    fn command(args: &[&'static str]) -> ShardRequest {
         let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-        Request::Commands(vec![Command::parse(args, 0).unwrap()])
+        ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()])
     }
 
     /// A member forwards a read if it cannot prove that its data is recent enough. This leader may be partitioned, and
@@ -635,7 +635,7 @@ mod tests {
             forwarding.check(context(2_000, 2, 3), &mut out);
             assert_eq!(forwarding.forwarder.sent().len(), 3, "the log has not shown their outcome yet");
             out.clear();
-            let response = Response::Replies(vec![Reply::Integer(1)]);
+            let response = ShardResponse::Replies(vec![Reply::Integer(1)]);
             let outcomes = Outcomes {
                 responses: [(first, Some(response.clone()))].into(),
                 unknown_upto: first + unknown_upto,

@@ -2,7 +2,7 @@
 
 use super::{Outcomes, Quorum, RedisResponse};
 use quorate_consensus::raft::{Configuration, ForwardId};
-use quorate_redis_data::Request;
+use quorate_redis_data::ShardRequest;
 use quorate_types::codec::{Codec, DecodeError, Reader, Tagged};
 use quorate_types::layout::or_zero;
 use quorate_types::{LogIndex, RequestFailure, Term, layout};
@@ -59,7 +59,7 @@ pub struct RequestBatch {
 /// A request that is forwarded to the leader.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForwardedRequest {
-    pub body: Request,
+    pub body: ShardRequest,
     /// The time for the leader's response.
     pub timeout_ms: u64,
     /// The log position that the client's session has seen.
@@ -129,7 +129,7 @@ mod tests {
         Codec, Configuration, ForwardId, ForwardedRequest, LogIndex, Outcomes, Quorum, RedisMessage,
         RedisResponse, RequestBatch, RequestFailure, Tagged, Term,
     };
-    use quorate_redis_data::{Command, Request, Response};
+    use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_types::codec::{Reader, decode_whole};
     use quorate_types::{Bytes, NodeId};
@@ -145,8 +145,11 @@ mod tests {
     #[test]
     fn messages_can_be_decoded() {
         let command = Command::parse(vec![Bytes::from_static(b"GET"), Bytes::from_static(b"k")], 3).unwrap();
-        let request =
-            ForwardedRequest { body: Request::Commands(vec![command]), timeout_ms: 5000, seen: LogIndex(9) };
+        let request = ForwardedRequest {
+            body: ShardRequest::Commands(vec![command]),
+            timeout_ms: 5000,
+            seen: LogIndex(9),
+        };
         for quorum in [Quorum::default(), Quorum { reads: None, writes: Some(3) }] {
             check(RedisMessage::Requests(RequestBatch {
                 term: Term(4),
@@ -156,7 +159,7 @@ mod tests {
                 requests: vec![request.clone(), request.clone()],
             }));
         }
-        let body = Response::Replies(vec![Reply::Integer(5)]);
+        let body = ShardResponse::Replies(vec![Reply::Integer(5)]);
         check(RedisMessage::Response {
             number: 7,
             response: Ok(RedisResponse { body, seen: LogIndex(300) }),
@@ -170,7 +173,7 @@ mod tests {
         let members = Configuration::of_voters(vec![NodeId(1), NodeId(300)]);
         check(RedisMessage::Leads { term: Term(300), members });
         check(RedisMessage::Present { is_uninformed: true });
-        let response = Response::Replies(vec![Reply::Integer(1)]);
+        let response = ShardResponse::Replies(vec![Reply::Integer(1)]);
         let outcomes = Outcomes { responses: [(7, Some(response)), (8, None)].into(), unknown_upto: 6 };
         check(RedisMessage::Outcomes { term: Term(4), since: Term(3), seen: LogIndex(300), outcomes });
     }

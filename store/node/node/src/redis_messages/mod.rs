@@ -11,7 +11,7 @@ mod codec;
 
 pub use codec::{ForwardedRequest, RedisMessage, RequestBatch};
 
-use quorate_redis_data::{Command, Request, Response};
+use quorate_redis_data::{Command, ShardRequest, ShardResponse};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub enum Origin {
 #[derive(Clone, PartialEq, Debug)]
 pub struct RedisRequest {
     pub origin: Origin,
-    pub body: Request,
+    pub body: ShardRequest,
     /// When the client stops waiting. The request is not executed later. If it is a blocking command, the client gets
     /// an empty reply then.
     pub deadline: Time,
@@ -59,7 +59,7 @@ const DISCONNECTED: Time = Time(0);
 impl RedisRequest {
     /// A request of a client without a session.
     #[must_use]
-    pub fn new(origin: Origin, body: Request, deadline: Time) -> RedisRequest {
+    pub fn new(origin: Origin, body: ShardRequest, deadline: Time) -> RedisRequest {
         let (seen, max_staleness, is_repeated) = (LogIndex(0), None, false);
         RedisRequest { origin, body, deadline, seen, max_staleness, is_repeated }
     }
@@ -83,13 +83,13 @@ impl RedisRequest {
 
     /// The commands, unless the request is a transaction.
     pub(crate) fn commands(&self) -> &[Command] {
-        if let Request::Commands(commands) = &self.body { commands } else { &[] }
+        if let ShardRequest::Commands(commands) = &self.body { commands } else { &[] }
     }
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct RedisResponse {
-    pub body: Response,
+    pub body: ShardResponse,
     /// The log position that it shows.
     pub seen: LogIndex,
 }
@@ -98,7 +98,7 @@ pub struct RedisResponse {
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Outcomes {
     /// The responses by the numbers of the requests. `None` if one was too long.
-    pub responses: BTreeMap<u64, Option<Response>>,
+    pub responses: BTreeMap<u64, Option<ShardResponse>>,
     /// Requests up to this number may have been executed even if they have no response here. Others without a response
     /// were not executed.
     pub unknown_upto: u64,

@@ -4,7 +4,7 @@ use super::merging;
 use crate::crash_loop::EntryGuard;
 use quorate_crdt::{DecodedUpdate, MergedData, UPDATE_LEN_MAX_BYTES, update_len_bytes};
 use quorate_leaderless::{Body, Message};
-use quorate_redis_data::{Command, Request};
+use quorate_redis_data::{Command, ShardRequest};
 use quorate_resp::Reply;
 use quorate_types::Dot;
 use std::collections::BTreeMap;
@@ -27,19 +27,14 @@ pub fn no_watch(level: &str) -> Reply {
 }
 
 /// Whether the response to a request contains data.
-pub fn has_read(request: &Request) -> bool {
+pub fn has_read(request: &ShardRequest) -> bool {
     match request {
-        Request::Commands(commands) | Request::Transaction { commands, .. } => {
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
             commands.iter().any(|command| command.spec().is_read())
         }
-        Request::Session { request, .. } => has_read(request),
-        Request::ReadRows { .. } | Request::Optimistic(_) => true,
-        Request::Watch(_)
-        | Request::Requeue { .. }
-        | Request::CrossShard(_)
-        | Request::Shard(_)
-        | Request::Barrier(_)
-        | Request::Shrink(_) => false,
+        ShardRequest::Session { request, .. } => has_read(request),
+        ShardRequest::ReadRows { .. } => true,
+        _ => false,
     }
 }
 

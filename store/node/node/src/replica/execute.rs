@@ -8,7 +8,7 @@ use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{Command, MemoryMeter, Request, Response};
+use quorate_redis_data::{Command, MemoryMeter, ShardRequest, ShardResponse};
 use quorate_resp::Reply;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
 use std::collections::BTreeMap;
@@ -73,10 +73,10 @@ impl Replica {
         self.execute(now, others, out);
     }
 
-    fn has_seen_updates(&self, request: &Request) -> bool {
+    fn has_seen_updates(&self, request: &ShardRequest) -> bool {
         bug!(TokenIgnored, return true);
         match request {
-            Request::Session { seen, .. } => self.core.covers(seen),
+            ShardRequest::Session { seen, .. } => self.core.covers(seen),
             _ => true,
         }
     }
@@ -145,20 +145,20 @@ impl Replica {
             return fail(self.id, origin, failure, out);
         }
         let (request, is_in_session) = match request.body {
-            Request::Session { request, .. } => (*request, true),
+            ShardRequest::Session { request, .. } => (*request, true),
             request => (request, false),
         };
         let (body, written) = match request {
-            Request::Commands(commands) => self.evaluate(now, &commands, false, batch),
-            Request::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
-            Request::ReadRows { backup, chunk } => {
+            ShardRequest::Commands(commands) => self.evaluate(now, &commands, false, batch),
+            ShardRequest::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
+            ShardRequest::ReadRows { backup, chunk } => {
                 // The rows must match the version of the core.
                 self.replicate(now, batch, out);
                 // Without rows, their state no longer exists, and the reader starts again.
                 let rows = self.read_for_backup(now, backup, chunk, out);
-                (rows.unwrap_or(Response::Replies(Vec::new())), None)
+                (rows.unwrap_or(ShardResponse::RowsGone), None)
             }
-            _ => (Response::Replies(vec![admit::no_watch(self.level)]), None),
+            other => (other.refusal(admit::no_watch(self.level)), None),
         };
         // The position is set after the updates of the batch have positions.
         let dependencies = Dependencies { position: LogIndex(0), written };
@@ -173,11 +173,14 @@ impl Replica {
         commands: &[Command],
         is_transaction: bool,
         batch: &mut Batch,
-    ) -> (Response, Option<u64>) {
+    ) -> (ShardResponse, Option<u64>) {
         let over_budget = || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
         let refusal = admit::refusal(commands, is_transaction, self.level);
         if let Some(refusal) = refusal.or_else(|| is_transaction.then(over_budget).flatten()) {
-            return (Response::Replies(vec![refusal; if is_transaction { 1 } else { commands.len() }]), None);
+            return (
+                ShardResponse::Replies(vec![refusal; if is_transaction { 1 } else { commands.len() }]),
+                None,
+            );
         }
         let mut len = commands.len().max(1);
         bug!(DeltaInChunks, {
@@ -196,7 +199,7 @@ impl Replica {
         if is_transaction {
             replies = vec![Reply::Array(replies)];
         }
-        (Response::Replies(replies), written)
+        (ShardResponse::Replies(replies), written)
     }
 
     /// Executes commands until their replies have `max_bytes`. Their writes are one update, so other replicas show all
@@ -232,7 +235,7 @@ impl Replica {
             if is_in_session {
                 let shown = self.core.spreading_version();
                 response.body =
-                    response.body.map(|body| Response::Session { shown, response: Box::new(body) });
+                    response.body.map(|body| ShardResponse::Session { shown, response: Box::new(body) });
             }
             self.responses.hold(now, response, out);
         }
@@ -245,10 +248,10 @@ impl Replica {
         backup: u64,
         chunk: u64,
         out: &mut Vec<Effect>,
-    ) -> Option<Response> {
+    ) -> Option<ShardResponse> {
         let fetch = Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: chunk };
         match self.rows.read(now, &mut self.data, &self.core, Reader::Backup(backup), &fetch, 0) {
-            Ok(rows) => rows.map(|Rows { data, is_last, .. }| Response::Rows { rows: data, is_last }),
+            Ok(rows) => rows.map(|Rows { data, is_last, .. }| ShardResponse::Rows { rows: data, is_last }),
             Err(error) => {
                 self.on_tables_failed(now, &error, out);
                 None

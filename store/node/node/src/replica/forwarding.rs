@@ -20,7 +20,7 @@ use crate::forwarded::{fail, respond};
 use crate::forwarder::{self, Forwarder, REQUESTS_MAX, Route};
 use crate::input::Effect;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
-use quorate_redis_data::Request;
+use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,8 +161,9 @@ impl Forwarding {
         let has_quorum_reads = self.has_quorum_reads;
         let is_slow = |(_, sent): &(u64, &mut Sent)| {
             let (request, quorum) = &sent.queued;
-            let can_hedge =
-                has_quorum_reads || quorum.reads > Some(1) || matches!(request.body, Request::Session { .. });
+            let can_hedge = has_quorum_reads
+                || quorum.reads > Some(1)
+                || matches!(request.body, ShardRequest::Session { .. });
             let is_late = now.since(sent.at) >= HEDGE_DELAY;
             is_late && can_hedge && request.body.is_read() && !sent.is_hedged && sent.to != to
         };
@@ -293,7 +294,7 @@ mod tests {
     use crate::input::Effect;
     use crate::peer::PeerMessage;
     use crate::redis_messages::{Origin, Quorum, RedisMessage, RedisRequest, RedisResponse};
-    use quorate_redis_data::{Command, Request, Response};
+    use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Time};
     use std::sync::Arc;
     use std::time::Duration;
@@ -302,7 +303,7 @@ mod tests {
 
     fn queued(client: u64, args: &[&'static str]) -> QuorumRequest {
         let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-        let body = Request::Commands(vec![Command::parse(args, 0).expect("a command")]);
+        let body = ShardRequest::Commands(vec![Command::parse(args, 0).expect("a command")]);
         let (origin, deadline) = (Origin::Here(client), START + Duration::from_secs(5));
         (RedisRequest::new(origin, body, deadline), Quorum::default())
     }
@@ -352,7 +353,7 @@ mod tests {
             assert_eq!(sent.iter().filter(|(_, number)| *number == sent[0].1).count(), receivers);
             out.clear();
             for _ in 0..receivers {
-                let response = RedisResponse { body: Response::Replies(Vec::new()), seen: LogIndex(0) };
+                let response = RedisResponse { body: ShardResponse::Replies(Vec::new()), seen: LogIndex(0) };
                 forwarding.on_response(START, sent[0].1, Ok(response), &mut out);
             }
             assert!(matches!(out[..], [Effect::Respond { sequence: 1, .. }]), "{out:?}");

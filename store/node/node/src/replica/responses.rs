@@ -8,7 +8,7 @@ use super::{SWEEP_INTERVAL, fail};
 use crate::forwarded;
 use crate::input::Effect;
 use crate::redis_messages::{Origin, RedisResponse};
-use quorate_redis_data::Response;
+use quorate_redis_data::ShardResponse;
 use quorate_resp::Reply;
 use quorate_types::{GroupId, LogIndex, RequestFailure, Time, bug};
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ pub struct Dependencies {
 pub struct PendingResponse {
     pub origin: Origin,
     /// If `None`, the response is the number of other nodes that have the write, as for `WAIT`.
-    pub body: Option<Response>,
+    pub body: Option<ShardResponse>,
     pub dependencies: Dependencies,
     /// The number of nodes that must have the write, if the client requires one.
     pub write_quorum: Option<usize>,
@@ -185,7 +185,7 @@ fn take_first(
 /// `copied` nodes have the write, including this one.
 fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<Effect>) {
     let others = i64::try_from(copied.saturating_sub(1)).unwrap_or(i64::MAX);
-    let body = response.body.unwrap_or_else(|| Response::Replies(vec![Reply::Integer(others)]));
+    let body = response.body.unwrap_or_else(|| ShardResponse::Replies(vec![Reply::Integer(others)]));
     // The client has seen this node's update for the request.
     let seen = LogIndex(response.dependencies.written.unwrap_or(0));
     forwarded::respond(group, response.origin, Ok(RedisResponse { body, seen }), out);

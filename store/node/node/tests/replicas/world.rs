@@ -3,7 +3,7 @@
 use super::member::{GROUP, Member};
 use quorate_membership::{ClusterVersion, Member as Listed, MemberCommand, Members};
 use quorate_node::{Effect, Input, Origin, PeerMessage, Quorum, RedisRequest};
-use quorate_redis_data::{Command, Request, Response, UnixMs};
+use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +111,7 @@ impl World {
                 None => {}
                 Some(Effect::Send { to, message, .. }) => self.network.push((node, to, message)),
                 Some(Effect::Respond { sequence, response }) => {
-                    let Response::Replies(replies) = response.body else { panic!("nobody watches") };
+                    let ShardResponse::Replies(replies) = response.body else { panic!("nobody watches") };
                     self.on_reply(sequence, &replies[0]);
                 }
                 Some(Effect::Fail { sequence, .. }) => drop(self.requested.remove(&sequence)),
@@ -140,7 +140,7 @@ impl World {
         self.last += 1;
         let request = RedisRequest {
             origin: Origin::Here(self.last),
-            body: Request::Commands(vec![Command::parse(args, 0).expect("a command")]),
+            body: ShardRequest::Commands(vec![Command::parse(args, 0).expect("a command")]),
             deadline: Time(self.now.0 + REQUEST_TIMEOUT_NS),
             seen: LogIndex(0),
             max_staleness: None,

@@ -5,7 +5,7 @@ use super::requests::OpenRequest;
 use crate::oracle::broken::{Check, broken};
 use crate::violation::Invariant;
 use quorate_node::{RedisResponse, Replica};
-use quorate_redis_data::{Command, Request, Response, UnixMs};
+use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Dot, NodeId, RequestFailure};
 use std::collections::BTreeMap;
@@ -22,9 +22,9 @@ struct Count {
 pub(super) struct Counters(BTreeMap<Bytes, Count>);
 
 /// The counters that a request increments, with the position of the command.
-fn increments(body: &Request) -> impl Iterator<Item = (usize, &Bytes)> {
+fn increments(body: &ShardRequest) -> impl Iterator<Item = (usize, &Bytes)> {
     let commands = match body {
-        Request::Commands(commands) | Request::Transaction { commands, .. } => &commands[..],
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => &commands[..],
         _ => &[],
     };
     let counter = |command: &'static str, of: &Command| of.spec().name == command;
@@ -38,7 +38,7 @@ impl Counters {
     }
 
     /// The result of a request is unknown.
-    pub(super) fn on_unknown(&mut self, body: &Request) {
+    pub(super) fn on_unknown(&mut self, body: &ShardRequest) {
         increments(body).for_each(|(_, counter)| self.of(counter).unknown += 1);
     }
 
@@ -49,7 +49,7 @@ impl Counters {
     ) {
         let body = &open.body;
         match response {
-            Ok(RedisResponse { body: Response::Replies(replies), .. }) => {
+            Ok(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {
                 let replies = if let [Reply::Array(all)] = &replies[..] { all } else { replies };
                 let is_done = |position: usize| matches!(replies.get(position), Some(Reply::Integer(_)));
                 for (_, counter) in increments(body).filter(|(position, _)| is_done(*position)) {

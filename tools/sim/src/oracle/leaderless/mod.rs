@@ -19,7 +19,7 @@ use quorate_consensus::raft::LogWrite;
 use quorate_leaderless::Placement;
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Durability, Keyspace, Level};
 use quorate_node::{Effect, RedisResponse, Replica};
-use quorate_redis_data::Request;
+use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, VersionVector};
 use requests::Requests;
 use std::time::Duration;
@@ -120,13 +120,20 @@ impl LeaderlessOracle {
     }
 
     /// A client sends a request to `node`. The response is due by `due`.
-    pub fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &Request, due: Time) {
+    pub fn on_request(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        request: RequestId,
+        body: &ShardRequest,
+        due: Time,
+    ) {
         self.deadlines.on_request(node, request, due);
         self.requests.on_request(now, node, request, body);
     }
 
     /// The replica will handle the request in its next step.
-    pub fn on_taken(&mut self, request: RequestId, body: &Request, replica: &Replica) {
+    pub fn on_taken(&mut self, request: RequestId, body: &ShardRequest, replica: &Replica) {
         self.requests.on_taken(request, body, replica);
     }
 

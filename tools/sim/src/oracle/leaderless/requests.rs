@@ -11,7 +11,7 @@ use crate::oracle::broken::{Check, broken};
 use crate::violation::Invariant;
 use quorate_node::declaration::Level;
 use quorate_node::{RedisResponse, Replica};
-use quorate_redis_data::{Command, Request};
+use quorate_redis_data::{Command, ShardRequest};
 use quorate_types::{Dot, NodeId, RequestFailure, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const HELD_UP_MAX: Duration = Duration::from_secs(1);
 pub(super) struct OpenRequest {
     node: NodeId,
     at: Time,
-    pub(super) body: Request,
+    pub(super) body: ShardRequest,
     /// The updates that the response must include.
     floor: VersionVector,
     /// The update of the request, after it was executed.
@@ -81,9 +81,9 @@ impl OpenRequest {
     }
 }
 
-fn commands(body: &Request) -> &[Command] {
+fn commands(body: &ShardRequest) -> &[Command] {
     match body {
-        Request::Commands(commands) | Request::Transaction { commands, .. } => commands,
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => commands,
         _ => &[],
     }
 }
@@ -113,7 +113,7 @@ impl Requests {
         level == Level::Eventual && !from_memory && overlap && !self.has_reverted
     }
 
-    pub(super) fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &Request) {
+    pub(super) fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &ShardRequest) {
         let must_be_fresh =
             self.reads_are_fresh() && commands(body).iter().any(|command| command.spec().is_read());
         let open = OpenRequest {
@@ -131,12 +131,12 @@ impl Requests {
         self.open.insert(request, open);
     }
 
-    pub(super) fn on_taken(&mut self, request: RequestId, body: &Request, replica: &Replica) {
+    pub(super) fn on_taken(&mut self, request: RequestId, body: &ShardRequest, replica: &Replica) {
         let core = replica.core();
         self.next = Some((request, core.next_dot()));
         if let Some(open) = self.open.get_mut(&request) {
             // The updates that the client has seen on another node may be unreachable.
-            open.is_hindered |= matches!(body, Request::Session { seen, .. } if !core.covers(seen));
+            open.is_hindered |= matches!(body, ShardRequest::Session { seen, .. } if !core.covers(seen));
             open.is_local = core.has_data() && core.replicas().next.contains_key(&core.replica().node);
         }
     }
@@ -175,7 +175,7 @@ impl Requests {
             open.written = version.contains(dot).then_some(dot);
             open.shown = replica.shown_version();
             let made = replica.core().next_dot().sequence.saturating_sub(dot.sequence);
-            if made > 1 && matches!(open.body, Request::Transaction { .. }) {
+            if made > 1 && matches!(open.body, ShardRequest::Transaction { .. }) {
                 let description = format!(
                     "Node {node} splits a transaction into {made} updates, so other nodes can show a part of it."
                 );
@@ -191,7 +191,7 @@ impl Requests {
     }
 
     /// The node has stopped. Returns its pending requests, which get no response.
-    pub(super) fn on_crashed(&mut self, node: NodeId) -> Vec<Request> {
+    pub(super) fn on_crashed(&mut self, node: NodeId) -> Vec<ShardRequest> {
         let at_node = self.open.iter().filter(|(_, open)| open.node == node);
         let gone: Vec<RequestId> = at_node.map(|(request, _)| *request).collect();
         gone.iter().filter_map(|request| self.open.remove(request)).map(|open| open.body).collect()

@@ -9,7 +9,7 @@ use crate::input::{ChunkRequest, SnapshotChunk};
 use crate::machine::snapshot::SnapshotReader;
 use crate::machine::tables::StoredState;
 use crate::redis_messages::RedisResponse;
-use quorate_redis_data::{BarrierRequest, Request, Response};
+use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
 use quorate_types::{NodeId, RequestFailure, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -61,8 +61,8 @@ impl Backups {
     }
 
     /// The response, if the request reads at a barrier that is kept here. Otherwise, it is left to the leader.
-    pub fn read(&mut self, request: &Request) -> Option<Result<RedisResponse, RequestFailure>> {
-        let &Request::Barrier(BarrierRequest::Read { barrier: index, reader, chunk }) = request else {
+    pub fn read(&mut self, request: &ShardRequest) -> Option<Result<RedisResponse, RequestFailure>> {
+        let &ShardRequest::Barrier(BarrierRequest::Read { barrier: index, reader, chunk }) = request else {
             return None;
         };
         let barrier = self.barriers.iter_mut().find(|barrier| barrier.state.at.index == index)?;
@@ -76,13 +76,13 @@ impl Backups {
         let Ok(Some(SnapshotChunk { data, last, .. })) = barrier.reader.read(&barrier.state, &request) else {
             return Some(Err(RequestFailure::Loading));
         };
-        Some(Ok(RedisResponse { body: Response::Rows { rows: data, is_last: last }, seen: index }))
+        Some(Ok(RedisResponse { body: ShardResponse::Rows { rows: data, is_last: last }, seen: index }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BARRIERS_MAX, Backups, BarrierRequest, KEPT_FOR, Request, StoredState};
+    use super::{BARRIERS_MAX, Backups, BarrierRequest, KEPT_FOR, ShardRequest, StoredState};
     use quorate_consensus::raft::SnapshotMeta;
     use quorate_table::{MemoryTables, Tables};
     use quorate_types::{LogIndex, Time};
@@ -92,7 +92,11 @@ mod tests {
         let mut backups = Backups::default();
         let kept = |backups: &mut Backups| {
             let read = |barrier| {
-                Request::Barrier(BarrierRequest::Read { barrier: LogIndex(barrier), reader: 1, chunk: 0 })
+                ShardRequest::Barrier(BarrierRequest::Read {
+                    barrier: LogIndex(barrier),
+                    reader: 1,
+                    chunk: 0,
+                })
             };
             (0..100)
                 .filter(|barrier| backups.read(&read(*barrier)).is_some_and(|read| read.is_ok()))

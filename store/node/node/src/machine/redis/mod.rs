@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `speculative_replica` | owns the data, executes commands, and knows how much of it is committed |
+//! | `transactions` | the coordinator and the participant of cross-shard transactions |
 //! | `local_reads` | says whether a replica that does not lead can serve reads |
 //! | `used_keys` | reports the keys that such replicas read to the leader of a cache |
 //! | `entry` | encodes the effects for the log |
@@ -27,6 +28,7 @@ mod script_supervisor;
 mod sole_leader;
 mod speculative_replica;
 mod status;
+mod transactions;
 mod used_keys;
 mod waiters;
 

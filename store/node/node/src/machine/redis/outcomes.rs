@@ -13,7 +13,7 @@
 //! ```
 
 use crate::redis_messages::{Origin, Outcomes, OutcomesOfOthers, RedisRequest};
-use quorate_redis_data::{Change, Effect, Response};
+use quorate_redis_data::{Change, Effect, ShardResponse};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, decode_whole};
 use quorate_types::{Bytes, NodeId, Term, bug};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +29,7 @@ const KEPT_MAX: usize = 8_192;
 const KEPT_LEN_MAX_BYTES: usize = 4 << 20;
 
 /// The effect with the responses to forwarded requests. `database` is that of the libraries.
-pub(super) fn effect(database: u16, responses: &[(RedisRequest, Response)]) -> Effect {
+pub(super) fn effect(database: u16, responses: &[(RedisRequest, ShardResponse)]) -> Effect {
     let (mut key, mut encoded) = (vec![START], Vec::new());
     for (request, response) in responses {
         let Origin::Member(member, number) = request.origin else { continue };
@@ -168,15 +168,15 @@ impl KeptResponses {
 mod tests {
     use super::{KEPT_MAX, KeptResponses, effect};
     use crate::redis_messages::{Origin, Outcomes, RedisRequest};
-    use quorate_redis_data::{Change, Command, Effect, Request, Response};
+    use quorate_redis_data::{Change, Command, Effect, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_types::{Bytes, LogIndex, NodeId, Term, Time};
 
     const LIBRARIES: u16 = 16;
 
-    fn responded(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, Response) {
+    fn responded(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, ShardResponse) {
         let args = args.iter().map(|arg| Bytes::from_static(arg)).collect();
-        let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
+        let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
         (
             RedisRequest {
                 origin,
@@ -186,7 +186,7 @@ mod tests {
                 max_staleness: None,
                 is_repeated: false,
             },
-            Response::Replies(vec![reply]),
+            ShardResponse::Replies(vec![reply]),
         )
     }
 
@@ -212,7 +212,7 @@ mod tests {
         kept.take(LIBRARIES, &mut effects);
         assert_eq!(effects, [deletion()]);
         assert_eq!(kept.enter(Term(1)), None);
-        let expect = [(7, Some(Response::Replies(vec![Reply::Integer(1)]))), (11, None)];
+        let expect = [(7, Some(ShardResponse::Replies(vec![Reply::Integer(1)]))), (11, None)];
         let expect = Outcomes { responses: expect.into(), unknown_upto: 0 };
         assert_eq!(kept.enter(Term(2)), Some((expect, None)));
         assert_eq!(kept.enter(Term(3)), Some((Outcomes::default(), None)));

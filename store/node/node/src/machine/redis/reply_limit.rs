@@ -39,6 +39,11 @@ impl ReplyLimit {
         }
     }
 
+    /// The same limit, without any replies.
+    pub fn emptied(self) -> ReplyLimit {
+        ReplyLimit { taken_len_bytes: 0, ..self }
+    }
+
     /// Whether `next` can be executed now.
     pub fn is_left_for(&self, next: &Command, dataset: &Dataset) -> bool {
         self.taken_len_bytes < LONG_LEN_BYTES && dataset.steps() - self.steps < COSTLY_STEPS

@@ -1,7 +1,7 @@
 //! The interface that decides how long the scripts of a leader may run, and what other clients see meanwhile.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::{Request, Response, Supervisor};
+use quorate_redis_data::{ShardRequest, ShardResponse, Supervisor};
 use quorate_resp::Reply;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,15 +34,15 @@ pub struct EndedScript {
 #[derive(PartialEq, Debug)]
 pub enum WhileBusy {
     Wait,
-    Refuse(Response),
+    Refuse(ShardResponse),
     /// The client stops the script.
-    Kill(Response),
+    Kill(ShardResponse),
 }
 
 impl WhileBusy {
     /// Decides about a request that has waited for long.
     #[must_use]
-    pub fn of(request: &Request) -> WhileBusy {
+    pub fn of(request: &ShardRequest) -> WhileBusy {
         let busy = || {
             Reply::error(
                 "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
@@ -51,30 +51,26 @@ impl WhileBusy {
         match request {
             // It waits in any case.
             request if request.waiting().is_some() => WhileBusy::Wait,
-            Request::Commands(commands) => {
+            ShardRequest::Commands(commands) => {
                 let kills = |command: &quorate_redis_data::Command| {
                     let is_known = ["script", "function"].contains(&command.spec().name);
                     is_known
                         && command.arguments()[1..].iter().map(|arg| arg.to_ascii_lowercase()).eq([b"kill"])
                 };
                 let reply = |command| if kills(command) { Reply::OK } else { busy() };
-                let response = Response::Replies(commands.iter().map(reply).collect());
+                let response = ShardResponse::Replies(commands.iter().map(reply).collect());
                 if commands.iter().any(kills) {
                     WhileBusy::Kill(response)
                 } else {
                     WhileBusy::Refuse(response)
                 }
             }
-            Request::Transaction { .. } | Request::Watch(_) | Request::Optimistic(_) => {
-                WhileBusy::Refuse(Response::Replies(vec![busy()]))
-            }
-            Request::Requeue { .. }
-            | Request::Session { .. }
-            | Request::ReadRows { .. }
-            | Request::CrossShard(_)
-            | Request::Shard(_)
-            | Request::Barrier(_)
-            | Request::Shrink(_) => WhileBusy::Wait,
+            ShardRequest::Transaction { .. }
+            | ShardRequest::Watch(_)
+            | ShardRequest::Lock { .. }
+            | ShardRequest::ReadValues { .. }
+            | ShardRequest::DryRun { .. } => WhileBusy::Refuse(request.refusal(busy())),
+            _ => WhileBusy::Wait,
         }
     }
 }
@@ -82,7 +78,7 @@ impl WhileBusy {
 #[cfg(test)]
 mod tests {
     use super::WhileBusy;
-    use quorate_redis_data::{Command, Request, Response};
+    use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_types::Bytes;
 
@@ -93,10 +89,10 @@ mod tests {
                 |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
             let commands = lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect();
             let replies = |response| {
-                let Response::Replies(replies) = response else { panic!("{response:?}") };
+                let ShardResponse::Replies(replies) = response else { panic!("{response:?}") };
                 replies.iter().map(|reply| if *reply == Reply::OK { '+' } else { '-' }).collect::<String>()
             };
-            let result = match WhileBusy::of(&Request::Commands(commands)) {
+            let result = match WhileBusy::of(&ShardRequest::Commands(commands)) {
                 WhileBusy::Wait => "waits".to_owned(),
                 WhileBusy::Refuse(response) => replies(response),
                 WhileBusy::Kill(response) => format!("kills {}", replies(response)),

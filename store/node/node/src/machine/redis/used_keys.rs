@@ -9,8 +9,8 @@
 //! older uses.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::{Command, Request};
-use quorate_types::{Bytes, LogIndex, NO_WAITER, Time};
+use quorate_redis_data::{Command, ShardRequest};
+use quorate_types::{Bytes, LogIndex, Time, NO_WAITER};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl UsedKeys {
         let (origin, deadline) = (Origin::Here(NO_WAITER), now + INTERVAL);
         Some(RedisRequest {
             origin,
-            body: Request::Commands(commands),
+            body: ShardRequest::Commands(commands),
             deadline,
             seen: LogIndex(0),
             max_staleness: None,

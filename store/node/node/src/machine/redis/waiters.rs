@@ -4,7 +4,7 @@
 //! time out, and for the next leader if this node stops leading.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::{Dataset, Effect, Request, Served, UnixMs, Waiting};
+use quorate_redis_data::{Dataset, Effect, Served, ShardRequest, UnixMs, Waiting};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ impl Waiters {
     /// # Errors
     /// The origin of the request, if too many clients wait.
     pub fn wait(&mut self, dataset: &Dataset, request: RedisRequest) -> Result<(), Origin> {
-        let Request::Commands(commands) = &request.body else { return Err(request.origin) };
+        let ShardRequest::Commands(commands) = &request.body else { return Err(request.origin) };
         let Some(command) = commands.first().cloned() else { return Err(request.origin) };
         self.arrivals += 1;
         let number = self.arrivals;

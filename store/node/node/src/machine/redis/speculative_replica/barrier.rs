@@ -14,8 +14,7 @@ use super::SpeculativeReplica;
 use super::execution::Batch;
 use crate::coverage_points;
 use crate::machine::redis::entry::EntryKind;
-use quorate_redis_data::{BarrierRequest, Request};
-use quorate_resp::Reply;
+use quorate_redis_data::{BarrierRequest, ShardResponse};
 use quorate_types::{LogIndex, Time, bug};
 use std::time::Duration;
 
@@ -28,27 +27,26 @@ impl SpeculativeReplica {
         self.rows.barrier().filter(|_| self.in_flight.is_empty())
     }
 
-    /// Executes a step of a backup, and returns its reply. `None` for other requests.
-    pub(super) fn execute_barrier(&self, request: &Request, batch: &mut Batch) -> Option<Reply> {
-        let Request::Barrier(request) = request else { return None };
+    /// Executes a step of a backup.
+    pub(super) fn execute_barrier(&self, request: &BarrierRequest, batch: &mut Batch) -> ShardResponse {
         batch.kind = match request {
             BarrierRequest::Begin { backup } => EntryKind::Barrier(*backup),
             BarrierRequest::End { backup } => EntryKind::EndBarrier(*backup),
-            BarrierRequest::Resume { upto } => return Some(self.confirm_barrier(*upto)),
+            BarrierRequest::Resume { upto } => return ShardResponse::Barrier(self.confirm_barrier(*upto)),
             // The machine has already searched its backups for these rows.
-            BarrierRequest::Read { .. } => return Some(Reply::Null),
+            BarrierRequest::Read { .. } => return ShardResponse::RowsGone,
         };
-        Some(Reply::OK)
+        ShardResponse::Done
     }
 
     /// Like all responses, this one is held until it is certain that this node led when it was executed.
-    fn confirm_barrier(&self, upto: LogIndex) -> Reply {
+    fn confirm_barrier(&self, upto: LogIndex) -> Option<LogIndex> {
         let mut barrier = self.barrier().filter(|barrier| *barrier <= upto);
         bug!(BackupUnconfirmed, barrier = Some(upto));
         if barrier.is_none() {
             coverage_points::BARRIER_TOO_OLD.reach();
         }
-        barrier.map_or(Reply::Null, |barrier| Reply::Integer(barrier.0.cast_signed()))
+        barrier
     }
 
     /// An entry of this kind was proposed.

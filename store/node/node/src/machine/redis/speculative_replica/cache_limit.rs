@@ -9,8 +9,8 @@ use crate::coverage_points;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
-use quorate_redis_data::{CacheShare, CacheUsage, Eviction, Request};
-use quorate_types::{LogIndex, NO_WAITER, Time};
+use quorate_redis_data::{CacheShare, CacheUsage, Eviction, ShardRequest};
+use quorate_types::{LogIndex, Time, NO_WAITER};
 use std::time::Duration;
 
 /// How many keys one entry evicts.
@@ -67,7 +67,7 @@ impl SpeculativeReplica {
         if may_report && own < CacheShare::FULL {
             let report = RedisRequest {
                 origin: Origin::Here(NO_WAITER),
-                body: Request::Shrink(own),
+                body: ShardRequest::Shrink(own),
                 deadline: now + IDLE_INTERVAL,
                 seen: LogIndex(0),
                 max_staleness: None,

@@ -1,7 +1,7 @@
 //! Executes commands on the leader, ahead of the log.
 
 use super::SpeculativeReplica;
-use super::execution::{Batch, Execution};
+use super::execution::Batch;
 use super::held_responses::{Condition, HeldResponse};
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
@@ -9,7 +9,7 @@ use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
-    Change, ENTRY_LEN_MAX_BYTES, Effect, Request, Response, Savepoint, TOGETHER, UnixMs,
+    Change, ENTRY_LEN_MAX_BYTES, Effect, Savepoint, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time};
@@ -53,9 +53,8 @@ impl SpeculativeReplica {
             // Else, the script would delay these responses.
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
-        if !self.dataset.has_prepared() {
-            // They were undone.
-            self.queue.put_first(self.cross_shard.lock_queue.take_all());
+        if !self.participant.is_idle() {
+            self.queue.put_first(self.participant.take_unblocked(now, &self.dataset));
         }
         // Blocking commands that time out are executed a last time, without blocking.
         self.queue.extend(self.waiters.take_late(now));
@@ -103,7 +102,7 @@ impl SpeculativeReplica {
         let has_work = !self.queue.is_empty()
             || self.is_expiry_due(now)
             || self.is_time_due(now)
-            || self.cross_shard.must_forget()
+            || self.coordinator.must_forget()
             // Locked keys cannot be evicted. Each entry tries it nevertheless.
             || self.dataset.must_evict() && !self.dataset.has_locks();
         has_capacity && self.queue.paused_until().is_none() && has_work
@@ -145,7 +144,7 @@ impl SpeculativeReplica {
                 coverage_points::EXPIRED_UNSENT.reach();
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
             } else if let Some(request) = self.pass_locks(request, &mut batch, out)
-                && !self.execute_any(now, request, &mut batch, out)
+                && !self.execute_any(now, term, request, &mut batch, out)
             {
                 break;
             }
@@ -185,7 +184,7 @@ impl SpeculativeReplica {
             self.timers.proposed_at = now;
             let changed_keys = self.dataset.changed_keys(&batch.effects);
             self.propose(term, before, entry, changed_keys, out);
-            self.cross_shard.on_proposed(self.in_flight.newest());
+            self.coordinator.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind);
             None
         } else if batch.responses.is_empty() || self.leadership.is_sole_in(term) {
@@ -253,19 +252,19 @@ impl SpeculativeReplica {
     fn split(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
         coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
-        self.cross_shard.on_too_long(batch.taken == 1);
+        self.coordinator.on_too_long(batch.taken == 1);
         let mut responses = batch.responses;
         if batch.taken == 1
             // The responses to the blocking commands that it served are before its own.
             && let Some((request, response)) = responses.pop()
         {
-            let count = if let Response::Replies(replies) = response { replies.len() } else { 1 };
+            let count = if let ShardResponse::Replies(replies) = response { replies.len() } else { 1 };
             let refusal = Reply::error(if count == 1 {
                 "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)"
             } else {
                 "ERR nothing was done: these commands together change more data than one log entry can carry (48 MiB); use shorter pipelines or transactions"
             });
-            let body = Response::Replies(vec![refusal; count]);
+            let body = request.body.refusal(refusal);
             self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
         }
         self.queue.split(responses.len());
@@ -276,22 +275,26 @@ impl SpeculativeReplica {
     fn execute_any(
         &mut self,
         now: Time,
+        term: Term,
         request: RedisRequest,
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) -> bool {
-        if request.body.runs_scripts() {
-            return self.execute_scripts(now, request, batch, out);
-        }
-        if let Some(reply) = self.execute_barrier(&request.body, batch) {
-            batch.responses.push((request, Response::Replies(vec![reply])));
-            // The entry has only one kind.
-            return false;
-        }
-        if matches!(request.body, Request::CrossShard(_) | Request::Shard(_)) {
-            self.execute_cross_shard(now, request, batch, out);
-        } else {
-            self.execute(now, request, batch, out);
+        match &request.body {
+            body if body.runs_scripts() => return self.execute_scripts(now, request, batch, out),
+            ShardRequest::Barrier(step) => {
+                let response = self.execute_barrier(step, batch);
+                batch.responses.push((request, response));
+                // The entry has only one kind.
+                return false;
+            }
+            ShardRequest::Lock { .. }
+            | ShardRequest::Unlock { .. }
+            | ShardRequest::Coordinate(_)
+            | ShardRequest::Prepare { .. }
+            | ShardRequest::Finish { .. }
+            | ShardRequest::Query { .. } => self.execute_cross_shard(now, term, request, batch, out),
+            _ => self.execute(now, request, batch, out),
         }
         true
     }
@@ -304,8 +307,7 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) {
-        let SpeculativeReplica { dataset, waiters, rng, .. } = self;
-        if let Err(origin) = (Execution { dataset, waiters, rng, batch }).execute(now, request) {
+        if let Err(origin) = self.execution(batch).execute(now, request) {
             coverage_points::REFUSED_OVERLOADED.reach();
             self.respond(origin, Err(RequestFailure::Overloaded), out);
         }
@@ -323,8 +325,7 @@ impl SpeculativeReplica {
             // After a change of leader, the receiver may know the response from the log already, and have put it back.
             if term == self.leadership.term()
                 && request.is_canceled()
-                && let Some(command) = request.body.waiting().cloned()
-                && let Some(requeue) = Request::requeue(command, response.clone())
+                && let Some(requeue) = request.body.requeue(&response)
             {
                 // The receiver would do the same, but later.
                 let deadline = Time(u64::MAX);
@@ -356,7 +357,7 @@ impl SpeculativeReplica {
                 late.extend(is_late(request).then_some((request.origin, failure)));
                 !is_late(request)
             });
-            let others = self.cross_shard.lock_queue.drop_unless(|request| {
+            let others = self.participant.drop_unless(|request| {
                 late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
                 !is_late(request)
             });
@@ -370,7 +371,7 @@ impl SpeculativeReplica {
             self.timers.sweep_at = None;
         }
         let is_idle = self.queue.is_empty() && self.held.is_empty() && self.fresh_reads.len() == 0;
-        let is_idle = is_idle && self.cross_shard.lock_queue.is_empty() && !self.has_transactions();
+        let is_idle = is_idle && !self.has_transactions();
         if self.timers.sweep_at.is_none() && !is_idle {
             self.timers.sweep_at = Some(now + SWEEP_INTERVAL);
         }
@@ -379,15 +380,15 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{MachineEffect, RedisRequest, RedisResponse, SpeculativeReplica, TIME_INTERVAL, ToGroup};
+    use super::{MachineEffect, RedisRequest, SpeculativeReplica, TIME_INTERVAL, ToGroup};
     use crate::input::Input;
     use crate::machine::redis::speculative_replica::CacheLimit;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
     use quorate_redis_data::{
-        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, Request, Response,
-        STEPS_MAX, ShardRequest, Supervisor, TransactionId,
+        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, STEPS_MAX, ShardRequest,
+        ShardResponse, Step, Supervisor, TransactionId, Vote,
     };
     use quorate_resp::Reply;
     use quorate_table::MemoryTables;
@@ -425,7 +426,7 @@ mod tests {
         /// Sends one request that creates these keys, with an expiry.
         fn send_keys(&mut self, now: Time, numbers: std::ops::Range<u32>) {
             let set = |number: u32| command(&[b"SET", &number.to_be_bytes(), b"x", b"EX", b"900"]);
-            self.send(now, Origin::Here(1), Request::Commands(numbers.map(set).collect()));
+            self.send(now, Origin::Here(1), ShardRequest::Commands(numbers.map(set).collect()));
         }
 
         fn request(&mut self, now: Time, client: u64, args: &[&[u8]]) -> Vec<(u64, Reply)> {
@@ -433,12 +434,12 @@ mod tests {
         }
 
         fn request_all(&mut self, now: Time, origin: Origin, commands: &[&[&[u8]]]) -> Vec<(u64, Reply)> {
-            let body = Request::Commands(commands.iter().map(|args| command(args)).collect());
+            let body = ShardRequest::Commands(commands.iter().map(|args| command(args)).collect());
             self.send(now, origin, body);
             self.work(now)
         }
 
-        fn send(&mut self, now: Time, origin: Origin, body: Request) {
+        fn send(&mut self, now: Time, origin: Origin, body: ShardRequest) {
             let requests = vec![RedisRequest {
                 origin,
                 body,
@@ -482,8 +483,12 @@ mod tests {
             };
             match message {
                 ToGroup::Respond { number: sequence, response, .. } => {
-                    let Ok(RedisResponse { body: Response::Replies(replies), .. }) = response else {
-                        panic!("{response:?}")
+                    let replies = match response.map(|response| response.body) {
+                        Ok(ShardResponse::Replies(replies)) => replies,
+                        Ok(ShardResponse::Vote(Vote::Prepared(replies))) => vec![Reply::Array(replies)],
+                        Ok(ShardResponse::Refused(refusal)) => vec![refusal.reply()],
+                        Ok(other) => vec![Reply::Bulk(format!("{other:?}").into())],
+                        Err(failure) => panic!("{failure}"),
                     };
                     out.extend(replies.into_iter().map(|reply| (sequence, reply)));
                 }
@@ -504,20 +509,18 @@ mod tests {
     #[test]
     fn a_read_of_all_keys_waits_for_prepared_transactions_and_delays_only_new_ones() {
         let (mut leader, now, other) = (Leader::new(), Time(1), Origin::Member(NodeId(2), 9));
-        let id = |number| TransactionId { decider: 1, term: Term(1), number };
+        let id = |number| TransactionId { coordinator: 1, term: Term(1), number };
         let prepare = |leader: &mut Leader, number, key| {
-            let commands = vec![command(&[b"SET", key, b"1"])];
-            let prepare =
-                ShardRequest::Prepare { id: id(number), waits: false, watched: Vec::new(), commands };
-            leader.send(now, other, Request::Shard(prepare));
+            let step = Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"SET", key, b"1"])] });
+            leader.send(now, other, ShardRequest::Prepare { id: id(number), waits: false, step, lock: None });
             leader.work(now)
         };
         assert_eq!(prepare(&mut leader, 1, b"a"), [(9, Reply::Array(vec![Reply::OK]))]);
         assert_eq!(leader.request(now, 1, &[b"DBSIZE"]), []);
         assert_eq!(leader.request(now, 2, &[b"SET", b"b", b"1"]), [(2, Reply::OK)]);
-        assert_eq!(prepare(&mut leader, 2, b"c"), [(9, Reply::Null)]);
-        leader.send(now, other, Request::Shard(ShardRequest::Finish { id: id(1), commits: true }));
-        assert_eq!(leader.work(now), [(9, Reply::OK), (1, Reply::Integer(2))]);
+        assert_eq!(prepare(&mut leader, 2, b"c"), [(9, Reply::text("Vote(Locked)"))]);
+        leader.send(now, other, ShardRequest::Finish { id: id(1), commits: true });
+        assert_eq!(leader.work(now), [(9, Reply::text("Done")), (1, Reply::Integer(2))]);
     }
 
     #[test]
@@ -541,7 +544,7 @@ mod tests {
         leader.request(now, 1, &[b"SADD", b"s", b"x"]);
         let costly = || command(&[b"SRANDMEMBER", b"s", b"-50000"]);
         for client in [1, 2] {
-            leader.send(now, Origin::Here(client), Request::Commands(vec![costly(), costly()]));
+            leader.send(now, Origin::Here(client), ShardRequest::Commands(vec![costly(), costly()]));
         }
         let clients =
             |replies: Vec<(u64, Reply)>| Vec::from_iter(replies.into_iter().map(|(client, _)| client));
@@ -568,7 +571,7 @@ mod tests {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         leader.replica.dataset.set_interest(Some(Arc::new(Everybody)));
         let script = b"redis.call('SET', 'k', 'v', 'PX', 5) return redis.call('PUBLISH', 'news', 'x')";
-        leader.send(now, Origin::Here(1), Request::Commands(vec![command(&[b"EVAL", script, b"0"])]));
+        leader.send(now, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"EVAL", script, b"0"])]));
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
         let is_published = |effect: &MachineEffect| matches!(effect, MachineEffect::PublishMessages { .. });
@@ -596,7 +599,11 @@ mod tests {
         let is_refusal =
             |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
         assert!(matches!(&replies[..], [(7, reply)] if is_refusal(reply)));
-        leader.send(now, member, Request::Transaction { watched: Vec::new(), commands: vec![command(pop)] });
+        leader.send(
+            now,
+            member,
+            ShardRequest::Transaction { watched: Vec::new(), commands: vec![command(pop)] },
+        );
         assert!(matches!(&leader.work(now)[..], [(7, reply)] if is_refusal(reply)));
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(2))]);
         assert_eq!(leader.request(now, 1, pop).len(), 1, "the limit does not apply to clients of the leader");
@@ -653,7 +660,7 @@ mod tests {
         let script = b"redis.call('RPUSH', 'l', 'x', 'y') return redis.call('INCR', 'a')";
         let requests: [&[&[u8]]; 3] = [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GET", b"a"]];
         for (client, args) in (1..).zip(requests) {
-            leader.send(now, Origin::Here(client), Request::Commands(vec![command(args)]));
+            leader.send(now, Origin::Here(client), ShardRequest::Commands(vec![command(args)]));
         }
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
@@ -684,7 +691,7 @@ mod tests {
         let left = leave(&mut leader);
         assert!(matches!(left[..], [MachineEffect::Respond { response: Err(_), .. }]), "{left:?}");
         assert_eq!(leader.request(now, 1, pop), []);
-        leader.send(now, Origin::Here(2), Request::Commands(vec![command(&[b"RPUSH", b"l", b"x"])]));
+        leader.send(now, Origin::Here(2), ShardRequest::Commands(vec![command(&[b"RPUSH", b"l", b"x"])]));
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
         assert!(leave(&mut leader).is_empty(), "its response waits for the log");
@@ -698,17 +705,39 @@ mod tests {
     fn scripts_and_commands_wait_for_a_key_of_a_prepared_transaction() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         let (id, other) =
-            (TransactionId { decider: 1, term: Term(1), number: 1 }, Origin::Member(NodeId(2), 7));
+            (TransactionId { coordinator: 1, term: Term(1), number: 1 }, Origin::Member(NodeId(2), 7));
         let (watched, commands) = (Vec::new(), vec![command(&[b"INCR", b"a"])]);
-        let prepare = ShardRequest::Prepare { id, waits: false, watched, commands };
-        leader.send(now, other, Request::Shard(prepare));
+        leader.send(
+            now,
+            other,
+            ShardRequest::Prepare {
+                id,
+                waits: false,
+                step: Box::new(Step { watched, commands }),
+                lock: None,
+            },
+        );
         assert_eq!(leader.work(now), [(7, Reply::Array(vec![Reply::Integer(1)]))]);
         assert_eq!(leader.request(now, 1, &[b"GET", b"b"]), [(1, Reply::Null)]);
         assert_eq!(leader.request(now, 2, &[b"EVAL", b"return redis.call('GET', 'a')", b"0"]), []);
-        assert_eq!(leader.request(now, 3, &[b"GET", b"b"]), []);
-        leader.send(now, other, Request::Shard(ShardRequest::Finish { id, commits: true }));
-        let expect = [(7, Reply::OK), (2, Reply::Bulk("1".into())), (3, Reply::Null)];
+        assert_eq!(leader.request(now, 3, &[b"GETDEL", b"b"]), []);
+        leader.send(now, other, ShardRequest::Finish { id, commits: true });
+        let expect = [(7, Reply::text("Done")), (2, Reply::Bulk("1".into())), (3, Reply::Null)];
         assert_eq!(leader.work(now), expect);
+    }
+
+    #[test]
+    fn a_script_waits_if_it_writes_an_undeclared_key_that_a_router_has_locked() {
+        let (mut leader, now, id) = (Leader::new(), Time::from_millis(1), quorate_redis_data::LockId(1));
+        leader.send(
+            now,
+            Origin::Here(1),
+            ShardRequest::Lock { id, keys: vec![(0, "a".into())], duration_ms: 1_000 },
+        );
+        assert_eq!(leader.work(now).len(), 1);
+        assert_eq!(leader.request(now, 2, &[b"EVAL", b"return redis.call('INCR', 'a')", b"0"]), []);
+        assert_eq!(leader.request(now, 3, &[b"GET", b"a"]), [(3, Reply::Null)]);
+        assert_eq!(leader.work(Time::from_millis(1_001)), [(2, Reply::Integer(1))]);
     }
 
     #[test]
@@ -739,7 +768,7 @@ mod tests {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
         leader.request(now, 2, &[b"RPUSH", b"l", b"x"]);
         let member = Origin::Member(NodeId(2), 7);
-        leader.send(now, member, Request::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]));
+        leader.send(now, member, ShardRequest::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]));
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
         leader.replica.on_message(now, ToMachine::Forget { origin: member }, &mut effects);
@@ -752,14 +781,13 @@ mod tests {
     #[test]
     fn a_replaced_leader_returns_what_it_should_have_put_back() {
         let (mut leader, now) = (Leader::new(), Time::from_millis(1));
-        let pop = command(&[b"BLPOP", b"l", b"0"]);
+        let pop = ShardRequest::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]);
         let taken = Reply::Array(vec![Reply::Bulk("l".into()), Reply::Bulk("x".into())]);
-        let requeue =
-            Request::requeue(pop.clone(), Response::Replies(vec![taken])).expect("something was taken");
+        let requeue = pop.requeue(&ShardResponse::Replies(vec![taken])).expect("something was taken");
         let member = Origin::Member(NodeId(2), 7);
         leader.send(now, member, requeue.clone());
         assert_eq!(leader.work(now), [(7, Reply::Integer(1))]);
-        assert_eq!(Request::requeue(pop.clone(), Response::Replies(vec![Reply::Integer(1)])), None);
+        assert_eq!(pop.requeue(&ShardResponse::Replies(vec![Reply::Integer(1)])), None);
         leader.send(now, member, requeue.clone());
         let mut effects = Vec::new();
         leader.replica.on_role(Term(2), false, &mut effects);
@@ -773,7 +801,7 @@ mod tests {
         else {
             panic!("{effects:?}")
         };
-        assert_eq!(Request::requeue(pop, response.body.clone()), Some(requeue));
+        assert_eq!(pop.requeue(&response.body), Some(requeue));
     }
 
     #[test]
@@ -787,7 +815,11 @@ mod tests {
             });
             let refused = refused.count();
             let set: Vec<Command> = vec![command(&[b"GET", b"0"]), command(&[b"SET", b"a", b"b"])];
-            leader.send(now, Origin::Here(2), Request::Transaction { watched: Vec::new(), commands: set });
+            leader.send(
+                now,
+                Origin::Here(2),
+                ShardRequest::Transaction { watched: Vec::new(), commands: set },
+            );
             let [(2, reply)] = &leader.work(now)[..] else { panic!("a transaction has a reply") };
             let is_refused = matches!(reply, Reply::Error(text) if text.starts_with(b"EXECABORT"));
             let status = leader.replica.status();
@@ -840,7 +872,7 @@ mod tests {
             panic!("{effects:?}")
         };
         leader.send(now, Origin::Member(NodeId(2), 7), requests[0].body.clone());
-        leader.send(now, Origin::Member(NodeId(3), 7), Request::Shrink(CacheShare(900_000)));
+        leader.send(now, Origin::Member(NodeId(3), 7), ShardRequest::Shrink(CacheShare(900_000)));
         for (now, limit) in [(now, 50_000), (Time::from_millis(9_000), 100_000)] {
             leader.send_keys(now, 0..1_000);
             leader.work(now);

@@ -6,16 +6,21 @@ use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::waiters::Waiters;
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, MissingKeys, OptimisticRequest, Outcome, Request, ResourceLimit,
-    Response, Savepoint, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
+    Command, Dataset, Effect, Evaluated, Group, Outcome, Refusal, ResourceLimit, Savepoint, ShardRequest,
+    ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
 
 /// The maximum size of the changes of a dry run, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
-const TOO_LARGE: &str = "ERR nothing was done: the keys are in several shards of this keyspace, and their values are too large (16 MiB in \
-                         total). Put the same {tag} into the names of all keys";
+
+/// Why a command has no reply.
+enum Unfinished {
+    Blocks,
+    /// Its script needs something from another shard. It has changed nothing.
+    Lacks(Refusal),
+}
 
 /// Requests that are executed together, and the effects that become one entry.
 pub(super) struct Batch {
@@ -29,7 +34,7 @@ pub(super) struct Batch {
     pub kind: EntryKind,
     /// How many requests were taken from the queue.
     pub taken: usize,
-    pub responses: Vec<(RedisRequest, Response)>,
+    pub responses: Vec<(RedisRequest, ShardResponse)>,
 }
 
 impl Batch {
@@ -54,87 +59,114 @@ impl Execution<'_> {
     /// The origin of a request that cannot wait, because too many clients do. It has changed nothing.
     pub fn execute(&mut self, now: Time, request: RedisRequest) -> Result<(), Origin> {
         let mut reply_limit = ReplyLimit::new(request.origin, self.dataset);
+        let at = self.batch.at;
         let response = match &request.body {
-            Request::Commands(commands) => {
+            ShardRequest::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for it.
                 let may_wait = request.may_wait() && request.deadline > now;
-                let mut replies = Vec::with_capacity(commands.len());
-                for (at, command) in commands.iter().enumerate() {
-                    if at > 0 && !reply_limit.is_left_for(command, self.dataset) {
-                        break;
-                    }
-                    if at > 0 && at % TOGETHER == 0 {
-                        self.dataset.read_ahead(commands[at..].iter().take(TOGETHER));
-                    }
-                    let Some(reply) = self.run(command, may_wait, &mut reply_limit) else {
-                        return self.waiters.wait(self.dataset, request);
-                    };
-                    if MissingKeys::is(&reply) {
-                        // The script runs again elsewhere, and the next commands must follow it.
-                        replies.resize(commands.len(), reply);
-                        break;
-                    }
-                    replies.push(reply);
+                match self.run_all(commands, may_wait, &mut reply_limit) {
+                    Some(response) => response,
+                    None => return self.waiters.wait(self.dataset, request),
                 }
-                Response::Replies(replies)
             }
-            Request::Watch(keys) => Response::Watching(self.watch(keys)),
-            Request::Transaction { watched, commands } => {
-                Response::Replies(vec![self.run_transaction(None, watched, commands, &mut reply_limit)])
+            ShardRequest::Watch(keys) => self.watch(keys),
+            ShardRequest::Transaction { watched, commands } => {
+                let replies = self.run_transaction(None, watched, commands, &mut reply_limit);
+                replies.map_or_else(ShardResponse::Refused, |replies| {
+                    ShardResponse::Replies(vec![Reply::Array(replies)])
+                })
             }
-            Request::Requeue { command, reply } => {
+            ShardRequest::Requeue { command, reply } => {
                 coverage_points::TAKEN_REQUEUED.reach();
-                let evaluated = self.dataset.requeue(self.batch.at, command, reply);
+                let evaluated = self.dataset.requeue(at, command, reply);
                 let Outcome::Reply(reply) = self.take_effects(evaluated) else {
                     unreachable!("putting something back does not block")
                 };
-                Response::Replies(vec![reply])
+                ShardResponse::Replies(vec![reply])
             }
-            Request::Optimistic(request) => self.run_optimistic(request, &mut reply_limit),
-            Request::CrossShard(_) | Request::Shard(_) | Request::Barrier(_) | Request::Shrink(_) => {
-                unreachable!("other modules execute them")
+            ShardRequest::ReadValues { watched, keys, len_max_bytes } => {
+                let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
+                let values = is_unchanged.and_then(|_| self.dataset.read_values(at, keys, *len_max_bytes));
+                values.map_or_else(ShardResponse::Refused, ShardResponse::Values)
             }
-            Request::Session { .. } | Request::ReadRows { .. } => {
-                Response::Replies(vec![Reply::error("ERR this keyspace has a leader")])
+            ShardRequest::DryRun { values, commands } => {
+                self.batch.effects.extend(self.dataset.store_scripts(at, commands));
+                let result =
+                    self.dataset.dry_run(at, self.rng.next_u64(), values, commands, DRY_RUN_LEN_MAX_BYTES);
+                result.map_or_else(ShardResponse::Refused, ShardResponse::DryRun)
             }
+            // Other modules execute the rest, except what only replicas without a leader understand.
+            other => other.refusal(Reply::error("ERR this keyspace has a leader")),
         };
         self.batch.responses.push((request, response));
         Ok(())
     }
 
-    /// The reply to a command. `None` if it blocks, and may.
-    fn run(&mut self, command: &Command, may_wait: bool, reply_limit: &mut ReplyLimit) -> Option<Reply> {
+    /// The response to independent commands. `None` if the only one blocks, and may.
+    fn run_all(
+        &mut self,
+        commands: &[Command],
+        may_wait: bool,
+        reply_limit: &mut ReplyLimit,
+    ) -> Option<ShardResponse> {
+        let mut replies = Vec::with_capacity(commands.len());
+        for (at, command) in commands.iter().enumerate() {
+            if at > 0 && !reply_limit.is_left_for(command, self.dataset) {
+                break;
+            }
+            if at > 0 && at % TOGETHER == 0 {
+                self.dataset.read_ahead(commands[at..].iter().take(TOGETHER));
+            }
+            match self.run(command, may_wait, reply_limit) {
+                Ok(reply) => replies.push(reply),
+                Err(Unfinished::Blocks) => return None,
+                // The router continues the script, and the next commands must follow it.
+                Err(Unfinished::Lacks(refusal)) => return Some(ShardResponse::Stopped { replies, refusal }),
+            }
+        }
+        Some(ShardResponse::Replies(replies))
+    }
+
+    fn run(
+        &mut self,
+        command: &Command,
+        may_wait: bool,
+        reply_limit: &mut ReplyLimit,
+    ) -> Result<Reply, Unfinished> {
         let (at, seed) = (self.batch.at, self.rng.next_u64());
         if command.spec().is_read() {
             let reply = self.dataset.read(at, seed, command);
-            return Some(reply_limit.take(&reply, self.dataset).err().unwrap_or(reply));
+            return Ok(reply_limit.take(&reply, self.dataset).err().unwrap_or(reply));
         }
         if command.spec().may_take_memory() && self.dataset.is_full() {
-            return Some(ResourceLimit::Memory.refusal());
+            return Ok(ResourceLimit::Memory.refusal());
         }
         if command.spec().may_wait() && !may_wait {
             // Commands of a transaction never block, so this one becomes a transaction.
-            let commands = vec![command.clone()];
-            return match self.run_transaction(None, &[], &commands, reply_limit) {
-                // After waiting, Redis always returns the null of arrays.
-                Reply::Array(only) if only == [Reply::Null] => Some(Reply::NullArray),
-                Reply::Array(mut only) => only.pop(),
-                refusal => Some(refusal),
+            let replies = self.run_transaction(None, &[], std::slice::from_ref(command), reply_limit);
+            // After waiting, Redis always returns the null of arrays.
+            let only = |mut replies: Vec<Reply>| {
+                replies.pop().filter(|reply| *reply != Reply::Null).unwrap_or(Reply::NullArray)
             };
+            return Ok(replies.map_or_else(Refusal::reply, only));
         }
         let before = self.dataset.savepoint();
         let evaluated = self.dataset.evaluate(at, seed, command);
-        if let Outcome::Reply(reply) = &evaluated.outcome {
-            // A script can also return this error by itself.
-            let missing = MissingKeys::is(reply).then(MissingKeys::reply);
-            if let Some(refusal) = missing.or_else(|| reply_limit.take(reply, self.dataset).err()) {
-                self.dataset.retract(before);
-                return Some(refusal);
-            }
+        if command.spec().group == Group::Script
+            && let Some(missing) = self.dataset.take_missing()
+        {
+            self.dataset.retract(before);
+            return Err(Unfinished::Lacks(missing));
+        }
+        if let Outcome::Reply(reply) = &evaluated.outcome
+            && let Err(refusal) = reply_limit.take(reply, self.dataset)
+        {
+            self.dataset.retract(before);
+            return Ok(refusal);
         }
         match self.take_effects(evaluated) {
-            Outcome::Reply(reply) => Some(reply),
-            Outcome::WouldBlock { .. } => None,
+            Outcome::Reply(reply) => Ok(reply),
+            Outcome::WouldBlock { .. } => Err(Unfinished::Blocks),
         }
     }
 
@@ -148,59 +180,41 @@ impl Execution<'_> {
             let Evaluated { outcome, effects: more } = served.evaluated;
             self.batch.effects.extend(more);
             let Outcome::Reply(reply) = outcome else { unreachable!("a command that is served has a reply") };
-            self.batch.responses.push((request, Response::Replies(vec![reply])));
+            self.batch.responses.push((request, ShardResponse::Replies(vec![reply])));
         }
         outcome
     }
 
-    /// Executes a step that changes nothing.
-    fn run_optimistic(&mut self, request: &OptimisticRequest, reply_limit: &mut ReplyLimit) -> Response {
-        let refusal = match request {
-            OptimisticRequest::Read { watched, keys, len_max_bytes } => {
-                match self.dataset.read_states(keys, *len_max_bytes) {
-                    Some(commands) => self.run_transaction(None, watched, &commands, reply_limit),
-                    None => Reply::error(TOO_LARGE),
-                }
-            }
-            OptimisticRequest::DryRun { state, commands } => {
-                let seed = self.rng.next_u64();
-                self.batch.effects.extend(self.dataset.store_scripts(self.batch.at, commands));
-                match self.dataset.dry_run(self.batch.at, seed, state, commands, DRY_RUN_LEN_MAX_BYTES) {
-                    Some(response) => return response,
-                    None => Reply::error(TOO_LARGE),
-                }
-            }
-            OptimisticRequest::Write { .. } => unreachable!("`cross_shard` executes it"),
-        };
-        Response::Replies(vec![refusal])
-    }
-
-    fn watch(&self, keys: &[(u16, Bytes)]) -> Vec<Watched> {
+    /// The versions of these databases and keys.
+    pub fn watch(&self, keys: &[(u16, Bytes)]) -> ShardResponse {
         let watched = |(database, key): &(u16, Bytes)| Watched {
             epoch: self.batch.epoch,
             database: *database,
             key: key.clone(),
             version: self.dataset.version(*database, key, self.batch.at),
         };
-        keys.iter().map(watched).collect()
+        ShardResponse::Watching(keys.iter().map(watched).collect())
     }
 
-    /// The reply to a transaction. With an id, it is only prepared, and its effects are not applied yet.
+    /// The replies to the commands of a transaction. With an id, it is only prepared, and its effects are not applied yet.
+    ///
+    /// # Errors
+    /// If nothing was done.
     pub fn run_transaction(
         &mut self,
         prepared: Option<TransactionId>,
         watched: &[Watched],
         commands: &[Command],
         reply_limit: &mut ReplyLimit,
-    ) -> Reply {
+    ) -> Result<Vec<Reply>, Refusal> {
         // Versions of another leader cannot be compared: the keys may have changed since.
         let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
         bug!(WatchOutlivesLeader, is_of_other_leader = false);
         if is_of_other_leader {
-            return Reply::NullArray;
+            return Err(Refusal::Changed);
         }
         if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
-            return ResourceLimit::Memory.transaction_refusal();
+            return Err(Refusal::Error(ResourceLimit::Memory.transaction_refusal()));
         }
         let watched = watched.iter().map(|one| (one.database, one.key.clone(), one.version)).collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
@@ -210,25 +224,18 @@ impl Execution<'_> {
             Some(id) => self.dataset.prepare(at, seed, id, &transaction, len_max_bytes),
             None => self.dataset.evaluate_short(at, seed, &transaction, len_max_bytes),
         };
-        let Some(evaluated) = evaluated else {
-            self.dataset.retract(before);
-            return reply_limit.refusal();
+        let accepted = match (self.dataset.take_missing(), evaluated) {
+            (Some(missing), _) => Err(missing),
+            (None, None) => Err(Refusal::Error(reply_limit.refusal())),
+            (None, Some(evaluated)) => match &evaluated.outcome {
+                Outcome::Reply(reply) => {
+                    reply_limit.take(reply, self.dataset).map(|()| evaluated).map_err(Refusal::Error)
+                }
+                Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
+            },
         };
-        if matches!(&evaluated.outcome, Outcome::Reply(Reply::Array(all)) if all.iter().any(MissingKeys::is))
-        {
-            self.dataset.retract(before);
-            return MissingKeys::reply();
-        }
-        if let Outcome::Reply(reply) = &evaluated.outcome
-            && let Err(refusal) = reply_limit.take(reply, self.dataset)
-        {
-            self.dataset.retract(before);
-            return refusal;
-        }
-        match self.take_effects(evaluated) {
-            Outcome::Reply(reply) => reply,
-            Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
-        }
+        let evaluated = accepted.inspect_err(|_| self.dataset.retract(before))?;
+        self.take_effects(evaluated).of_transaction()
     }
 }
 
@@ -236,7 +243,7 @@ impl Execution<'_> {
 mod tests {
     use super::{Batch, Execution, Waiters};
     use crate::redis_messages::{Origin, RedisRequest};
-    use quorate_redis_data::{Command, Dataset, Request, Response, UnixMs, Watched};
+    use quorate_redis_data::{Command, Dataset, Refusal, ShardRequest, ShardResponse, UnixMs, Watched};
     use quorate_resp::Reply;
     use quorate_types::{Bug, Bytes, Rng, Time};
 
@@ -248,7 +255,11 @@ mod tests {
 
     /// Executes these requests in one batch of the leadership `epoch`. Returns the responses, and the number of
     /// effects.
-    fn run(dataset: &mut Dataset, epoch: u64, bodies: Vec<Request>) -> (Vec<(Origin, Response)>, usize) {
+    fn run(
+        dataset: &mut Dataset,
+        epoch: u64,
+        bodies: Vec<ShardRequest>,
+    ) -> (Vec<(Origin, ShardResponse)>, usize) {
         dataset.record();
         let (at, before) = (UnixMs(1_000), dataset.savepoint());
         let mut batch = Batch::new(at, epoch, before, Vec::new());
@@ -267,11 +278,11 @@ mod tests {
     #[test]
     fn a_client_that_waits_is_served_before_the_response_to_who_served_it() {
         let bodies = [["BLPOP l 0"].as_slice(), &["RPUSH l x"], &["LLEN l"]];
-        let bodies = bodies.map(|lines| Request::Commands(commands(lines))).to_vec();
+        let bodies = bodies.map(|lines| ShardRequest::Commands(commands(lines))).to_vec();
         let (responses, effects) = run(&mut Dataset::new(1), 1, bodies);
         let clients: Vec<Origin> = responses.iter().map(|(origin, _)| *origin).collect();
         assert_eq!((clients, effects), ([1, 2, 3].map(Origin::Here).to_vec(), 2));
-        assert_eq!(responses[2].1, Response::Replies(vec![Reply::Integer(0)]));
+        assert_eq!(responses[2].1, ShardResponse::Replies(vec![Reply::Integer(0)]));
     }
 
     #[test]
@@ -283,19 +294,20 @@ mod tests {
     #[test]
     fn a_transaction_fails_if_another_leader_knows_what_was_watched() {
         let mut dataset = Dataset::new(1);
-        let (watching, _) = run(&mut dataset, 1, vec![Request::Watch(vec![(0, Bytes::from_static(b"a"))])]);
-        let [(_, Response::Watching(watched))] = &watching[..] else { panic!("{watching:?}") };
+        let (watching, _) =
+            run(&mut dataset, 1, vec![ShardRequest::Watch(vec![(0, Bytes::from_static(b"a"))])]);
+        let [(_, ShardResponse::Watching(watched))] = &watching[..] else { panic!("{watching:?}") };
         let mut set = |epoch, watched: Vec<Watched>| {
             let (responses, _) = run(
                 &mut dataset,
                 epoch,
-                vec![Request::Transaction { watched, commands: commands(&["SET a 1"]) }],
+                vec![ShardRequest::Transaction { watched, commands: commands(&["SET a 1"]) }],
             );
             responses[0].1.clone()
         };
-        assert_eq!(set(2, watched.clone()), Response::Replies(vec![Reply::NullArray]));
-        let done = Response::Replies(vec![Reply::Array(vec![Reply::OK])]);
+        assert_eq!(set(2, watched.clone()), ShardResponse::Refused(Refusal::Changed));
+        let done = ShardResponse::Replies(vec![Reply::Array(vec![Reply::OK])]);
         assert_eq!(set(1, watched.clone()), done);
-        assert_eq!(set(1, watched.clone()), Response::Replies(vec![Reply::NullArray]), "it has changed");
+        assert_eq!(set(1, watched.clone()), ShardResponse::Refused(Refusal::Changed), "it has changed");
     }
 }

@@ -24,7 +24,7 @@ use crate::machine::redis::used_keys::UsedKeys;
 use crate::read_rounds::ReadRounds;
 use crate::redis_messages::RedisResponse;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
-use quorate_redis_data::{Eviction, Request, Response, TOGETHER, UnixMs};
+use quorate_redis_data::{Eviction, ShardRequest, ShardResponse, TOGETHER, UnixMs};
 use quorate_types::{Term, Time, bug};
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl FreshReads {
 }
 
 fn is_read(request: &RedisRequest) -> bool {
-    matches!(request.body, Request::Commands(_)) && request.body.is_read()
+    matches!(request.body, ShardRequest::Commands(_)) && request.body.is_read()
 }
 
 impl SpeculativeReplica {
@@ -128,8 +128,6 @@ impl SpeculativeReplica {
             } else if matches!(request.origin, Origin::Member(..)) {
                 // The member that forwarded it will find the new leader.
                 self.decline(request, out);
-            } else if self.cross_shard.can_read(&request) {
-                self.begin_reading(request, 0, out);
             } else if is_read && may_wait {
                 waiting.push(request);
             } else {
@@ -166,7 +164,7 @@ impl SpeculativeReplica {
         &mut self,
         now: Time,
         term: Term,
-        responses: &[(RedisRequest, Response)],
+        responses: &[(RedisRequest, ShardResponse)],
         out: &mut Vec<MachineEffect>,
     ) -> Option<u64> {
         let mut requests = responses.iter().map(|(request, _)| request);
@@ -186,6 +184,13 @@ impl SpeculativeReplica {
         if let Some((_, at)) = self.fresh_reads.proof.take_if(|(round, _)| *round <= confirmed) {
             self.fresh_reads.local.on_proved(now, at);
         }
+    }
+
+    /// Whether a read must wait until a transaction is finished.
+    fn reads_locked_key(&self, request: &RedisRequest, at: UnixMs) -> bool {
+        bug!(FollowerIgnoresLocks, return false);
+        self.dataset.has_prepared()
+            && request.commands().iter().any(|command| self.dataset.is_blocked(command, at))
     }
 
     /// Executes reads on the committed data. Returns those that must wait for a transaction, at the leader.
@@ -224,7 +229,7 @@ impl SpeculativeReplica {
                     let reply = self.dataset.read(at, self.rng.next_u64(), command);
                     replies.push(reply_limit.take(&reply, &self.dataset).err().unwrap_or(reply));
                 }
-                let body = Response::Replies(replies);
+                let body = ShardResponse::Replies(replies);
                 self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
             }
         }
@@ -247,7 +252,7 @@ mod tests {
     use crate::redis_messages::RedisResponse;
     use crate::redis_messages::{ToGroup, ToMachine};
     use quorate_consensus::raft::Configuration;
-    use quorate_redis_data::{Command, Request, Response};
+    use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_table::{MemoryTables, Tables};
     use quorate_types::{Bytes, LogIndex, Term, Time};
@@ -286,7 +291,7 @@ mod tests {
 
     fn get(client: u64) -> Option<ToMachine> {
         let args = [b"GET".as_slice(), b"a"].map(Bytes::from_static).to_vec();
-        let body = Request::Commands(vec![Command::parse(args, 0).unwrap()]);
+        let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
         let request = RedisRequest {
             origin: Origin::Here(client),
             body,
@@ -320,7 +325,7 @@ mod tests {
             [
                 MachineEffect::Respond {
                     sequence,
-                    response: Ok(RedisResponse { body: Response::Replies(replies), .. }),
+                    response: Ok(RedisResponse { body: ShardResponse::Replies(replies), .. }),
                 },
             ] => {
                 assert_eq!(replies[..], [Reply::Null]);

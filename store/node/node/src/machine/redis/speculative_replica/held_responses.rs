@@ -4,7 +4,7 @@
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::pubsub::Message;
-use quorate_redis_data::{Request, Response, ShardRequest};
+use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::{Term, bug};
 use std::collections::VecDeque;
 
@@ -38,7 +38,7 @@ impl Condition {
 pub(super) struct HeldResponse {
     /// It is executed again if effects that it saw are undone.
     pub request: RedisRequest,
-    pub response: Response,
+    pub response: ShardResponse,
     /// The term in which this node executed the request.
     pub term: Option<Term>,
     until: Condition,
@@ -77,7 +77,7 @@ impl HeldResponses {
     /// Adds the responses to requests that were executed together in `term`, and the messages that they have published.
     pub fn hold(
         &mut self,
-        responses: Vec<(RedisRequest, Response)>,
+        responses: Vec<(RedisRequest, ShardResponse)>,
         messages: Vec<Message>,
         until: Condition,
         term: Option<Term>,
@@ -100,10 +100,7 @@ impl HeldResponses {
     pub fn take_response(&mut self, committed: u64, confirmed: u64) -> Option<HeldResponse> {
         let held = self.responses.front()?;
         let mut may_leave = held.until.holds(committed, confirmed);
-        bug!(
-            VoteSentEarly,
-            may_leave |= matches!(held.request.body, Request::Shard(ShardRequest::Prepare { .. }))
-        );
+        bug!(VoteSentEarly, may_leave |= matches!(held.request.body, ShardRequest::Prepare { .. }));
         if !may_leave {
             return None;
         }
@@ -159,7 +156,7 @@ impl HeldResponses {
 mod tests {
     use super::{Condition, HeldResponses};
     use crate::redis_messages::{Origin, RedisRequest};
-    use quorate_redis_data::{Request, Response};
+    use quorate_redis_data::{ShardRequest, ShardResponse};
     use quorate_types::{LogIndex, Time};
 
     /// Responses to clients with these numbers, and after which entry and round each one can leave.
@@ -168,14 +165,14 @@ mod tests {
         for (client, after, round) in all {
             let request = RedisRequest {
                 origin: Origin::Here(*client),
-                body: Request::Commands(Vec::new()),
+                body: ShardRequest::Commands(Vec::new()),
                 deadline: Time(9),
                 seen: LogIndex(0),
                 max_staleness: None,
                 is_repeated: false,
             };
             let until = Condition { after: *after, round: *round };
-            held.hold(vec![(request, Response::Replies(Vec::new()))], Vec::new(), until, None);
+            held.hold(vec![(request, ShardResponse::Replies(Vec::new()))], Vec::new(), until, None);
         }
         held.check_invariants();
         held

@@ -78,10 +78,10 @@ impl SpeculativeReplica {
         !runs_alone
     }
 
-    /// A script can use keys that it does not declare. If a cross-shard transaction has locked one of them, undoes the
+    /// A script can use keys that it does not declare. If a transaction or a router has locked one of them, undoes the
     /// script, which then waits.
     fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
-        if self.dataset.take_met_lock() {
+        if self.dataset.take_met_lock() || self.participant.is_violated_by(&batch.effects[before.effects..]) {
             coverage_points::SCRIPT_MET_LOCK.reach();
             let mut undone = before.undo(&mut self.dataset, batch);
             let script = undone.pop();

@@ -16,7 +16,7 @@
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
 //! | `fresh_reads` | executes reads on other replicas |
 //! | `long_scripts` | runs long-running scripts |
-//! | `cross_shard`, `lock_queue` | execute cross-shard transactions, and let requests wait for them |
+//! | `cross_shard` | executes the steps of cross-shard transactions |
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
@@ -35,7 +35,6 @@ mod fresh_reads;
 mod held_responses;
 mod in_flight;
 mod leadership;
-mod lock_queue;
 mod long_scripts;
 mod request_queue;
 mod senders;
@@ -48,13 +47,13 @@ use super::replicated_clock::ReplicatedClock;
 use super::rows::{Position, Rows};
 use super::script_supervisor::ScriptSupervisor;
 use super::status::RedisStatus;
+use super::transactions::{Coordinator, Participant};
 use super::waiters::Waiters;
 use crate::coverage_points;
-use crate::declaration::slots;
+use crate::declaration::{Durability, slots};
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use cache_limit::CacheLimit;
-use cross_shard::{CrossShard, ShardPosition};
 use evaluate::Timers;
 use fresh_reads::FreshReads;
 use held_responses::HeldResponses;
@@ -62,7 +61,8 @@ use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{
-    BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Request, Response, Savepoint, Supervisor, UnixMs,
+    BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Savepoint, ShardRequest, ShardResponse, Supervisor,
+    UnixMs,
 };
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -82,7 +82,12 @@ pub(crate) struct SpeculativeReplica {
     in_flight: InFlight,
     held: HeldResponses,
     waiters: Waiters,
-    cross_shard: CrossShard,
+    coordinator: Coordinator,
+    participant: Participant,
+    /// The Raft group of each shard. Empty if the keyspace is not sharded.
+    shard_groups: Arc<[GroupId]>,
+    /// The kind of the entries that prepare, decide and finish transactions.
+    transaction_entries: EntryKind,
     kept_responses: KeptResponses,
     rng: Rng,
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
@@ -118,10 +123,15 @@ impl SpeculativeReplica {
             queue: RequestQueue::default(),
             held: HeldResponses::default(),
             waiters: Waiters::new(),
-            cross_shard: CrossShard::new(
-                shard.map(|(position, groups)| ShardPosition::new(position, groups)),
-                options.durability,
-            ),
+            coordinator: Coordinator::new(shard.as_ref().map_or(0, |(number, _)| *number)),
+            participant: Participant::default(),
+            shard_groups: shard.map(|(_, groups)| groups).unwrap_or_default(),
+            // A power failure in one shard must not leave half of a transaction.
+            transaction_entries: if options.durability == Durability::Memory {
+                EntryKind::Synced
+            } else {
+                EntryKind::Plain
+            },
             kept_responses: KeptResponses::new(options.me, options.is_placed),
             rng,
             supervisor: None,
@@ -170,11 +180,11 @@ impl SpeculativeReplica {
         match message {
             ToMachine::Execute { requests } => {
                 for request in requests {
-                    if matches!(request.body, Request::Barrier(BarrierRequest::Resume { .. })) {
+                    if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume_with(request);
-                    } else if let Request::Shrink(share) = request.body {
+                    } else if let ShardRequest::Shrink(share) = request.body {
                         self.on_shrink(now, share);
-                        let body = Response::Replies(Vec::new());
+                        let body = ShardResponse::Done;
                         self.respond(request.origin, Ok(RedisResponse { body, seen: LogIndex(0) }), out);
                     } else if let Err(origin) = self.queue.push(request) {
                         coverage_points::REFUSED_OVERLOADED.reach();
@@ -196,7 +206,7 @@ impl SpeculativeReplica {
             ToMachine::MemberLost { id } => {
                 let is_of_lost =
                     |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
-                let locked = self.cross_shard.lock_queue.take_all().into_iter();
+                let locked = self.participant.take_waiting().into_iter();
                 let (lost, others): (Vec<_>, Vec<_>) =
                     locked.partition(|request| is_of_lost(request) && request.may_wait());
                 self.queue.put_first(others);
@@ -213,11 +223,11 @@ impl SpeculativeReplica {
             return true;
         }
         let count = |replica: &SpeculativeReplica| {
-            replica.queue.len() + replica.cross_shard.lock_queue.len() + replica.fresh_reads.len()
+            replica.queue.len() + replica.participant.len() + replica.fresh_reads.len()
         };
         let before = count(self);
         self.queue.retain(|request| request.origin != origin);
-        let others = self.cross_shard.lock_queue.drop_unless(|request| request.origin != origin);
+        let others = self.participant.drop_unless(|request| request.origin != origin);
         self.queue.put_first(others);
         self.fresh_reads.rounds.retain(|request| request.origin != origin);
         let has_waited = self.waiters.cancel(origin) || count(self) < before;
@@ -237,7 +247,7 @@ impl SpeculativeReplica {
         // changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.held.take_unconfirmed();
         let waiting = self.waiters.take_all().chain(self.fresh_reads.take_all());
-        let cross_shard = self.cross_shard.clear();
+        let cross_shard = self.participant.clear().into_iter().chain(self.coordinator.clear());
         self.return_requests(unconfirmed.chain(waiting).chain(cross_shard), out);
     }
 
@@ -340,9 +350,9 @@ impl SpeculativeReplica {
     fn undo(&mut self, (number, before): (u64, Savepoint)) -> impl Iterator<Item = RedisRequest> + use<> {
         bug!(LostEffectsKept, return self.held.take_from(number));
         self.dataset.retract(before);
-        self.cross_shard.undo_from(number);
+        self.coordinator.undo_from(number);
         // The lock that they wait for may be gone.
-        self.queue.put_first(self.cross_shard.lock_queue.take_all());
+        self.queue.put_first(self.participant.take_waiting());
         self.held.take_from(number)
     }
 
@@ -403,14 +413,16 @@ impl SpeculativeReplica {
     /// The status for operators.
     pub fn status(&self) -> RedisStatus {
         RedisStatus {
-            queued: self.queue.len() + self.cross_shard.lock_queue.len(),
+            queued: self.queue.len() + self.participant.len(),
             held: self.held.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
-            locked_out: self.cross_shard.lock_queue.len(),
+            locked_out: self.participant.len(),
             up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
             cache: self.cache_usage(),
+            transactions: self.coordinator.commits(),
+            conflicts: self.coordinator.conflicts(),
             ..self.counted
         }
     }

@@ -134,14 +134,14 @@ impl RequestQueue {
 mod tests {
     use super::{REQUESTS_MAX, RequestQueue};
     use crate::redis_messages::{Origin, RedisRequest};
-    use quorate_redis_data::{Command, Request};
+    use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::{Bytes, LogIndex, Time};
 
     fn request(client: u64, args: &[&'static str]) -> RedisRequest {
         let args = args.iter().map(|arg| Bytes::from_static(arg.as_bytes())).collect();
         RedisRequest {
             origin: Origin::Here(client),
-            body: Request::Commands(vec![Command::parse(args, 0).unwrap()]),
+            body: ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]),
             deadline: Time(9),
             seen: LogIndex(0),
             max_staleness: None,

@@ -4,7 +4,7 @@ use super::SpeculativeReplica;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup};
-use quorate_redis_data::{Request, Response};
+use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::RequestFailure;
 
 impl SpeculativeReplica {
@@ -49,8 +49,8 @@ impl SpeculativeReplica {
     /// do it.
     pub(super) fn decline(&self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
         let response = match request.body {
-            Request::Requeue { reply, .. } => {
-                Ok(RedisResponse { body: Response::Replies(vec![reply]), seen: self.applied().0 })
+            ShardRequest::Requeue { reply, .. } => {
+                Ok(RedisResponse { body: ShardResponse::Replies(vec![reply]), seen: self.applied().0 })
             }
             _ => Err(RequestFailure::NoLeader),
         };

@@ -5,7 +5,6 @@
 //! no further command begins, and long replies of commands that had begun are dropped.
 
 use quorate_resp::Reply;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Shorter replies are never dropped.
 const SHORT_BYTES: usize = 4 << 10;
@@ -14,20 +13,22 @@ const SHORT_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct ReplyBudget {
     max_bytes: usize,
-    taken_bytes: AtomicUsize,
+    taken_bytes: usize,
 }
 
 impl ReplyBudget {
-    pub(super) fn new(max_bytes: usize) -> ReplyBudget {
-        ReplyBudget { max_bytes, taken_bytes: AtomicUsize::new(0) }
+    pub(crate) fn new(max_bytes: usize) -> ReplyBudget {
+        ReplyBudget { max_bytes, taken_bytes: 0 }
     }
 
     /// Counts a reply, or replaces it with an error if there is no memory for it.
-    pub fn keep(&self, reply: &mut Reply) {
+    pub fn keep(&mut self, reply: &mut Reply) {
         let len_bytes = reply.memory_bytes();
-        if len_bytes > SHORT_BYTES
-            && self.taken_bytes.fetch_add(len_bytes, Ordering::Relaxed) + len_bytes > self.max_bytes
-        {
+        if len_bytes <= SHORT_BYTES {
+            return;
+        }
+        self.taken_bytes += len_bytes;
+        if self.taken_bytes > self.max_bytes {
             *reply = Reply::error(
                 "ERR the command was executed, but its reply was dropped: the replies to these commands need too much \
                  memory. Use shorter pipelines, or request less at a time",
@@ -36,8 +37,9 @@ impl ReplyBudget {
     }
 
     /// The reply to a command that must not begin, because there is no memory left.
+    #[must_use]
     pub fn refusal(&self) -> Option<Reply> {
-        (self.taken_bytes.load(Ordering::Relaxed) > self.max_bytes / 2).then(|| {
+        (self.taken_bytes > self.max_bytes / 2).then(|| {
             Reply::error(
                 "ERR nothing was done: the replies to earlier commands need too much memory. Use shorter pipelines",
             )
@@ -51,14 +53,13 @@ mod tests {
 
     #[test]
     fn commands_stop_before_replies_are_dropped() {
-        let (reply_budget, long) = (ReplyBudget::new(100_000), || Reply::Bulk(vec![0; 30_000].into()));
-        let kept = |mut reply: Reply| {
-            reply_budget.keep(&mut reply);
-            !reply.is_error()
+        let (mut budget, long) = (ReplyBudget::new(100_000), || Reply::Bulk(vec![0; 30_000].into()));
+        let mut keep = |mut reply: Reply| {
+            budget.keep(&mut reply);
+            (!reply.is_error(), budget.refusal().is_some())
         };
-        assert!(kept(long()) && reply_budget.refusal().is_none());
-        assert!(kept(long()) && reply_budget.refusal().is_some());
-        assert!(kept(long()) && !kept(long()));
-        assert!(kept(Reply::OK), "a short reply tells the client what was done");
+        let expect = [(true, false), (true, true), (true, true), (false, true)];
+        assert_eq!([long(), long(), long(), long()].map(&mut keep), expect);
+        assert!(keep(Reply::OK).0, "a short reply tells the client what was done");
     }
 }

@@ -1,6 +1,4 @@
-//! Requests that wait until a cross-shard transaction is finished, because it has locked their keys.
-//!
-//! **Invariant:** a later request for one of these keys waits behind them, so nobody waits forever.
+//! Requests that wait for a lock, and the keys that they need.
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_types::Bytes;
@@ -35,7 +33,7 @@ impl LockQueue {
 
     /// Whether new prepare requests must wait, because a waiting request would starve otherwise.
     pub fn holds_back_prepares(&self) -> bool {
-        self.needs_no_prepare
+        self.needs_no_prepare || self.needs_all
     }
 
     /// Adds a request with its keys. Without any, it needs all, unless it only reads.
@@ -58,8 +56,6 @@ impl LockQueue {
         std::mem::take(self).requests
     }
 
-    /// Drops the requests for which `keep` is false. If there are some, returns all others: they may have waited behind
-    /// these.
     pub fn drop_unless(&mut self, keep: impl FnMut(&RedisRequest) -> bool) -> VecDeque<RedisRequest> {
         let before = self.len();
         self.requests.retain(keep);

@@ -1,0 +1,334 @@
+//! The requests that a shard gets from routers and from other shards, and its responses. Clients never send these.
+
+use crate::cache_budget::CacheShare;
+use crate::command::Command;
+use crate::locks::TransactionId;
+use crate::pubsub::Message;
+use crate::refusal::Refusal;
+use crate::request::Watched;
+use crate::spec::Group;
+use bytes::Bytes;
+use quorate_resp::Reply;
+use quorate_types::{LogIndex, VersionVector};
+use std::collections::BTreeMap;
+
+/// The approximate encoded size of the numbers of a watched key.
+const NUMBERS_LEN_BYTES: usize = 16;
+
+/// A request to one shard. All its keys are in this shard, unless it says otherwise.
+///
+/// Each variant names its response. [`ShardRequest::refusal`] makes the response to a request that is not executed.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ShardRequest {
+    /// Independent commands, in order: `Replies`, or `Stopped`.
+    Commands(Vec<Command>),
+    /// Databases and keys: `Watching`.
+    Watch(Vec<(u16, Bytes)>),
+    /// Commands that are evaluated atomically, if no watched key has changed: `Replies` with one array.
+    Transaction { watched: Vec<Watched>, commands: Vec<Command> },
+    /// Puts back what a blocking command took: `Replies` with an integer, or with `reply` if nothing was done.
+    Requeue { command: Command, reply: Reply },
+
+    /// Like `Watch`, but first waits until nobody else writes or locks these keys. Then other writers wait, until
+    /// `Unlock` or for this time. Only this leader knows the lock.
+    Lock { id: LockId, keys: Vec<(u16, Bytes)>, duration_ms: u64 },
+    /// Releases a lock: `Done`.
+    Unlock { id: LockId },
+    /// Reads whole values, if no watched key has changed and they are not larger than this: `Values`.
+    ReadValues { watched: Vec<Watched>, keys: Vec<(u16, Bytes)>, len_max_bytes: usize },
+    /// Evaluates commands with the `Values` of any shards, without changing a key: `DryRun`.
+    DryRun { values: Vec<Command>, commands: Vec<Command> },
+
+    /// Commits a transaction in several shards. This shard is the last of them, and coordinates: `Committed`.
+    Coordinate(Box<CrossShardTransaction>),
+    /// Prepares the step of this shard: `Vote`. Unless it `waits`, it does not wait for locks.
+    Prepare { id: TransactionId, waits: bool, step: Box<Step>, lock: Option<LockId> },
+    /// The coordinator has decided: `Done`, as soon as the transaction is no longer prepared.
+    Finish { id: TransactionId, commits: bool },
+    /// Queries the coordinator: `Decision`.
+    Query { id: TransactionId },
+
+    /// A step of a backup of all shards.
+    Barrier(BarrierRequest),
+    /// A replica of a cache has memory only for this share of the declared size: `Done`.
+    Shrink(CacheShare),
+
+    /// A request of a session, in a keyspace without a leader: `Session`. The replica first waits until it has the
+    /// updates that the session has seen, as far as they still exist.
+    Session { seen: VersionVector, request: Box<ShardRequest> },
+    /// Reads a chunk of a replica's data, in a keyspace without a leader: `Rows`, or `RowsGone`. All chunks of a
+    /// `backup` are from one state, and `chunk` counts from 0.
+    ReadRows { backup: u64, chunk: u64 },
+}
+
+/// Identifies the locks of one attempt of a router. It is random.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LockId(pub u64);
+
+/// A transaction that a router has split among its shards.
+#[derive(Clone, PartialEq, Debug)]
+pub struct CrossShardTransaction {
+    /// By the numbers of the shards.
+    pub steps: BTreeMap<usize, Step>,
+    /// Whether nothing is done if any command fails.
+    pub aborts_on_error: bool,
+    /// The router's locks on its keys.
+    pub lock: Option<LockId>,
+}
+
+/// The work of one shard in a cross-shard transaction. If a command has no keys, it locks the whole shard.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct Step {
+    pub watched: Vec<Watched>,
+    pub commands: Vec<Command>,
+}
+
+/// A request to one shard of a keyspace with leaders, about a backup of all shards at one moment.
+#[derive(Clone, PartialEq, Debug)]
+pub enum BarrierRequest {
+    /// Logs a *barrier* entry: all replicas keep their rows as they are now. Then the shard executes nothing for a
+    /// moment: `Done`. `backup` is random.
+    Begin { backup: u64 },
+    /// Ends the pause: `Barrier`, with its log index if that is at most `upto` and nothing has been written since.
+    Resume { upto: LogIndex },
+    /// Reads a chunk of the rows at the barrier with this log index: `Rows`, or `RowsGone`. `reader` is new for each
+    /// attempt, and `chunk` counts from 0.
+    Read { barrier: LogIndex, reader: u64, chunk: u64 },
+    /// Drops the rows of all barriers of this backup: `Done`.
+    End { backup: u64 },
+}
+
+/// The response to a [`ShardRequest`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum ShardResponse {
+    /// There are fewer replies than commands if those after a long reply were [postponed](crate::Spec::may_be_costly).
+    Replies(Vec<Reply>),
+    /// The replies to the first commands. The next one was refused, and the others were not executed.
+    Stopped {
+        replies: Vec<Reply>,
+        refusal: Refusal,
+    },
+    /// Nothing was done.
+    Refused(Refusal),
+    Watching(Vec<Watched>),
+    /// For each key, a command that brings it into its current state.
+    Values(Vec<Command>),
+    DryRun(DryRun),
+    /// The replies of each shard, in the order of the steps.
+    Committed(Vec<Vec<Reply>>),
+    Vote(Vote),
+    Decision {
+        id: TransactionId,
+        decision: Decision,
+    },
+    Barrier(Option<LogIndex>),
+    Rows {
+        rows: Bytes,
+        is_last: bool,
+    },
+    /// The replica no longer has the state that a backup reads.
+    RowsGone,
+    /// Another response, and the updates that it shows. Updates that every replica has are omitted.
+    Session {
+        shown: VersionVector,
+        response: Box<ShardResponse>,
+    },
+    Done,
+}
+
+/// What commands would do.
+#[derive(Clone, PartialEq, Debug)]
+pub struct DryRun {
+    pub replies: Vec<Reply>,
+    /// For each key that would change, a command that brings it into its new state.
+    pub changes: Vec<Command>,
+    /// What they would publish, including keyspace notifications.
+    pub messages: Vec<Message>,
+}
+
+/// A participant's vote in two-phase commit.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Vote {
+    /// The step is in the log, and can be committed. These are the replies to its commands.
+    Prepared(Vec<Reply>),
+    /// A key is locked, and the request does not wait.
+    Locked,
+    Rejected(Refusal),
+}
+
+/// A coordinator's decision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Decision {
+    Commit,
+    /// The transaction will never commit.
+    Abort,
+    Undecided,
+}
+
+impl Step {
+    fn len_bytes(&self) -> usize {
+        watched_len_bytes(&self.watched) + commands_len_bytes(&self.commands)
+    }
+}
+
+fn commands_len_bytes(commands: &[Command]) -> usize {
+    commands.iter().map(Command::len_bytes).sum()
+}
+
+fn watched_len_bytes(watched: &[Watched]) -> usize {
+    watched.iter().map(|watched| NUMBERS_LEN_BYTES + watched.key.len()).sum()
+}
+
+impl ShardRequest {
+    /// The request to send if the client of a blocking command cannot get this response. `None` if nothing was taken.
+    #[must_use]
+    pub fn requeue(&self, response: &ShardResponse) -> Option<ShardRequest> {
+        let (command, ShardResponse::Replies(replies)) = (self.waiting()?, response) else { return None };
+        let reply = replies.last().filter(|reply| command.has_taken(reply))?;
+        Some(ShardRequest::Requeue { command: command.clone(), reply: reply.clone() })
+    }
+
+    /// The response if the request is not executed, because of this error.
+    #[must_use]
+    pub fn refusal(&self, error: Reply) -> ShardResponse {
+        match self {
+            ShardRequest::Commands(commands) => ShardResponse::Replies(vec![error; commands.len()]),
+            ShardRequest::Requeue { .. } => ShardResponse::Replies(vec![error]),
+            ShardRequest::Prepare { .. } => ShardResponse::Vote(Vote::Rejected(Refusal::Error(error))),
+            _ => ShardResponse::Refused(Refusal::Error(error)),
+        }
+    }
+
+    /// The size of all arguments and keys.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        match self {
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+                commands_len_bytes(commands)
+            }
+            ShardRequest::Watch(keys) | ShardRequest::Lock { keys, .. } => {
+                keys.iter().map(|(_, key)| key.len()).sum()
+            }
+            ShardRequest::Requeue { reply, .. } => reply.len_bytes(),
+            ShardRequest::ReadValues { watched, .. } => 2 * watched_len_bytes(watched),
+            ShardRequest::DryRun { values, commands } => {
+                commands_len_bytes(values) + commands_len_bytes(commands)
+            }
+            ShardRequest::Coordinate(transaction) => transaction.steps.values().map(Step::len_bytes).sum(),
+            ShardRequest::Prepare { step, .. } => step.len_bytes(),
+            ShardRequest::Session { request, .. } => request.len_bytes(),
+            ShardRequest::Unlock { .. }
+            | ShardRequest::Finish { .. }
+            | ShardRequest::Query { .. }
+            | ShardRequest::Barrier(_)
+            | ShardRequest::Shrink(_)
+            | ShardRequest::ReadRows { .. } => 0,
+        }
+    }
+
+    /// The command, if it may block.
+    #[must_use]
+    pub fn waiting(&self) -> Option<&Command> {
+        let ShardRequest::Commands(commands) = self else { return None };
+        commands.first().filter(|command| commands.len() == 1 && command.may_wait())
+    }
+
+    /// Whether it runs or loads scripts, which can take long.
+    #[must_use]
+    pub fn runs_scripts(&self) -> bool {
+        match self {
+            ShardRequest::Commands(commands)
+            | ShardRequest::Transaction { commands, .. }
+            | ShardRequest::DryRun { commands, .. } => {
+                commands.iter().any(|command| command.spec().group == Group::Script)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a second execution changes nothing that a client can see.
+    #[must_use]
+    pub fn can_repeat(&self) -> bool {
+        let only_read = |commands: &[Command]| commands.iter().all(|command| command.spec().only_reads());
+        match self {
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+                only_read(commands)
+            }
+            ShardRequest::Coordinate(transaction) => {
+                transaction.steps.values().all(|step| only_read(&step.commands))
+            }
+            ShardRequest::Requeue { .. } | ShardRequest::Prepare { .. } => false,
+            ShardRequest::Session { request, .. } => request.can_repeat(),
+            ShardRequest::Watch(_)
+            | ShardRequest::Lock { .. }
+            | ShardRequest::Unlock { .. }
+            | ShardRequest::ReadValues { .. }
+            | ShardRequest::DryRun { .. }
+            | ShardRequest::Finish { .. }
+            | ShardRequest::Query { .. }
+            | ShardRequest::Barrier(_)
+            | ShardRequest::Shrink(_)
+            | ShardRequest::ReadRows { .. } => true,
+        }
+    }
+
+    /// Whether every replica can execute it. A script or a blocking command that changes nothing still needs the
+    /// leader.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        match self {
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+                commands.iter().all(|command| command.spec().is_read())
+            }
+            ShardRequest::Watch(_) | ShardRequest::ReadRows { .. } => true,
+            ShardRequest::Session { request, .. } => request.is_read(),
+            _ => false,
+        }
+    }
+}
+
+impl ShardResponse {
+    /// The approximate encoded size.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        let sum = |replies: &[Reply]| replies.iter().map(Reply::len_bytes).sum::<usize>();
+        match self {
+            ShardResponse::Replies(replies) | ShardResponse::Vote(Vote::Prepared(replies)) => sum(replies),
+            ShardResponse::Stopped { replies, refusal } => sum(replies) + refusal.len_bytes(),
+            ShardResponse::Refused(refusal) | ShardResponse::Vote(Vote::Rejected(refusal)) => {
+                refusal.len_bytes()
+            }
+            ShardResponse::Watching(watched) => watched_len_bytes(watched),
+            ShardResponse::Values(values) => commands_len_bytes(values),
+            ShardResponse::DryRun(result) => result.len_bytes(),
+            ShardResponse::Committed(shards) => shards.iter().map(|replies| sum(replies)).sum(),
+            ShardResponse::Rows { rows, .. } => rows.len(),
+            ShardResponse::Session { response, .. } => response.len_bytes(),
+            ShardResponse::Vote(Vote::Locked)
+            | ShardResponse::Decision { .. }
+            | ShardResponse::Barrier(_)
+            | ShardResponse::RowsGone
+            | ShardResponse::Done => 0,
+        }
+    }
+
+    /// The replies to commands that were executed.
+    pub fn replies_mut(&mut self) -> impl Iterator<Item = &mut Reply> {
+        let lists = match self {
+            ShardResponse::Replies(replies) | ShardResponse::Stopped { replies, .. } => {
+                std::slice::from_mut(replies)
+            }
+            ShardResponse::Committed(shards) => shards,
+            _ => &mut [],
+        };
+        lists.iter_mut().flatten()
+    }
+}
+
+impl DryRun {
+    pub(crate) fn len_bytes(&self) -> usize {
+        let messages = self.messages.iter().map(|message| message.channel.len() + message.payload.len());
+        self.replies.iter().map(Reply::len_bytes).chain(messages).sum::<usize>()
+            + commands_len_bytes(&self.changes)
+    }
+}

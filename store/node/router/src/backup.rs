@@ -1,0 +1,160 @@
+//! Reads the rows of all shards.
+//!
+//! With leaders, they show one moment (ADR 0031). First, each leader logs a *barrier* and pauses. When all have done
+//! that, each one confirms that it has logged nothing since, and resumes. The replicas keep their rows as they were at
+//! the barrier, until the router releases them.
+//!
+//! Without leaders, each shard is read from one state of one of its replicas.
+
+use crate::context::Context;
+use crate::coverage_points;
+use crate::interface::{BackupFailure, BackupStep, Effect};
+use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
+use quorate_types::{LogIndex, RequestFailure};
+use std::task::Poll;
+use std::time::Duration;
+
+/// The maximum number of attempts to pause the shards, and to read the rows of one shard from the start.
+const ATTEMPTS_MAX: u32 = 5;
+/// The maximum time between two attempts. It is random, so that two backups do not disturb each other again.
+const RETRY_MAX_MS: u64 = 2_000;
+
+pub(crate) struct Backup {
+    /// The log index of each shard's barrier. Until the leader has confirmed it, it can be a later one.
+    barriers: Vec<LogIndex>,
+    /// How many shards are still to be read. The last of them is the current one.
+    left: usize,
+    /// Identifies this attempt to read the current shard.
+    reader: u64,
+    /// The next chunk of the current shard.
+    chunk: u64,
+    /// The failed attempts at the barriers, or at the current shard.
+    failures: u32,
+    state: State,
+}
+
+/// What the current round is for.
+#[derive(Clone, Copy)]
+enum State {
+    Begin,
+    /// Checks that all shards have a leader, because one without it must not let the others pause.
+    Probe,
+    Pause,
+    Resume,
+    /// The next chunk can be requested.
+    Ready,
+    Read,
+}
+
+type End = Poll<Result<BackupStep, BackupFailure>>;
+
+impl Backup {
+    pub fn new() -> Backup {
+        Backup { barriers: Vec::new(), left: 0, reader: 0, chunk: 0, failures: 0, state: State::Begin }
+    }
+
+    /// Emits the steps of the backup, and returns the last one.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> End {
+        match self.state {
+            State::Begin if context.shards().have_leaders => {
+                // The leader executes every transaction, whatever level the keyspace has.
+                context.send_to_all(&ShardRequest::Transaction { watched: Vec::new(), commands: Vec::new() });
+                self.state = State::Probe;
+            }
+            State::Begin => (self.left, self.state) = (context.shards().count, State::Ready),
+            State::Probe => return self.on_probed(context),
+            State::Pause => self.on_paused(context),
+            State::Resume => return self.on_resumed(context),
+            State::Ready if self.left == 0 => {
+                coverage_points::BACKUP_READ.reach();
+                return Poll::Ready(Ok(BackupStep::Done));
+            }
+            State::Ready => self.read(context),
+            State::Read => return self.on_read(context),
+        }
+        Poll::Pending
+    }
+
+    fn on_probed(&mut self, context: &mut Context<'_>) -> End {
+        for call in context.take_calls() {
+            // Otherwise, the leader is busy with a script.
+            let ShardResponse::Replies(_) = call.outcome.map_err(BackupFailure::Request)? else {
+                return Poll::Ready(Err(RequestFailure::NotApplied.into()));
+            };
+        }
+        if !context.shards().is_sharded {
+            return Poll::Ready(Ok(BackupStep::Local { upto: context.session.seen }));
+        }
+        let backup = context.random();
+        context.send_to_all(&ShardRequest::Barrier(BarrierRequest::Begin { backup }));
+        // The barrier may be logged even if there is no response.
+        for shard in 0..context.shards().count {
+            context.release_later(shard, ShardRequest::Barrier(BarrierRequest::End { backup }));
+        }
+        self.state = State::Pause;
+        Poll::Pending
+    }
+
+    fn on_paused(&mut self, context: &mut Context<'_>) {
+        for call in context.take_calls().into_iter().filter(|call| call.outcome.is_ok()) {
+            context.send(call.shard, ShardRequest::Barrier(BarrierRequest::Resume { upto: call.seen }));
+        }
+        self.state = State::Resume;
+    }
+
+    fn on_resumed(&mut self, context: &mut Context<'_>) -> End {
+        let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
+        self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
+        if self.barriers.len() == context.shards().count {
+            (self.left, self.failures, self.state) = (self.barriers.len(), 0, State::Ready);
+            return Poll::Pending;
+        }
+        context.release_all();
+        self.try_again(context, State::Begin, BackupFailure::NoMoment)
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) {
+        if self.chunk == 0 {
+            self.reader = context.random();
+        }
+        // A transaction is decided in its last shard, so the caller knows each decision before it needs it.
+        let (shard, reader, chunk) = (self.left - 1, self.reader, self.chunk);
+        let body = match self.barriers.get(shard) {
+            Some(&barrier) => ShardRequest::Barrier(BarrierRequest::Read { barrier, reader, chunk }),
+            None => ShardRequest::ReadRows { backup: reader, chunk },
+        };
+        context.send(shard, body);
+        self.state = State::Read;
+    }
+
+    fn on_read(&mut self, context: &mut Context<'_>) -> End {
+        let failure = match context.take_outcome() {
+            Ok(ShardResponse::Rows { rows, is_last }) => {
+                let (shard, is_first) = (self.left - 1, self.chunk == 0);
+                (self.chunk, self.state) = (self.chunk + 1, State::Ready);
+                if is_last {
+                    (self.left, self.chunk, self.failures) = (self.left - 1, 0, 0);
+                    context.release_last();
+                }
+                context.out.push(Effect::Backup(Ok(BackupStep::Rows { shard, rows, is_first, is_last })));
+                context.pause_for_caller();
+                return Poll::Pending;
+            }
+            Ok(_) => BackupFailure::RowsGone,
+            Err(failure) => failure.into(),
+        };
+        // The node that sent the chunks may be gone, and another one can have other rows.
+        self.chunk = 0;
+        self.try_again(context, State::Ready, failure)
+    }
+
+    fn try_again(&mut self, context: &mut Context<'_>, state: State, failure: BackupFailure) -> End {
+        self.failures += 1;
+        if self.failures == ATTEMPTS_MAX {
+            return Poll::Ready(Err(failure));
+        }
+        context.pause(Duration::from_millis(context.random() % RETRY_MAX_MS));
+        self.state = state;
+        Poll::Pending
+    }
+}

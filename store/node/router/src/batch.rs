@@ -1,0 +1,135 @@
+//! Executes independent commands in all their shards at the same time.
+//!
+//! A shard can stop before the end of its commands: after a long reply, or at a script that needs something from
+//! another shard. Such a script continues alone, once all earlier commands of all shards are done.
+//!
+//! **Invariant:** each shard executes its commands once, and in order. There is no order between shards.
+
+use crate::context::{Context, unexpected};
+use crate::coverage_points;
+use crate::fan_out::{FanOut, Outcome, Scope, ShardCommands};
+use crate::transaction::Transaction;
+use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
+use quorate_types::{RequestFailure, bug};
+use std::collections::{BTreeMap, VecDeque};
+use std::task::{Poll, ready};
+
+pub(crate) struct Batch {
+    fan_out: FanOut,
+    queues: BTreeMap<usize, ShardQueue>,
+    /// A script at which this shard has stopped.
+    script: Option<(usize, Box<Transaction>)>,
+}
+
+/// The commands for one shard.
+struct ShardQueue {
+    /// Those without an outcome. It is empty after they were sent, if the shard cannot stop before their end.
+    left: VecDeque<Command>,
+    /// For each command, the position of the original one.
+    positions: Vec<usize>,
+    outcomes: Vec<Outcome>,
+    /// The maximum number of commands in the next request. It is 1 after a stop, because the next script may stop, too.
+    window: usize,
+    /// Why the shard has stopped at the first of `left`.
+    refusal: Option<Refusal>,
+}
+
+impl Batch {
+    pub fn new(context: &Context<'_>, commands: Vec<Command>) -> Batch {
+        let (fan_out, split) = FanOut::split(context, commands, Scope::of);
+        let queue = |(shard, ShardCommands { commands, positions })| {
+            let outcomes = Vec::with_capacity(commands.len());
+            (
+                shard,
+                ShardQueue { left: commands.into(), positions, outcomes, window: usize::MAX, refusal: None },
+            )
+        };
+        Batch { fan_out, queues: split.into_iter().map(queue).collect(), script: None }
+    }
+
+    /// Returns the outcome of each command.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Outcome>> {
+        if let Some((shard, script)) = &mut self.script {
+            let outcome = ready!(script.advance(context));
+            self.queues.get_mut(shard).expect("it has stopped").add(outcome);
+            self.script = None;
+        }
+        for call in context.take_calls() {
+            self.queues.get_mut(&call.shard).expect("it has sent the request").on_outcome(call.outcome);
+        }
+        for (shard, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.is_ready()) {
+            match context.limit_replies().refusal() {
+                Some(refusal) => queue.end_with(Ok(refusal)),
+                None => _ = context.send(*shard, ShardRequest::Commands(queue.next_commands())),
+            }
+        }
+        if context.round.is_open() {
+            return Poll::Pending;
+        }
+        let stopped = self.queues.iter_mut().filter(|(_, queue)| queue.refusal.is_some());
+        if let Some((shard, queue)) = stopped.min_by_key(|(_, queue)| queue.positions[queue.outcomes.len()]) {
+            coverage_points::PIPELINE_CONTINUED.reach();
+            let (command, refusal) =
+                queue.left.pop_front().zip(queue.refusal.take()).expect("it has stopped at one");
+            self.script = Some((*shard, Box::new(Transaction::refused(*shard, command, refusal))));
+            return Poll::Pending;
+        }
+        let queues = std::mem::take(&mut self.queues).into_iter();
+        Poll::Ready(self.fan_out.merge(queues.map(|(shard, queue)| (shard, queue.outcomes))))
+    }
+}
+
+impl ShardQueue {
+    fn is_ready(&self) -> bool {
+        self.outcomes.len() < self.positions.len() && self.refusal.is_none()
+    }
+
+    fn next_commands(&mut self) -> Vec<Command> {
+        let may_stop = |(at, command): (usize, &Command)| {
+            command.runs_script() || at > 0 && command.spec().may_be_costly()
+        };
+        if self.window < self.left.len() || self.left.iter().enumerate().any(may_stop) {
+            self.left.iter().take(self.window).cloned().collect()
+        } else {
+            std::mem::take(&mut self.left).into()
+        }
+    }
+
+    fn on_outcome(&mut self, outcome: Result<ShardResponse, RequestFailure>) {
+        let replies = match outcome {
+            Ok(ShardResponse::Replies(replies)) => {
+                assert!(!replies.is_empty(), "the first command is always executed");
+                self.window = self.window.saturating_mul(2);
+                replies
+            }
+            Ok(ShardResponse::Stopped { replies, refusal }) => {
+                bug!(ExecutedCommandsRepeated, {
+                    if !replies.is_empty() && self.window > 1 {
+                        self.window = 1;
+                        return;
+                    }
+                });
+                (self.window, self.refusal) = (1, Some(refusal));
+                replies
+            }
+            Ok(other) => unexpected(&other),
+            Err(failure) => return self.end_with(Err(failure)),
+        };
+        self.left.drain(..replies.len().min(self.left.len()));
+        self.outcomes.extend(replies.into_iter().map(Ok));
+    }
+
+    /// Adds the outcome of the script at which the shard has stopped.
+    fn add(&mut self, outcome: Outcome) {
+        let has_failed = outcome.is_err();
+        self.outcomes.push(outcome);
+        if has_failed {
+            self.end_with(Err(RequestFailure::NotApplied));
+        }
+    }
+
+    /// All commands that are left have this outcome.
+    fn end_with(&mut self, outcome: Outcome) {
+        self.outcomes.resize(self.positions.len(), outcome);
+    }
+}

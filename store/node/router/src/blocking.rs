@@ -1,0 +1,150 @@
+//! Blocking commands, such as `BLPOP`.
+//!
+//! **Problem:** a client can disconnect at the moment when it is served. **Invariant:** then the element that was taken
+//! for it returns to its list, sorted set or stream.
+
+use crate::context::{Context, unexpected};
+use crate::fan_out::Outcome;
+use crate::interface::{CallId, Effect, Warning};
+use crate::plan;
+use crate::shard_map::ShardMap;
+use quorate_redis_data::{Command, ShardRequest, ShardResponse};
+use quorate_resp::Reply;
+use quorate_types::RequestFailure;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+/// The maximum number of attempts to put an element back.
+const REQUEUE_ATTEMPTS_MAX: u32 = 300;
+/// The pause between these attempts.
+const REQUEUE_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) struct Blocking {
+    shard: usize,
+    command: Command,
+    is_unblocked: bool,
+    is_disconnected: bool,
+    state: State,
+}
+
+/// What the current round is for.
+enum State {
+    Begin,
+    /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader gets
+    /// it.
+    LastEntries,
+    Waiting(CallId),
+    Requeue(Requeue),
+}
+
+impl Blocking {
+    pub fn new(shard: usize, command: Command) -> Blocking {
+        Blocking { shard, command, is_unblocked: false, is_disconnected: false, state: State::Begin }
+    }
+
+    pub fn unblock(&mut self, context: &mut Context<'_>) {
+        if let (State::Waiting(call), false) = (&self.state, self.is_unblocked) {
+            context.out.push(Effect::Cancel(*call));
+        }
+        self.is_unblocked = true;
+    }
+
+    /// Returns whether an element may have been taken. Then this must be advanced until it ends.
+    pub fn disconnect(&mut self, context: &mut Context<'_>) -> bool {
+        self.is_disconnected = true;
+        self.unblock(context);
+        matches!(self.state, State::Waiting(_) | State::Requeue(_))
+    }
+
+    /// Returns the reply for the client.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
+        self.state = match &mut self.state {
+            State::Begin => match self.command.last_entries() {
+                commands if commands.is_empty() => self.wait(context),
+                commands => {
+                    // The leader executes every transaction, whatever level the keyspace has.
+                    context.send(self.shard, ShardRequest::Transaction { watched: Vec::new(), commands });
+                    State::LastEntries
+                }
+            },
+            State::LastEntries => {
+                if let ShardResponse::Replies(replies) = context.take_outcome()?
+                    && let [Reply::Array(entries)] = &replies[..]
+                {
+                    self.command.read_after(entries);
+                }
+                self.wait(context)
+            }
+            State::Waiting(_) => match context.take_outcome().map(only_reply) {
+                Ok(reply) if self.is_disconnected && self.command.has_taken(&reply) => {
+                    State::Requeue(Requeue::new(context.shards(), self.command.clone(), reply))
+                }
+                // With an integer, the leader has put the element back.
+                Ok(Reply::Integer(_)) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
+                    return Poll::Ready(Ok(Reply::NullArray));
+                }
+                outcome => return Poll::Ready(outcome),
+            },
+            State::Requeue(requeue) => {
+                ready!(requeue.advance(context));
+                return Poll::Ready(Ok(Reply::NullArray));
+            }
+        };
+        Poll::Pending
+    }
+
+    fn wait(&self, context: &mut Context<'_>) -> State {
+        let call = context.send(self.shard, ShardRequest::Commands(vec![self.command.clone()]));
+        context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
+        State::Waiting(call)
+    }
+}
+
+fn only_reply(response: ShardResponse) -> Reply {
+    let ShardResponse::Replies(mut replies) = response else { unexpected(&response) };
+    replies.pop().expect("a command has a reply")
+}
+
+/// Puts back what a blocking command has taken.
+pub(crate) struct Requeue {
+    shard: usize,
+    command: Command,
+    reply: Reply,
+    attempts: u32,
+    is_sent: bool,
+}
+
+impl Requeue {
+    pub fn new(shards: ShardMap, command: Command, reply: Reply) -> Requeue {
+        let shard = plan::first_shard(shards, &[], std::slice::from_ref(&command));
+        Requeue { shard, command, reply, attempts: 0, is_sent: false }
+    }
+
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.is_sent = !self.is_sent;
+        if self.is_sent {
+            self.attempts += 1;
+            context.send(
+                self.shard,
+                ShardRequest::Requeue { command: self.command.clone(), reply: self.reply.clone() },
+            );
+            return Poll::Pending;
+        }
+        let failure = match context.take_outcome().map(only_reply) {
+            // If a leader is replaced before it has put the element back, it returns the element.
+            Ok(reply) if self.command.has_taken(&reply) => RequestFailure::NoLeader,
+            Ok(_) => return Poll::Ready(()),
+            Err(failure) => failure,
+        };
+        let may_pass = matches!(
+            failure,
+            RequestFailure::NoLeader | RequestFailure::NotApplied | RequestFailure::Overloaded
+        );
+        if may_pass && self.attempts < REQUEUE_ATTEMPTS_MAX {
+            context.pause(REQUEUE_PAUSE);
+            return Poll::Pending;
+        }
+        context.out.push(Effect::Warn(Warning::ElementLost(failure)));
+        Poll::Ready(())
+    }
+}

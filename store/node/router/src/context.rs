@@ -1,0 +1,282 @@
+//! The requests of one round, and the only way to send them.
+//!
+//! **Invariant:** every request to a shard passes [`Context::send`], and every response passes [`Round::complete`].
+
+use crate::interface::{CallId, Effect, Routing, Session, ShardCall};
+use crate::reply_budget::ReplyBudget;
+use crate::shard_map::ShardMap;
+use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
+use quorate_types::{Bytes, LogIndex, RequestFailure, Rng, Time, bug};
+use std::time::Duration;
+
+/// A request fails this long after its deadline, if its shard has not responded.
+const GRACE: Duration = Duration::from_millis(500);
+const NEVER: Time = Time(u64::MAX);
+
+/// Why requests to shards have no result.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    Failed(RequestFailure),
+    /// Nothing was done.
+    Refused(Refusal),
+}
+
+impl From<RequestFailure> for Stop {
+    fn from(failure: RequestFailure) -> Stop {
+        Stop::Failed(failure)
+    }
+}
+
+/// A request of the current round.
+pub(crate) struct Call {
+    pub shard: usize,
+    /// Until there is a response: the failure if none arrives in time.
+    pub outcome: Result<ShardResponse, RequestFailure>,
+    /// The log index that the response shows.
+    pub seen: LogIndex,
+    is_pending: bool,
+    can_repeat: bool,
+    give_up_at: Time,
+}
+
+/// What a router waits for.
+#[derive(Default)]
+pub(crate) struct Round {
+    /// Their ids follow each other, and end before `next_id`.
+    calls: Vec<Call>,
+    next_id: u64,
+    pending: usize,
+    /// Ends the round early with a response that it accepts.
+    is_enough: Option<fn(&ShardResponse) -> bool>,
+    /// The round does not end before this time.
+    paused_until: Option<Time>,
+    /// Requests that release what the router holds in shards.
+    releases: Vec<(usize, ShardRequest)>,
+    budget: Option<ReplyBudget>,
+}
+
+impl Round {
+    /// Whether the router has something to wait for.
+    pub fn is_open(&self) -> bool {
+        self.pending > 0 || self.paused_until.is_some()
+    }
+
+    pub fn next_deadline(&self) -> Option<Time> {
+        let pending = self.calls.iter().filter(|call| call.is_pending);
+        pending.map(|call| call.give_up_at).chain(self.paused_until).min().filter(|at| *at != NEVER)
+    }
+
+    /// Ends the pause and the requests whose time is over.
+    pub fn expire(&mut self, now: Time) {
+        self.paused_until = self.paused_until.filter(|until| *until > now);
+        for call in self.calls.iter_mut().filter(|call| call.is_pending && call.give_up_at <= now) {
+            call.is_pending = false;
+            self.pending -= 1;
+        }
+    }
+
+    /// Ends the pause.
+    pub fn resume(&mut self) {
+        self.paused_until = None;
+    }
+
+    fn first_id(&self) -> u64 {
+        self.next_id - self.calls.len() as u64
+    }
+
+    /// Records the outcome of a request, and adds what it shows to the session. Ignores those of earlier rounds.
+    pub fn complete(
+        &mut self,
+        id: CallId,
+        mut outcome: Result<ShardResponse, RequestFailure>,
+        seen: LogIndex,
+        session: &mut Session,
+    ) {
+        let at = id.0.checked_sub(self.first_id()).and_then(|at| usize::try_from(at).ok());
+        let Some(call) = at.and_then(|at| self.calls.get_mut(at)).filter(|call| call.is_pending) else {
+            return;
+        };
+        if let Ok(ShardResponse::Session { shown, response }) = outcome {
+            let mut updates = session.updates.as_mut();
+            bug!(SessionNotAdvanced, updates = None);
+            match updates {
+                Some(updates) if shown.is_empty() => drop(updates.remove(&call.shard)),
+                Some(updates) => drop(updates.insert(call.shard, shown)),
+                None => {}
+            }
+            outcome = Ok(*response);
+        }
+        // A long reply is dropped as soon as it arrives, because many shards can send one at the same time.
+        if let (Some(budget), Ok(response)) = (&mut self.budget, &mut outcome) {
+            response.replies_mut().for_each(|reply| budget.keep(reply));
+        }
+        let is_enough =
+            self.is_enough.zip(outcome.as_ref().ok()).is_some_and(|(accepts, body)| accepts(body));
+        call.outcome = outcome.map_err(|failure| without_doubt(failure, call.can_repeat));
+        (call.seen, call.is_pending) = (seen, false);
+        self.pending -= 1;
+        if is_enough {
+            self.calls.iter_mut().for_each(|call| call.is_pending = false);
+            self.pending = 0;
+        }
+    }
+}
+
+/// The timeout of a request that changes nothing leaves no doubt.
+fn without_doubt(failure: RequestFailure, can_repeat: bool) -> RequestFailure {
+    let mut is_certain = can_repeat;
+    bug!(TimeoutCalledNotApplied, is_certain = true);
+    if failure == RequestFailure::TimedOut && is_certain { RequestFailure::NotApplied } else { failure }
+}
+
+/// What a state machine of the router can use during one step.
+pub(crate) struct Context<'a> {
+    pub now: Time,
+    pub routing: &'a Routing,
+    pub session: &'a mut Session,
+    pub round: &'a mut Round,
+    pub out: &'a mut Vec<Effect>,
+}
+
+impl Context<'_> {
+    pub fn shards(&self) -> ShardMap {
+        self.routing.shards
+    }
+
+    /// A number that differs from node to node, and from round to round.
+    pub fn random(&self) -> u64 {
+        Rng::new(Rng::new(self.routing.seed ^ self.round.next_id).next_u64() ^ self.now.0).next_u64()
+    }
+
+    /// Adds a request to the round.
+    pub fn send(&mut self, shard: usize, body: ShardRequest) -> CallId {
+        let ShardMap { is_sharded, have_leaders, .. } = self.shards();
+        // Without a leader, no command blocks or runs scripts.
+        let (deadline, may_take_long) = match body.waiting().filter(|_| have_leaders).map(Command::timeout_ms)
+        {
+            Some(None) => (NEVER, true),
+            Some(Some(ms)) => (self.now + Duration::from_millis(ms), true),
+            None => (self.now + self.routing.timeout, have_leaders && body.runs_scripts()),
+        };
+        // The shard responds to these in any case. Once a script has begun, it may take as long as it needs.
+        let give_up_at = if may_take_long { NEVER } else { deadline + GRACE };
+        let (id, can_repeat) = (CallId(self.round.next_id), body.can_repeat());
+        let outcome = Err(without_doubt(RequestFailure::TimedOut, can_repeat));
+        self.round.calls.push(Call {
+            shard,
+            outcome,
+            seen: LogIndex(0),
+            is_pending: true,
+            can_repeat,
+            give_up_at,
+        });
+        self.round.next_id += 1;
+        self.round.pending += 1;
+        let body = match &self.session.updates {
+            Some(updates) if !have_leaders => {
+                let seen = updates.get(&shard).cloned().unwrap_or_default();
+                ShardRequest::Session { seen, request: Box::new(body) }
+            }
+            _ => body,
+        };
+        let (seen, max_staleness) =
+            if is_sharded { (LogIndex(0), None) } else { (self.session.seen, self.session.max_staleness) };
+        self.out.push(Effect::Send(ShardCall { id, shard, body, deadline, seen, max_staleness }));
+        id
+    }
+
+    /// Sends the same request to all shards.
+    pub fn send_to_all(&mut self, body: &ShardRequest) {
+        (0..self.shards().count).for_each(|shard| _ = self.send(shard, body.clone()));
+    }
+
+    /// Watches these databases and keys, in all their shards at once.
+    pub fn watch(&mut self, keys: impl IntoIterator<Item = (u16, Bytes)>) {
+        for (shard, keys) in self.shards().group(keys, |(_, key)| key) {
+            self.send(shard, ShardRequest::Watch(keys));
+        }
+    }
+
+    /// Ends this round with the first response that `is_enough` accepts. The other requests count as timed out.
+    pub fn end_round_with(&mut self, is_enough: fn(&ShardResponse) -> bool) {
+        self.round.is_enough = Some(is_enough);
+    }
+
+    /// Lets this round last at least this long.
+    pub fn pause(&mut self, duration: Duration) {
+        self.round.paused_until = Some(self.now + duration);
+    }
+
+    /// Lets this round last until the caller continues.
+    pub fn pause_for_caller(&mut self) {
+        self.round.paused_until = Some(NEVER);
+    }
+
+    /// Takes the requests of the last round, in the order in which they were sent.
+    pub fn take_calls(&mut self) -> Vec<Call> {
+        self.round.is_enough = None;
+        let calls = std::mem::take(&mut self.round.calls);
+        if !self.shards().is_sharded {
+            self.session.seen = calls.iter().map(|call| call.seen).fold(self.session.seen, LogIndex::max);
+        }
+        calls
+    }
+
+    /// Takes the outcome of a round with one request.
+    pub fn take_outcome(&mut self) -> Result<ShardResponse, RequestFailure> {
+        self.take_calls().pop().expect("a request was sent").outcome
+    }
+
+    /// Takes the response of a round with one request.
+    ///
+    /// # Errors
+    /// Its failure or refusal.
+    pub fn take_response(&mut self) -> Result<ShardResponse, Stop> {
+        accepted(self.take_outcome()?)
+    }
+
+    /// Takes the responses of a round whose requests change nothing.
+    ///
+    /// # Errors
+    /// The first failure or refusal.
+    pub fn take_responses(&mut self) -> Result<Vec<ShardResponse>, Stop> {
+        self.take_calls().into_iter().map(|call| accepted(call.outcome?)).collect()
+    }
+
+    /// Remembers a request that releases something in a shard. It is sent by [`Context::release_all`], at the latest
+    /// when the router ends.
+    pub fn release_later(&mut self, shard: usize, body: ShardRequest) {
+        self.round.releases.push((shard, body));
+    }
+
+    /// Sends the newest request of [`Context::release_later`], between two rounds. Nobody waits for its response.
+    /// Returns false if there is none.
+    pub fn release_last(&mut self) -> bool {
+        let Some((shard, body)) = self.round.releases.pop() else { return false };
+        self.send(shard, body);
+        (self.round.calls, self.round.pending) = (Vec::new(), 0);
+        true
+    }
+
+    pub fn release_all(&mut self) {
+        while self.release_last() {}
+    }
+
+    /// From now on, all replies share one limit. Returns it.
+    pub fn limit_replies(&mut self) -> &ReplyBudget {
+        self.round.budget.get_or_insert_with(|| self.routing.reply_budget())
+    }
+}
+
+fn accepted(response: ShardResponse) -> Result<ShardResponse, Stop> {
+    match response {
+        ShardResponse::Refused(refusal) => Err(Stop::Refused(refusal)),
+        response => Ok(response),
+    }
+}
+
+/// A shard has sent a response that belongs to another kind of request.
+#[track_caller]
+pub(crate) fn unexpected(response: &ShardResponse) -> ! {
+    unreachable!("{response:?} is the response to another request")
+}

@@ -1,0 +1,348 @@
+//! Splits commands among the shards of a keyspace, and merges their replies.
+//!
+//! **Idea:** a command belongs to the shard of its keys. Commands that concern all keys fan out: each shard gets its own
+//! command, and their replies are merged. The same applies to the few commands that treat each key independently.
+//!
+//! **Invariant:** each shard gets its commands in the order in which they arrived.
+
+use crate::context::Context;
+use crate::shard_map::ShardMap;
+use quorate_redis_data::{Command, scan_cursor};
+use quorate_resp::{Reply, parse_integer};
+use quorate_types::{Bytes, RequestFailure, Rng, bug};
+use std::collections::BTreeMap;
+
+/// The default of the `COUNT` option of `SCAN`.
+const SCAN_COUNT: usize = 10;
+/// The maximum number of shards that one call of `SCAN` reads.
+const SCAN_SHARDS_MAX: usize = 16;
+
+/// The outcome of a command.
+pub(crate) type Outcome = Result<Reply, RequestFailure>;
+
+/// The shards that a command concerns.
+#[derive(PartialEq, Debug)]
+pub(crate) enum Scope {
+    /// Those of its keys.
+    Keys,
+    /// It has no keys, and each shard has the same reply.
+    AnyShard,
+    AllShards(Merge),
+    /// It changes all shards, and clients must not see that in only some of them.
+    AllShardsAtOnce,
+    /// One shard after the other.
+    Scan,
+}
+
+/// How the replies of several shards become one.
+#[derive(PartialEq, Debug)]
+pub(crate) enum Merge {
+    Sum,
+    /// All shards have the same reply.
+    Same,
+    /// The reply of a shard that has no error.
+    AnySuccess,
+    /// Arrays of flags: a flag is set if any shard sets it.
+    AnyFlag,
+    Concatenate,
+    AnyKey,
+    /// Arrays of values: the position of each one in the result.
+    Positions(Vec<Vec<usize>>),
+    /// Pages of `SCAN` from these shards are joined until they have `count` keys. The `next` shard follows them.
+    Pages {
+        shards: Vec<usize>,
+        next: Option<usize>,
+        count: usize,
+    },
+}
+
+impl Scope {
+    pub fn of(command: &Command) -> Scope {
+        if command.keys().next().is_some() {
+            return Scope::Keys;
+        }
+        let subcommand = command.arguments().get(1).map(|name| name.to_ascii_lowercase()).unwrap_or_default();
+        match (command.spec().name, &subcommand[..]) {
+            ("dbsize", _) => Scope::AllShards(Merge::Sum),
+            ("keys", _) => Scope::AllShards(Merge::Concatenate),
+            ("randomkey", _) => Scope::AllShards(Merge::AnyKey),
+            ("scan", _) => Scope::Scan,
+            ("flushdb" | "flushall", _) | ("function", b"load" | b"delete" | b"flush" | b"restore") => {
+                Scope::AllShardsAtOnce
+            }
+            ("script", b"load" | b"flush") => Scope::AllShards(Merge::Same),
+            // `EVAL` stores its script only in its own shard.
+            ("script", b"exists") => Scope::AllShards(Merge::AnyFlag),
+            ("script", b"show") | ("script" | "function", b"kill") => Scope::AllShards(Merge::AnySuccess),
+            _ => Scope::AnyShard,
+        }
+    }
+
+    /// In a transaction, one shard is enough for `SCRIPT LOAD`: the others find the script there.
+    pub fn in_transaction(command: &Command) -> Scope {
+        if command.script_text().is_some() && !command.runs_script() {
+            Scope::AnyShard
+        } else {
+            Scope::of(command)
+        }
+    }
+}
+
+/// Whether a command does the same with each of its keys, so that it can be split.
+pub(crate) fn treats_keys_alone(command: &Command) -> bool {
+    match command.spec().name {
+        "del" | "exists" | "mget" | "touch" | "unlink" => true,
+        "mset" => command.arguments().len() % 2 == 1,
+        _ => false,
+    }
+}
+
+pub(crate) fn cross_slot() -> Reply {
+    Reply::error(
+        "CROSSSLOT Keys in request don't hash to the same slot: put the same {tag} into the names of all keys",
+    )
+}
+
+/// The error of a command that would read keys of other shards.
+pub(crate) fn computed_keys_refusal(command: &Command) -> Option<Reply> {
+    let text = "ERR BY and GET read keys of other shards of this keyspace: sort in the client instead";
+    command.reads_computed_keys().then(|| Reply::error(text))
+}
+
+/// The error if one shard cannot execute a command by itself.
+pub(crate) fn refusal(shards: ShardMap, command: &Command) -> Option<Reply> {
+    if !shards.is_sharded {
+        return None;
+    }
+    computed_keys_refusal(command).or_else(|| (!shards.are_together(command.keys())).then(cross_slot))
+}
+
+/// The commands for one shard.
+#[derive(Default)]
+pub(crate) struct ShardCommands {
+    pub commands: Vec<Command>,
+    /// For each of them, the position of the original command.
+    pub positions: Vec<usize>,
+}
+
+/// Where the reply to an original command comes from.
+enum Source {
+    /// No shard executes the command.
+    Known(Reply),
+    One(usize),
+    Several {
+        shards: Vec<usize>,
+        merge: Merge,
+        is_read: bool,
+    },
+}
+
+/// Merges the outcomes of the shards into those of the original commands.
+pub(crate) struct FanOut {
+    shards: ShardMap,
+    sources: Vec<Source>,
+    rng: Rng,
+}
+
+impl FanOut {
+    /// Splits commands, and returns those of each shard.
+    pub fn split(
+        context: &Context<'_>,
+        commands: Vec<Command>,
+        scope_of: fn(&Command) -> Scope,
+    ) -> (FanOut, BTreeMap<usize, ShardCommands>) {
+        let (shards, only_shards) = (context.shards(), context.session.only_shards.as_deref());
+        let (mut split, mut sources) =
+            (BTreeMap::<usize, ShardCommands>::new(), Vec::with_capacity(commands.len()));
+        for (position, command) in commands.into_iter().enumerate() {
+            let mut add = |shard: usize, command: Command| {
+                let own = split.entry(shard).or_default();
+                own.commands.push(command);
+                own.positions.push(position);
+                shard
+            };
+            let is_read = command.spec().is_read();
+            let chosen = || {
+                let is_chosen =
+                    |shard: &usize| !is_read || only_shards.is_none_or(|only| only.contains(shard));
+                (0..shards.count).filter(is_chosen).collect::<Vec<usize>>()
+            };
+            let to_all =
+                |merge| Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()));
+            let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard } {
+                Scope::AllShards(merge) => to_all(merge),
+                Scope::AllShardsAtOnce => to_all(Merge::Same),
+                Scope::Scan => scan(&command, shards.count, &chosen()),
+                Scope::Keys if treats_keys_alone(&command) && !shards.are_together(command.keys()) => {
+                    Ok(by_key(&command, shards))
+                }
+                Scope::Keys | Scope::AnyShard => {
+                    let shard = command.keys().next().map_or(0, |key| shards.of(key));
+                    let refusal = refusal(shards, &command);
+                    sources.push(refusal.map_or_else(|| Source::One(add(shard, command)), Source::Known));
+                    continue;
+                }
+            };
+            sources.push(several.map_or_else(
+                Source::Known,
+                |(merge, commands): (Merge, Vec<(usize, Command)>)| {
+                    let shards = commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
+                    Source::Several { shards, merge, is_read }
+                },
+            ));
+        }
+        (FanOut { shards, sources, rng: Rng::new(context.random()) }, split)
+    }
+
+    /// The outcome of each original command. `outcomes` has those of each shard's commands, in order.
+    ///
+    /// # Panics
+    /// If one is missing.
+    pub fn merge(&mut self, outcomes: impl IntoIterator<Item = (usize, Vec<Outcome>)>) -> Vec<Outcome> {
+        let mut outcomes: BTreeMap<usize, _> =
+            outcomes.into_iter().map(|(shard, outcomes)| (shard, outcomes.into_iter())).collect();
+        let mut next = |shard: usize| {
+            outcomes.get_mut(&shard).and_then(Iterator::next).expect("each one has an outcome")
+        };
+        let count = self.shards.count;
+        let merge_one = |source| match source {
+            Source::Known(reply) => Ok(reply),
+            Source::One(shard) => next(shard),
+            Source::Several { shards, merge, is_read } => {
+                all_replies(shards.into_iter().map(&mut next).collect(), is_read)
+                    .map(|all| merge.apply(all, count, &mut self.rng))
+            }
+        };
+        self.sources.drain(..).map(merge_one).collect()
+    }
+}
+
+/// The replies of all shards to one command.
+///
+/// # Errors
+/// If one has failed. A write that other shards have executed has an unknown outcome.
+pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<Reply>, RequestFailure> {
+    let failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    match failures.copied().max_by_key(|failure| failure.may_be_done()) {
+        None => Ok(outcomes.into_iter().flatten().collect()),
+        Some(RequestFailure::TimedOut) if is_read => Err(RequestFailure::NotApplied),
+        Some(_) if !is_read && outcomes.iter().any(Result::is_ok) => Err(RequestFailure::TimedOut),
+        Some(failure) => Err(failure),
+    }
+}
+
+/// A command for each shard that has some of the keys.
+fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>) {
+    let (name, arguments) = (command.spec().name, command.arguments());
+    let groups = arguments[1..].chunks(if name == "mset" { 2 } else { 1 }).enumerate();
+    let own = |(shard, groups): (usize, Vec<(usize, &[Bytes])>)| {
+        let own = arguments[..1].iter().chain(groups.iter().flat_map(|(_, group)| *group));
+        let own = Command::new(command.spec(), own.cloned().collect(), command.database());
+        let positions: Vec<usize> = groups.iter().map(|(position, _)| *position).collect();
+        ((shard, own.expect("it has at least one key")), positions)
+    };
+    let (commands, positions) = shards.group(groups, |(_, group)| &group[0]).into_iter().map(own).unzip();
+    let merge = match name {
+        "mget" => {
+            bug!(ValuesInShardOrder, return (Merge::Concatenate, commands));
+            Merge::Positions(positions)
+        }
+        "mset" => Merge::Same,
+        _ => Merge::Sum,
+    };
+    (merge, commands)
+}
+
+/// A cursor of all shards is the cursor of one shard, times their number, plus the number of the shard. The scan visits
+/// the `chosen` shards in turn. At the start of a shard, it also reads the next ones, so that few keys need one call.
+///
+/// # Errors
+/// The reply, if the cursor is invalid or no shard is left.
+fn scan(command: &Command, shards: usize, chosen: &[usize]) -> Result<(Merge, Vec<(usize, Command)>), Reply> {
+    let mut arguments = command.arguments().to_vec();
+    let cursor = scan_cursor(&arguments[1])?;
+    let (cursor, current) = (cursor / shards as u64, (cursor % shards as u64) as usize);
+    let mut later =
+        chosen.iter().copied().filter(|shard| *shard > current || *shard == current && cursor == 0);
+    // A shard that was begun is finished, even if it is no longer chosen.
+    let shards: Vec<usize> =
+        if cursor > 0 { vec![current] } else { later.by_ref().take(SCAN_SHARDS_MAX).collect() };
+    if shards.is_empty() {
+        return Err(page(0, Vec::new()));
+    }
+    let count = arguments[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count"));
+    let count =
+        count.and_then(|option| usize::try_from(parse_integer(&option[1])?).ok()).unwrap_or(SCAN_COUNT);
+    arguments[1] = cursor.to_string().into();
+    let command = Command::new(command.spec(), arguments, command.database())?;
+    let commands = shards.iter().map(|shard| (*shard, command.clone())).collect();
+    Ok((Merge::Pages { shards, next: later.next(), count }, commands))
+}
+
+fn page(cursor: u64, keys: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::Bulk(cursor.to_string().into()), Reply::Array(keys)])
+}
+
+/// The elements of an array.
+pub(crate) fn items(reply: Reply) -> Vec<Reply> {
+    if let Reply::Array(items) = reply.plain() { items } else { Vec::new() }
+}
+
+impl Merge {
+    /// Merges the replies of shards, in a keyspace with `all_shards`.
+    fn apply(self, mut replies: Vec<Reply>, all_shards: usize, rng: &mut Rng) -> Reply {
+        let error = replies.iter().position(Reply::is_error);
+        if let Some(error) = error.filter(|_| self != Merge::AnySuccess) {
+            return replies.swap_remove(error);
+        }
+        match self {
+            Merge::Same => replies.swap_remove(0),
+            Merge::AnySuccess => {
+                replies.swap_remove(replies.iter().position(|reply| !reply.is_error()).unwrap_or(0))
+            }
+            Merge::AnyFlag => {
+                let either = |one: Vec<Reply>, other: Vec<Reply>| {
+                    let set = Reply::flag(true);
+                    one.into_iter()
+                        .zip(other)
+                        .map(|(one, other)| if one == set { one } else { other })
+                        .collect()
+                };
+                Reply::Array(replies.into_iter().map(items).reduce(either).unwrap_or_default())
+            }
+            Merge::Sum => {
+                let count = |reply: &Reply| if let Reply::Integer(count) = reply { *count } else { 0 };
+                Reply::Integer(replies.iter().map(count).sum())
+            }
+            Merge::Concatenate => Reply::Array(replies.into_iter().flat_map(items).collect()),
+            Merge::Positions(positions) => {
+                let mut all = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
+                for (positions, reply) in positions.into_iter().zip(replies) {
+                    positions.into_iter().zip(items(reply)).for_each(|(position, item)| all[position] = item);
+                }
+                Reply::Array(all)
+            }
+            Merge::AnyKey => {
+                replies.retain(|reply| *reply != Reply::Null);
+                let at = rng.below(replies.len().max(1) as u64) as usize;
+                if replies.is_empty() { Reply::Null } else { replies.swap_remove(at) }
+            }
+            Merge::Pages { shards, next, count } => {
+                let mut keys = Vec::new();
+                for (shard, reply) in shards.into_iter().zip(replies) {
+                    if keys.len() >= count {
+                        return page(shard as u64, keys);
+                    }
+                    let Ok([Reply::Bulk(cursor), found]) = <[Reply; 2]>::try_from(items(reply)) else {
+                        continue;
+                    };
+                    keys.append(&mut items(found));
+                    if let Ok(cursor @ 1..) = scan_cursor(&cursor) {
+                        return page(cursor.wrapping_mul(all_shards as u64).wrapping_add(shard as u64), keys);
+                    }
+                }
+                page(next.unwrap_or(0) as u64, keys)
+            }
+        }
+    }
+}

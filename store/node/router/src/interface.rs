@@ -1,0 +1,167 @@
+//! The inputs and effects of a router, and what it knows about its keyspace and its client.
+
+use crate::rank_histogram::RankHistograms;
+use crate::reply_budget::ReplyBudget;
+use crate::shard_map::ShardMap;
+use quorate_redis_data::pubsub::Message;
+use quorate_redis_data::{MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse};
+use quorate_types::{Bytes, LogIndex, RequestFailure, Time, VersionVector};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The memory for the replies to commands that arrived together, if the node has enough.
+const REPLIES_MAX_BYTES: usize = 768 << 20;
+
+/// What all routers of a keyspace share on one node.
+pub struct Routing {
+    pub(crate) shards: ShardMap,
+    pub(crate) timeout: Duration,
+    pub(crate) seed: u64,
+    meter: Option<Arc<dyn MemoryMeter>>,
+    pub(crate) histograms: RankHistograms,
+}
+
+impl Routing {
+    /// `timeout` applies to each request to a shard. `seed` differs from node to node. Without a `meter`, only a fixed
+    /// limit applies to replies.
+    #[must_use]
+    pub fn new(
+        shards: ShardMap,
+        timeout: Duration,
+        seed: u64,
+        meter: Option<Arc<dyn MemoryMeter>>,
+    ) -> Routing {
+        Routing { shards, timeout, seed, meter, histograms: RankHistograms::default() }
+    }
+
+    /// The memory that this node has for the replies to commands that arrived together.
+    #[must_use]
+    pub fn reply_budget(&self) -> ReplyBudget {
+        let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
+        ReplyBudget::new(process.map_or(usize::MAX, ProcessMemory::replies_max_bytes).min(REPLIES_MAX_BYTES))
+    }
+}
+
+/// A session's position in a keyspace without a leader: for each shard, the updates that it has seen and that other
+/// nodes may lack.
+pub type SeenUpdates = BTreeMap<usize, VersionVector>;
+
+/// What a client has seen, and what it requires. The default is a new client without requirements.
+#[derive(Clone, Default, Debug)]
+pub struct Session {
+    /// The log index that the client has seen. Ignored with shards, because each one has its own log.
+    pub seen: LogIndex,
+    /// The maximum staleness of reads, if the client requests one. Ignored with shards.
+    pub max_staleness: Option<Duration>,
+    /// What the client has seen, if it moves between the nodes of a keyspace without a leader. A replica first waits
+    /// for these updates. The router adds those that responses show.
+    pub updates: Option<SeenUpdates>,
+    /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards, in ascending order.
+    pub only_shards: Option<Vec<usize>>,
+}
+
+/// Identifies a request to a shard, within one router.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct CallId(pub(crate) u64);
+
+/// What has happened. The first input is `Execute`, `Observe` or `Backup`, and none of them follows later.
+#[derive(Debug)]
+pub enum Input {
+    /// Execute the request of a client.
+    Execute(Request),
+    /// Add everything to [`Session::updates`] that a read on this node would show now. The response has no replies.
+    Observe,
+    /// Read the rows of all shards. The effects are [`Effect::Backup`].
+    Backup,
+    /// A shard has responded, with its data at the log index `seen`.
+    Response { call: CallId, body: ShardResponse, seen: LogIndex },
+    /// A request to a shard has failed.
+    Failed { call: CallId, failure: RequestFailure },
+    /// The caller is ready for the next [`Effect::Backup`].
+    Continue,
+    /// End a blocking command. Its reply is empty, unless it was served at this moment.
+    Unblock,
+    /// The client has disconnected, and gets no response. The router can still have work: it puts back an element that
+    /// was taken for the client.
+    Disconnect,
+    /// The next deadline has come.
+    Tick,
+}
+
+/// What the caller must do.
+#[derive(Debug)]
+pub enum Effect {
+    /// Send a request to a shard, and return its response or failure.
+    Send(ShardCall),
+    /// Cancel a blocking command. It gets a response nevertheless.
+    Cancel(CallId),
+    /// Publish these messages.
+    Publish(Vec<Message>),
+    /// Write this to the node's log.
+    Warn(Warning),
+    /// Respond to the client. The failure says whether anything may have been changed.
+    Respond(Result<RoutedResponse, RequestFailure>),
+    /// The next step of a backup. After a failure, there is none.
+    Backup(Result<BackupStep, BackupFailure>),
+}
+
+/// A request to a shard.
+#[derive(Debug)]
+pub struct ShardCall {
+    pub id: CallId,
+    pub shard: usize,
+    pub body: ShardRequest,
+    /// The shard must not execute it later.
+    pub deadline: Time,
+    /// The response must not show data from before this log index.
+    pub seen: LogIndex,
+    /// The maximum staleness of a read. `None`: as the keyspace declares.
+    pub max_staleness: Option<Duration>,
+}
+
+/// The response for a client.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RoutedResponse {
+    pub body: Response,
+    /// The log index that the client has seen now. 0 with shards.
+    pub seen: LogIndex,
+    /// The commands of a pipeline that have failed while others have not, by position. Their replies are errors.
+    pub failures: Vec<(usize, RequestFailure)>,
+}
+
+/// Something that operators should know.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Warning {
+    #[error(
+        "a script uses keys in other shards without declaring them, which is slow: put the same {{tag}} into the \
+         names of its keys"
+    )]
+    UndeclaredKeys,
+    #[error("an element was taken from a list for a client that had disconnected, and may be lost: {0}")]
+    ElementLost(RequestFailure),
+}
+
+/// A step of a backup. The shards arrive one after the other, the last one first. With leaders, they show one moment.
+#[derive(Clone, PartialEq, Debug)]
+pub enum BackupStep {
+    /// The keyspace is not sharded, so this node has all data. Its rows are the backup once they contain this log
+    /// index. There is no further step.
+    Local { upto: LogIndex },
+    /// The next chunk of the rows of a shard. After a failure, the first chunk arrives again, and the earlier ones are
+    /// void. The caller requests the next step with [`Input::Continue`].
+    Rows { shard: usize, rows: Bytes, is_first: bool, is_last: bool },
+    /// All shards were read.
+    Done,
+}
+
+/// Why a backup has failed. Nothing was changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum BackupFailure {
+    #[error("{0}")]
+    Request(#[from] RequestFailure),
+    #[error("not all shards paused within a second: try again when the cluster is less busy")]
+    NoMoment,
+    #[error("a shard no longer has the rows of this backup, because its nodes have changed: try again")]
+    RowsGone,
+}

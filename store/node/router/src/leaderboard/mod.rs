@@ -1,0 +1,400 @@
+//! Leaderboards in several shards of a keyspace: their replies are merged.
+//!
+//! **Problem.** One leader can hold and serve only a limited number of players. **Idea.** The players of such a
+//! leaderboard are in several shards, which are normal leaderboards ([`Spread`]). A hash of a player's name determines
+//! its shard. A player's rank is the sum of the numbers of better players in all shards.
+//!
+//! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
+//! rank is exact unless other players pass this score meanwhile.
+
+mod rows;
+
+use crate::batch::Batch;
+use crate::context::Context;
+use crate::coverage_points;
+use crate::fan_out::{Outcome, all_replies, items};
+use crate::rank_histogram::{LeaderboardId, RankHistogram, count};
+use quorate_redis_data::{Command, Spread};
+use quorate_resp::{Double, Reply, double_text, parse_double, parse_integer};
+use quorate_types::{Bytes, bug};
+use std::collections::BTreeSet;
+use std::task::{Poll, ready};
+
+/// The maximum number of rows that a shard returns at once.
+const ROWS_MAX: usize = 100_000;
+/// How often `LB.AROUND` tries to find a player whose score changes.
+const AROUND_TRIES: usize = 8;
+/// How many scores of each shard are used to estimate ranks. The error is at most 1/2048 of its players.
+const STEPS: &[u8] = b"1024";
+
+/// A command for such a leaderboard.
+pub(crate) struct Leaderboard {
+    command: Command,
+    spread: Spread,
+    /// Whether the command has just created the rules.
+    is_new: bool,
+    around_tries: usize,
+    pending: Option<(Query, Batch)>,
+}
+
+/// What the commands for the shards are for.
+enum Query {
+    /// Checks that no shard has scores of an earlier leaderboard.
+    Unused,
+    Create,
+    DropShards,
+    DropRules,
+    /// Each shard returns the scores of the players at these positions.
+    Add(Vec<Vec<usize>>),
+    Remove,
+    /// The score of a player.
+    Score,
+    /// The number of players before this score.
+    Rank(Double),
+    /// The same for the score that the client has sent.
+    Ahead,
+    Top(Top),
+    /// The neighbors of a player, who has this many players before it.
+    Around {
+        ahead: usize,
+    },
+    Info,
+    /// The scores for a histogram, to estimate the rank of this one.
+    Steps(Double),
+}
+
+/// A request for the ranks from `from` to `end`. Each shard returns `limit` rows.
+struct Top {
+    from: usize,
+    end: usize,
+    limit: usize,
+    options: Vec<Bytes>,
+}
+
+/// The next commands for the shards, or the reply that a leaderboard without shards would give.
+enum Next {
+    Send(Query, Vec<Command>),
+    Done(Reply),
+}
+
+impl Leaderboard {
+    pub fn new(command: Command, spread: Spread, is_new: bool) -> Leaderboard {
+        Leaderboard { command, spread, is_new, around_tries: 0, pending: None }
+    }
+
+    /// Returns the reply for the client.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
+        let next = match &mut self.pending {
+            None => self.begin(context),
+            Some((_, batch)) => {
+                let mut replies = all_replies(ready!(batch.advance(context)), self.command.spec().is_read())?;
+                let (query, _) = self.pending.take().expect("it was pending");
+                match replies.iter().position(Reply::is_error) {
+                    Some(error) => Err(replies.swap_remove(error)),
+                    None => self.on_replies(context, query, replies),
+                }
+            }
+        };
+        match next {
+            Ok(Next::Send(query, commands)) => {
+                self.pending = Some((query, Batch::new(context, commands)));
+                Poll::Pending
+            }
+            Ok(Next::Done(reply)) | Err(reply) => Poll::Ready(Ok(reply)),
+        }
+    }
+
+    fn begin(&self, context: &Context<'_>) -> Result<Next, Reply> {
+        let arguments = self.command.arguments();
+        Ok(match self.command.spec().name {
+            "lb.create" if self.is_new => self.to_all(Query::Unused, "exists", &[]),
+            "lb.create" => self.create(),
+            "lb.drop" => self.to_all(Query::DropShards, "lb.drop", &[]),
+            "lb.add" => {
+                let (once, pairs) =
+                    arguments[2..].split_at(if arguments[2].eq_ignore_ascii_case(b"once") { 2 } else { 0 });
+                let (positions, commands) = self.to_owners("lb.add", once, pairs, 2);
+                Next::Send(Query::Add(positions), commands)
+            }
+            "lb.rem" => Next::Send(Query::Remove, self.to_owners("lb.rem", &[], &arguments[2..], 1).1),
+            "lb.rank" | "lb.around" => self.score()?,
+            "lb.ahead" => self.to_all(Query::Ahead, "lb.ahead", &arguments[2..]),
+            "lb.top" => self.top(self.first_top()?),
+            "lb.info" => self.to_all(Query::Info, "lb.info", &[]),
+            "lb.estimate" => {
+                let score = parse_double(&arguments[2])
+                    .ok_or_else(|| Reply::error("ERR value is not a valid float"))?;
+                match context.routing.histograms.get(context.now, &self.season()) {
+                    Some(histogram) => Next::Done(histogram.estimate(context.now, score)),
+                    None => {
+                        let rest = [&[Bytes::from_static(STEPS)], &arguments[3..]].concat();
+                        self.to_all(Query::Steps(score), "lb.steps", &rest)
+                    }
+                }
+            }
+            name => {
+                let names =
+                    self.spread.shards.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
+                let names = names.collect::<Vec<_>>().join(", ");
+                return Err(Reply::error(format!(
+                    "ERR '{name}' works on one shard of a leaderboard: send it to {names}"
+                )));
+            }
+        })
+    }
+
+    /// Continues with the replies of the shards, none of which is an error.
+    fn on_replies(
+        &mut self,
+        context: &Context<'_>,
+        query: Query,
+        mut replies: Vec<Reply>,
+    ) -> Result<Next, Reply> {
+        coverage_points::LEADERBOARD_MERGED.reach();
+        let (now, histograms, name) =
+            (context.now, &context.routing.histograms, &self.command.arguments()[1]);
+        Ok(Next::Done(match query {
+            Query::Unused if replies.iter().all(|found| count(found) == 0) => return Ok(self.create()),
+            Query::Unused => Reply::error(
+                "ERR there are scores of an earlier leaderboard with this name: delete them with LB.DROP, and create it again",
+            ),
+            Query::Create => Reply::OK,
+            Query::DropShards => {
+                histograms.forget(self.command.database(), name);
+                return Ok(Next::Send(Query::DropRules, vec![self.command_for(name, "del", &[])]));
+            }
+            Query::DropRules => replies.remove(0),
+            Query::Add(positions) => {
+                let mut scores = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
+                for (positions, reply) in positions.into_iter().zip(replies) {
+                    positions
+                        .into_iter()
+                        .zip(items(reply))
+                        .for_each(|(position, score)| scores[position] = score);
+                }
+                Reply::Array(scores)
+            }
+            Query::Remove => Reply::count(replies.iter().map(count).sum()),
+            Query::Score => match items(replies.remove(0)).get(1) {
+                Some(Reply::Double(score)) => {
+                    let rest =
+                        [&[double_text(*score).into(), self.player().clone()], self.options()].concat();
+                    return Ok(self.to_all(Query::Rank(*score), "lb.ahead", &rest));
+                }
+                _ => Reply::NullArray,
+            },
+            Query::Rank(_) if self.is_around() => return self.neighbors(&standings(replies)),
+            Query::Rank(score) => {
+                let Standing { ahead, players } = Standing::sum(&standings(replies));
+                let behind_percent =
+                    players.saturating_sub(ahead + 1) as Double * 100.0 / players.max(1) as Double;
+                let (rank, players) = (Reply::count(ahead + 1), Reply::count(players));
+                Reply::Array(vec![rank, Reply::Double(score), players, Reply::Double(behind_percent)])
+            }
+            Query::Ahead => {
+                let Standing { ahead, players } = Standing::sum(&standings(replies));
+                Reply::Array(vec![Reply::count(ahead), Reply::count(players)])
+            }
+            Query::Top(top) => return Ok(self.on_top(top, replies)),
+            Query::Around { ahead } => return self.on_neighbors(ahead, replies),
+            Query::Info => info(replies),
+            Query::Steps(score) => {
+                let histogram =
+                    RankHistogram::new(now, replies.into_iter().map(items), self.spread.is_lowest_best);
+                histograms.keep(now, self.season(), histogram).estimate(now, score)
+            }
+        }))
+    }
+
+    fn is_around(&self) -> bool {
+        self.command.spec().name == "lb.around"
+    }
+
+    /// The player of `LB.RANK` or `LB.AROUND`.
+    fn player(&self) -> &Bytes {
+        &self.command.arguments()[2]
+    }
+
+    /// The options of `LB.RANK`, `LB.AROUND`, `LB.TOP` or `LB.ESTIMATE`.
+    fn options(&self) -> &[Bytes] {
+        &self.command.arguments()[if self.is_around() { 4 } else { 3 }..]
+    }
+
+    fn season(&self) -> LeaderboardId {
+        (self.command.database(), [&self.command.arguments()[1..2], self.options()].concat())
+    }
+
+    /// A command for the key of one shard.
+    fn command_for(&self, key: &Bytes, name: &'static str, rest: &[Bytes]) -> Command {
+        let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], rest].concat();
+        Command::parse(arguments, self.command.database()).expect("the commands here exist and are whole")
+    }
+
+    /// Sends all shards the same command.
+    fn to_all(&self, query: Query, name: &'static str, rest: &[Bytes]) -> Next {
+        Next::Send(
+            query,
+            self.spread.shards.iter().map(|shard| self.command_for(shard, name, rest)).collect(),
+        )
+    }
+
+    /// The shard that has a player. This must never change, because stored players are found with it.
+    fn shard_of(&self, player: &[u8]) -> usize {
+        crc32c::crc32c(player) as usize % self.spread.shards.len()
+    }
+
+    /// A command for each shard with the arguments about its own players, after the options. There are `width` arguments
+    /// for each player, and the last one is its name. Also returns the positions of each shard's players.
+    fn to_owners(
+        &self,
+        name: &'static str,
+        options: &[Bytes],
+        arguments: &[Bytes],
+        width: usize,
+    ) -> (Vec<Vec<usize>>, Vec<Command>) {
+        let mut shards = vec![(Vec::new(), options.to_vec()); self.spread.shards.len()];
+        for (position, group) in arguments.chunks_exact(width).enumerate() {
+            let (positions, rest) = &mut shards[self.shard_of(&group[width - 1])];
+            positions.push(position);
+            rest.extend_from_slice(group);
+        }
+        let involved =
+            shards.into_iter().zip(&self.spread.shards).filter(|((positions, _), _)| !positions.is_empty());
+        involved.map(|((positions, rest), shard)| (positions, self.command_for(shard, name, &rest))).unzip()
+    }
+
+    fn create(&self) -> Next {
+        let options = self.command.arguments()[2..]
+            .chunks(2)
+            .filter(|option| !option[0].eq_ignore_ascii_case(b"shards"));
+        self.to_all(Query::Create, "lb.create", &options.flatten().cloned().collect::<Vec<Bytes>>())
+    }
+
+    fn score(&self) -> Result<Next, Reply> {
+        if self.is_around() {
+            rows_wanted(&self.command.arguments()[3])?;
+        }
+        let rest = [std::slice::from_ref(self.player()), self.options()].concat();
+        let shard = &self.spread.shards[self.shard_of(self.player())];
+        Ok(Next::Send(Query::Score, vec![self.command_for(shard, "lb.rank", &rest)]))
+    }
+
+    fn first_top(&self) -> Result<Top, Reply> {
+        let (wanted, mut options) = (rows_wanted(&self.command.arguments()[2])?, self.options().to_vec());
+        let from =
+            take_option(&mut options, b"from").map_or(Some(1), |rank| number(&rank)).filter(|rank| *rank > 0);
+        let from = from.ok_or_else(|| Reply::error("ERR FROM must be a rank, starting with 1"))?;
+        let end = (from - 1).saturating_add(wanted);
+        if end > ROWS_MAX {
+            return Err(Reply::error(
+                "ERR a leaderboard with SHARDS is listed only up to rank 100000: use LB.AROUND for other ranks",
+            ));
+        }
+        // Usually, each shard has about as many of these players as the others.
+        Ok(Top { from, end, limit: (2 * end / self.spread.shards.len() + 10).min(end), options })
+    }
+
+    fn top(&self, top: Top) -> Next {
+        let rest = [&[Bytes::from(top.limit.to_string())][..], &top.options].concat();
+        self.to_all(Query::Top(top), "lb.top", &rest)
+    }
+
+    fn on_top(&self, top: Top, replies: Vec<Reply>) -> Next {
+        let (Top { from, end, limit, .. }, shards) =
+            (&top, replies.into_iter().map(items).collect::<Vec<_>>());
+        let full = shards.iter().filter(|rows| rows.len() == *limit && limit < end);
+        let last: BTreeSet<Bytes> = full.filter_map(|rows| rows::player(rows.last()?)).collect();
+        let rows = rows::merged(shards.into_iter(), self.spread.is_lowest_best);
+        // If all rows of a shard are in the list, its next ones may be, too.
+        if rows.iter().take(*end).any(|row| last.contains(&row.player)) {
+            return self.top(Top { limit: (4 * limit).min(*end), ..top });
+        }
+        Next::Done(rows::listed(rows, from - 1..*end, *from))
+    }
+
+    /// Requests the players around a place in each shard. The nearest players overall are among them.
+    fn neighbors(&self, standings: &[Standing]) -> Result<Next, Reply> {
+        let count = rows_wanted(&self.command.arguments()[3])?;
+        let commands = standings.iter().zip(&self.spread.shards).map(|(Standing { ahead, .. }, shard)| {
+            let first = ahead.saturating_sub(count);
+            let wanted = (ahead - first + count + 1).min(ROWS_MAX);
+            let [wanted, from] = [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
+            self.command_for(
+                shard,
+                "lb.top",
+                &[&[wanted, Bytes::from_static(b"from"), from], self.options()].concat(),
+            )
+        });
+        Ok(Next::Send(Query::Around { ahead: Standing::sum(standings).ahead }, commands.collect()))
+    }
+
+    fn on_neighbors(&mut self, ahead: usize, replies: Vec<Reply>) -> Result<Next, Reply> {
+        let count = rows_wanted(&self.command.arguments()[3])?;
+        let rows = rows::merged(replies.into_iter().map(items), self.spread.is_lowest_best);
+        let Some(place) = rows.iter().position(|row| row.player == self.player()) else {
+            // The player has moved away since the request for its rank.
+            self.around_tries += 1;
+            let too_fast = || Reply::error("TRYAGAIN the scores near this player change too fast");
+            return if self.around_tries < AROUND_TRIES { self.score() } else { Err(too_fast()) };
+        };
+        let start = place.saturating_sub(count);
+        let first_rank = (ahead + 1).saturating_sub(place - start).max(1);
+        Ok(Next::Done(rows::listed(rows, start..place + count + 1, first_rank)))
+    }
+}
+
+/// The number of players before a score, and the number of all players.
+struct Standing {
+    ahead: usize,
+    players: usize,
+}
+
+impl Standing {
+    fn sum(shards: &[Standing]) -> Standing {
+        bug!(RankOfOneShard, return Standing { ahead: shards[0].ahead, players: shards[0].players });
+        Standing {
+            ahead: shards.iter().map(|one| one.ahead).sum(),
+            players: shards.iter().map(|one| one.players).sum(),
+        }
+    }
+}
+
+/// Reads the replies of the shards to `LB.AHEAD`.
+fn standings(replies: Vec<Reply>) -> Vec<Standing> {
+    let standing = |items: Vec<Reply>| Standing {
+        ahead: items.first().map_or(0, count),
+        players: items.get(1).map_or(0, count),
+    };
+    replies.into_iter().map(items).map(standing).collect()
+}
+
+/// Merges the replies of the shards to `LB.INFO`.
+fn info(replies: Vec<Reply>) -> Reply {
+    let (shards, players) = (replies.len(), Reply::text("players"));
+    let (mut all, mut info) = (0, Vec::new());
+    for reply in replies {
+        let Reply::Map(pairs) = reply else { continue };
+        all += pairs.iter().find(|(name, _)| *name == players).map_or(0, |(_, number)| count(number));
+        info = pairs;
+    }
+    info.iter_mut().filter(|(name, _)| *name == players).for_each(|(_, value)| *value = Reply::count(all));
+    // Each shard has its own key.
+    info.retain(|(name, _)| *name != Reply::text("key"));
+    info.push((Reply::text("shards"), Reply::count(shards)));
+    Reply::Map(info)
+}
+
+/// Removes an option and returns its value.
+fn take_option(options: &mut Vec<Bytes>, name: &[u8]) -> Option<Bytes> {
+    let at = 2 * options.chunks_exact(2).position(|option| option[0].eq_ignore_ascii_case(name))?;
+    options.drain(at..at + 2).nth(1)
+}
+
+fn number(text: &[u8]) -> Option<usize> {
+    parse_integer(text).and_then(|number| usize::try_from(number).ok())
+}
+
+fn rows_wanted(text: &[u8]) -> Result<usize, Reply> {
+    let count = number(text).filter(|count| (1..=ROWS_MAX).contains(count));
+    count.ok_or_else(|| Reply::error("ERR the count must be from 1 to 100000"))
+}

@@ -1,0 +1,107 @@
+//! Executes commands that arrived together.
+//!
+//! **Idea:** successive commands that each shard can execute by itself form a batch. A command that needs several shards
+//! at once runs alone between two batches, because the commands around it may use the same keys.
+//!
+//! **Invariant:** after a failure, nothing new begins. A write with an unknown outcome could overtake it, and each
+//! further step could wait for the same shard again.
+
+use crate::batch::Batch;
+use crate::context::Context;
+use crate::fan_out::Outcome;
+use crate::leaderboard::Leaderboard;
+use crate::plan;
+use crate::transaction::Transaction;
+use quorate_redis_data::{Command, Group, Spread};
+use quorate_resp::Reply;
+use quorate_types::{RequestFailure, bug};
+use std::collections::VecDeque;
+use std::task::{Poll, ready};
+
+pub(crate) struct Pipeline {
+    /// The commands that have not begun.
+    left: VecDeque<Command>,
+    outcomes: Vec<Outcome>,
+    has_failed: bool,
+    /// The commands of the last batch that concern a leaderboard, with their positions.
+    leaderboards: VecDeque<(usize, Command)>,
+    running: Option<Running>,
+}
+
+enum Running {
+    Batch(Batch),
+    Alone(Box<Transaction>),
+    /// Replaces the outcome at this position.
+    Leaderboard(usize, Box<Leaderboard>),
+}
+
+impl Pipeline {
+    pub fn new(commands: Vec<Command>) -> Pipeline {
+        let (outcomes, leaderboards) = Default::default();
+        Pipeline { left: commands.into(), outcomes, has_failed: false, leaderboards, running: None }
+    }
+
+    /// Returns the outcome of each command.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Vec<Outcome>> {
+        let done = self.outcomes.len();
+        match &mut self.running {
+            Some(Running::Batch(batch)) => self.outcomes.append(&mut ready!(batch.advance(context))),
+            Some(Running::Alone(transaction)) => self.outcomes.push(ready!(transaction.advance(context))),
+            Some(Running::Leaderboard(position, leaderboard)) => {
+                self.outcomes[*position] = ready!(leaderboard.advance(context));
+            }
+            None => {}
+        }
+        self.has_failed |= self.outcomes[done..].iter().any(Result::is_err);
+        self.running = self.next_leaderboard(context).or_else(|| self.next_commands(context));
+        if self.running.is_some() { Poll::Pending } else { Poll::Ready(std::mem::take(&mut self.outcomes)) }
+    }
+
+    /// Continues a command whose shard has replied that the players of its leaderboard are elsewhere.
+    fn next_leaderboard(&mut self, context: &mut Context<'_>) -> Option<Running> {
+        while let Some((position, command)) = self.leaderboards.pop_front() {
+            let Ok(reply) = &mut self.outcomes[position] else { continue };
+            let created =
+                plan::declared_leaderboard(context.shards(), &command).filter(|_| *reply == Reply::OK);
+            let is_new = created.is_some();
+            let Some(spread) = created.or_else(|| Spread::of(reply, &command.arguments()[1])) else {
+                continue;
+            };
+            match context.limit_replies().refusal().filter(|_| command.spec().is_read()) {
+                Some(refusal) => *reply = refusal,
+                None => {
+                    return Some(Running::Leaderboard(
+                        position,
+                        Box::new(Leaderboard::new(command, spread, is_new)),
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
+        let (shards, first) = (context.shards(), self.left.front()?);
+        let refusal = context.limit_replies().refusal().map(Ok);
+        if let Some(outcome) = self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal) {
+            self.outcomes.resize(self.outcomes.len() + self.left.len(), outcome);
+            return None;
+        }
+        if let Some(plan) = plan::alone(shards, first) {
+            return Some(Running::Alone(Box::new(Transaction::command(plan, self.left.pop_front()?))));
+        }
+        let count =
+            1 + self.left.iter().skip(1).take_while(|next| plan::alone(shards, next).is_none()).count();
+        let mut commands: Vec<Command> = self.left.drain(..count).collect();
+        bug!(PipelineReordered, {
+            if !self.left.is_empty() && commands.len() > 1 {
+                // The last command of the batch and the one that runs alone change places.
+                self.left.insert(1, commands.pop()?);
+            }
+        });
+        let all = (self.outcomes.len()..).zip(&commands);
+        let leaderboards = all.filter(|(_, command)| command.spec().group == Group::Leaderboard);
+        self.leaderboards = leaderboards.map(|(position, command)| (position, command.clone())).collect();
+        Some(Running::Batch(Batch::new(context, commands)))
+    }
+}

@@ -1,0 +1,204 @@
+//! The entry of the core: it selects the state machine for a request, and advances it after each round.
+
+use crate::backup::Backup;
+use crate::blocking::{Blocking, Requeue};
+use crate::context::{Context, Round, Stop, unexpected};
+use crate::fan_out::Outcome;
+use crate::interface::{Effect, Input, RoutedResponse, Routing, Session};
+use crate::pipeline::Pipeline;
+use crate::plan::{self, Plan};
+use crate::transaction::Transaction;
+use quorate_redis_data::{Command, Request, Response, ShardRequest, ShardResponse, Watched};
+use quorate_resp::Reply;
+use quorate_types::{LogIndex, RequestFailure, Time};
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+/// Routes one request. A client begins its next request after the response to this one.
+pub struct Router {
+    routing: Arc<Routing>,
+    session: Session,
+    round: Round,
+    /// `None` before the first input, and at the end.
+    job: Option<Job>,
+    is_connected: bool,
+}
+
+/// The state machine for a request. The large ones are boxed, so that the most common one is cheap.
+enum Job {
+    /// One shard executes the whole request, and its response is the client's.
+    Single,
+    /// The reply is known without any shard.
+    Refused(Reply),
+    Watch,
+    Observe,
+    Pipeline(Box<Pipeline>),
+    Transaction(Box<Transaction>),
+    Blocking(Box<Blocking>),
+    Requeue(Box<Requeue>),
+    Backup(Box<Backup>),
+}
+
+impl Router {
+    #[must_use]
+    pub fn new(routing: Arc<Routing>, session: Session) -> Router {
+        Router { routing, session, round: Round::default(), job: None, is_connected: true }
+    }
+
+    /// The session, with everything that the responses so far have shown.
+    pub fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    /// Whether the router has ended, or has not begun. It ignores responses that still arrive.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.job.is_none()
+    }
+
+    /// When [`Input::Tick`] is due.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.job.as_ref().and_then(|_| self.round.next_deadline())
+    }
+
+    /// Handles an input, and appends the effects to `out`.
+    pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
+        let Router { routing, session, round, job, is_connected } = self;
+        let context = &mut Context { now, routing, session, round, out };
+        match (input, &mut *job) {
+            (Input::Execute(request), _) => *job = Some(Job::begin(context, request)),
+            (Input::Observe, _) => {
+                context.send_to_all(&ShardRequest::Commands(Vec::new()));
+                *job = Some(Job::Observe);
+            }
+            (Input::Backup, _) => *job = Some(Job::Backup(Box::new(Backup::new()))),
+            (Input::Response { call, body, seen }, _) => {
+                context.round.complete(call, Ok(body), seen, context.session);
+            }
+            (Input::Failed { call, failure }, _) => {
+                context.round.complete(call, Err(failure), LogIndex(0), context.session);
+            }
+            (Input::Tick, _) => context.round.expire(now),
+            (Input::Continue, _) => context.round.resume(),
+            (Input::Unblock, Some(Job::Blocking(blocking))) => blocking.unblock(context),
+            (Input::Unblock, _) => {}
+            (Input::Disconnect, running) => {
+                *is_connected = false;
+                let goes_on = match running {
+                    Some(Job::Blocking(blocking)) => blocking.disconnect(context),
+                    running => matches!(running, Some(Job::Requeue(_))),
+                };
+                job.take_if(|_| !goes_on);
+            }
+        }
+        while let Some(running) = job.as_mut().filter(|_| !context.round.is_open()) {
+            if let Poll::Ready(end) = running.advance(context) {
+                context.out.extend(is_connected.then_some(end));
+                *job = None;
+            }
+        }
+        if job.is_none() {
+            context.release_all();
+        }
+    }
+}
+
+impl Job {
+    fn begin(context: &mut Context<'_>, request: Request) -> Job {
+        let shards = context.shards();
+        let (shard, body) = match request {
+            Request::Commands(mut commands) => match &commands[..] {
+                [only] if shards.have_leaders && only.may_wait() => {
+                    return match plan::blocking(shards, only) {
+                        Ok(shard) => Job::Blocking(Box::new(Blocking::new(shard, commands.remove(0)))),
+                        Err(refusal) => Job::Refused(refusal),
+                    };
+                }
+                all => match plan::only_shard(shards, all) {
+                    Some(shard) => (shard, ShardRequest::Commands(commands)),
+                    None => return Job::Pipeline(Box::new(Pipeline::new(commands))),
+                },
+            },
+            Request::Transaction { watched, commands } => {
+                return Job::of_transaction(context, watched, commands);
+            }
+            Request::Watch(keys) => {
+                context.watch(keys);
+                return Job::Watch;
+            }
+            Request::Requeue { command, reply } => {
+                return Job::Requeue(Box::new(Requeue::new(shards, command, reply)));
+            }
+        };
+        context.send(shard, body);
+        Job::Single
+    }
+
+    fn of_transaction(context: &mut Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Job {
+        let shards = context.shards();
+        match plan::transaction(shards, &watched, &commands) {
+            Err(refusal) => Job::Refused(refusal),
+            // Only a script can need something from another shard.
+            Ok(Plan::Single(shard)) if !(shards.is_sharded && commands.iter().any(Command::runs_script)) => {
+                context.send(shard, ShardRequest::Transaction { watched, commands });
+                Job::Single
+            }
+            Ok(plan) => Job::Transaction(Box::new(Transaction::multi(plan, watched, commands))),
+        }
+    }
+
+    /// Continues after a round. Returns the last effect.
+    fn advance(&mut self, context: &mut Context<'_>) -> Poll<Effect> {
+        let one = |reply| Response::Replies(vec![reply]);
+        let mut failures = Vec::new();
+        let body = match self {
+            Job::Single => context.take_outcome().map(|response| match response {
+                ShardResponse::Replies(replies) => Response::Replies(replies),
+                ShardResponse::Refused(refusal) => one(refusal.reply()),
+                other => unexpected(&other),
+            }),
+            Job::Refused(refusal) => Ok(one(refusal.clone())),
+            Job::Watch => match context.take_responses() {
+                Ok(responses) => {
+                    Ok(Response::Watching(responses.into_iter().flat_map(plan::watched).collect()))
+                }
+                Err(Stop::Refused(refusal)) => Ok(one(refusal.reply())),
+                Err(Stop::Failed(failure)) => Err(failure),
+            },
+            Job::Observe => {
+                let outcomes = context.take_calls().into_iter().try_for_each(|call| call.outcome.map(drop));
+                outcomes.map(|()| Response::Replies(Vec::new()))
+            }
+            Job::Pipeline(pipeline) => replies(ready!(pipeline.advance(context)), &mut failures),
+            Job::Transaction(transaction) => ready!(transaction.advance(context)).map(one),
+            Job::Blocking(blocking) => ready!(blocking.advance(context)).map(one),
+            Job::Requeue(requeue) => {
+                ready!(requeue.advance(context));
+                Ok(Response::Replies(Vec::new()))
+            }
+            Job::Backup(backup) => return backup.advance(context).map(Effect::Backup),
+        };
+        let seen = if context.shards().is_sharded { LogIndex(0) } else { context.session.seen };
+        Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse { body, seen, failures })))
+    }
+}
+
+/// The replies of a pipeline. Adds its failures to `failures`, unless all commands have the same one.
+fn replies(
+    outcomes: Vec<Outcome>,
+    failures: &mut Vec<(usize, RequestFailure)>,
+) -> Result<Response, RequestFailure> {
+    if let Some(Err(failure)) = outcomes.first()
+        && outcomes.iter().all(|outcome| outcome.as_ref().err() == Some(failure))
+    {
+        return Err(*failure);
+    }
+    let reply = |(position, outcome): (usize, Outcome)| {
+        outcome.unwrap_or_else(|failure| {
+            failures.push((position, failure));
+            Reply::error(format!("ERR {failure}"))
+        })
+    };
+    Ok(Response::Replies(outcomes.into_iter().enumerate().map(reply).collect()))
+}

@@ -1,0 +1,434 @@
+//! Runs a router against scripted responses, and checks what it sends in each round.
+
+use crate::{
+    BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Router, Routing, Session, ShardCall,
+    ShardMap, Warning,
+};
+use quorate_redis_data::{
+    Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, UnixMs, Watched,
+};
+use quorate_resp::Reply;
+use quorate_types::{Bytes, LogIndex, RequestFailure, Time};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The keys `b`, `bar`, `foo` and `a` are in the shards 0, 1, 2 and 3.
+const SHARDED: ShardMap = ShardMap { count: 4, is_sharded: true, have_leaders: true };
+const LEADERLESS: ShardMap = ShardMap { have_leaders: false, ..SHARDED };
+const UNSHARDED: ShardMap = ShardMap { count: 1, is_sharded: false, have_leaders: true };
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+type Outcome = Result<ShardResponse, RequestFailure>;
+
+fn commands(lines: &str) -> Vec<Command> {
+    let parse = |line: &str| line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    lines.split("; ").map(|line| Command::parse(parse(line), 0).unwrap()).collect()
+}
+
+fn words(commands: &[Command]) -> String {
+    let line = |command: &Command| {
+        command.arguments().iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ")
+    };
+    commands.iter().map(line).collect::<Vec<_>>().join("; ")
+}
+
+/// A request in a few words.
+fn describe(call: &ShardCall) -> String {
+    let what = match &call.body {
+        ShardRequest::Commands(commands) => words(commands),
+        ShardRequest::Transaction { commands, .. } => format!("multi {}", words(commands)),
+        ShardRequest::DryRun { commands, .. } => format!("DryRun {}", words(commands)),
+        ShardRequest::Coordinate(transaction) => {
+            let steps =
+                transaction.steps.iter().map(|(shard, step)| format!("{shard}: {}", words(&step.commands)));
+            format!("commit [{}]", steps.collect::<Vec<_>>().join(", "))
+        }
+        ShardRequest::Barrier(step) => format!("{step:?}").split(' ').take(1).collect(),
+        other => format!("{other:?}").split([' ', '(']).take(1).collect(),
+    };
+    format!("{} {what}", call.shard)
+}
+
+fn text(text: &str) -> Reply {
+    Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()))
+}
+
+fn texts(all: &[&str]) -> Reply {
+    Reply::Array(all.iter().copied().map(text).collect())
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an outcome")]
+fn replies<const N: usize>(replies: [Reply; N]) -> Outcome {
+    Ok(ShardResponse::Replies(replies.into()))
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an outcome")]
+fn refused(refusal: Refusal) -> Outcome {
+    Ok(ShardResponse::Refused(refusal))
+}
+
+fn version(key: &'static str) -> Watched {
+    Watched { epoch: 1, database: 0, key: key.into(), version: Dataset::new(1).version(0, b"", UnixMs(0)) }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an outcome")]
+fn watching(key: &'static str) -> Outcome {
+    Ok(ShardResponse::Watching(vec![version(key)]))
+}
+
+struct Test {
+    router: Router,
+    now: Time,
+    sent: Vec<ShardCall>,
+    /// The other effects.
+    effects: Vec<Effect>,
+}
+
+impl Test {
+    fn with(shards: ShardMap, session: Session, input: Input) -> Test {
+        let router = Router::new(Arc::new(Routing::new(shards, TIMEOUT, 1, None)), session);
+        let mut test = Test { router, now: Time(1), sent: Vec::new(), effects: Vec::new() };
+        test.step(input);
+        test
+    }
+
+    fn pipeline(shards: ShardMap, lines: &str) -> Test {
+        Test::with(shards, Session::default(), Input::Execute(Request::Commands(commands(lines))))
+    }
+
+    fn multi(shards: ShardMap, watched: Vec<Watched>, lines: &str) -> Test {
+        let request = Request::Transaction { watched, commands: commands(lines) };
+        Test::with(shards, Session::default(), Input::Execute(request))
+    }
+
+    fn step(&mut self, input: Input) {
+        let mut effects = Vec::new();
+        self.router.step(self.now, input, &mut effects);
+        for effect in effects {
+            match effect {
+                Effect::Send(call) => self.sent.push(call),
+                other => self.effects.push(other),
+            }
+        }
+    }
+
+    /// Checks the requests since the last round, and responds to each that has an outcome.
+    #[track_caller]
+    fn round<const N: usize>(&mut self, expect: &[&str], outcomes: [Outcome; N]) -> &mut Test {
+        let sent = std::mem::take(&mut self.sent);
+        assert_eq!(sent.iter().map(describe).collect::<Vec<_>>(), expect);
+        for (call, outcome) in sent[sent.len() - N..].iter().map(|call| call.id).zip(outcomes) {
+            self.step(match outcome {
+                Ok(body) => Input::Response { call, body, seen: LogIndex(7) },
+                Err(failure) => Input::Failed { call, failure },
+            });
+        }
+        self
+    }
+
+    fn wait(&mut self) -> &mut Test {
+        self.now = self.router.next_deadline().unwrap();
+        self.step(Input::Tick);
+        self
+    }
+
+    #[track_caller]
+    fn response(&mut self) -> Result<RoutedResponse, RequestFailure> {
+        let Some(Effect::Respond(response)) = self.effects.pop() else {
+            panic!("it has sent {:?}", self.sent)
+        };
+        assert!(self.router.is_idle());
+        response
+    }
+
+    #[track_caller]
+    fn ends_with<const N: usize>(&mut self, expect: [Reply; N]) {
+        assert_eq!(self.response().map(|response| response.body), Ok(Response::Replies(expect.into())));
+    }
+
+    #[track_caller]
+    fn ends_with_error(&mut self, start: &str) {
+        let body = self.response().unwrap().body;
+        let is_expected =
+            |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(start.as_bytes()));
+        assert!(matches!(&body, Response::Replies(replies) if is_expected(&replies[0])), "{body:?}");
+    }
+}
+
+#[test]
+fn without_shards_a_request_is_passed_on_with_the_position_of_its_session() {
+    let (seen, max_staleness) = (LogIndex(3), Some(TIMEOUT));
+    let session = Session { seen, max_staleness, ..Session::default() };
+    let execute = || Input::Execute(Request::Commands(commands("mget foo bar; dbsize")));
+    let mut test = Test::with(UNSHARDED, session.clone(), execute());
+    assert_eq!((test.sent[0].seen, test.sent[0].max_staleness), (seen, max_staleness));
+    assert_eq!(
+        test.round(&["0 mget foo bar; dbsize"], [replies([Reply::OK])]).response().unwrap().seen,
+        LogIndex(7)
+    );
+    let test = Test::with(SHARDED, session, execute());
+    assert!(test.sent.iter().all(|call| (call.seen, call.max_staleness) == (LogIndex(0), None)));
+}
+
+#[test]
+fn a_shard_that_does_not_respond_leaves_doubt_only_about_writes() {
+    assert_eq!(Test::pipeline(SHARDED, "set foo 1").wait().response(), Err(RequestFailure::TimedOut));
+    assert_eq!(Test::pipeline(SHARDED, "get foo").wait().response(), Err(RequestFailure::NotApplied));
+    assert_eq!(Test::pipeline(SHARDED, "eval x 1 foo").router.next_deadline(), None, "it may take long");
+}
+
+#[test]
+fn commands_are_split_and_their_replies_merged() {
+    let number = Reply::Integer;
+    Test::pipeline(LEADERLESS, "del foo bar {bar}2; mget foo bar {bar}2; mset foo 1 bar 2")
+        .round(
+            &["1 del bar {bar}2; mget bar {bar}2; mset bar 2", "2 del foo; mget foo; mset foo 1"],
+            [
+                replies([number(2), texts(&["b", "h"]), Reply::OK]),
+                replies([number(1), texts(&["f"]), Reply::OK]),
+            ],
+        )
+        .ends_with([number(3), texts(&["f", "b", "h"]), Reply::OK]);
+    let check = |line: &str, all: [Reply; 4], expect| {
+        let sent = [0, 1, 2, 3].map(|shard| format!("{shard} {line}"));
+        let sent: Vec<&str> = sent.iter().map(String::as_str).collect();
+        Test::pipeline(SHARDED, line).round(&sent, all.map(|reply| replies([reply]))).ends_with([expect]);
+    };
+    let (error, flags) =
+        (|| Reply::error("ERR no"), |flags: [bool; 2]| Reply::Array(flags.map(Reply::flag).into()));
+    check("dbsize", [1, 2, 3, 4].map(number), number(10));
+    check("dbsize", [number(1), error(), number(1), number(1)], error());
+    check("keys *", [texts(&["a"]), texts(&[]), texts(&["b", "c"]), texts(&[])], texts(&["a", "b", "c"]));
+    check("randomkey", [Reply::Null, text("a"), Reply::Null, Reply::Null], text("a"));
+    check("script kill", [error(), error(), Reply::OK, error()], Reply::OK);
+    let none = [false; 2];
+    check("script exists x y", [none, [false, true], none, none].map(flags), flags([false, true]));
+}
+
+#[test]
+fn a_scan_fills_its_page_from_the_next_shards() {
+    let page = |cursor: &str, keys: &[&str]| Reply::Array(vec![text(cursor), texts(keys)]);
+    let scan = |only_shards, line| {
+        let session = Session { only_shards, ..Session::default() };
+        Test::with(SHARDED, session, Input::Execute(Request::Commands(commands(line))))
+    };
+    let last_two = |one, other| [replies([one]), replies([other])];
+    let both = ["2 scan 0", "3 scan 0"];
+    scan(None, "scan 2")
+        .round(&both, last_two(page("0", &["a"]), page("0", &["b"])))
+        .ends_with([page("0", &["a", "b"])]);
+    scan(None, "scan 2")
+        .round(&both, last_two(page("7", &["a"]), page("0", &["b"])))
+        .ends_with([page("30", &["a"])]);
+    scan(None, "scan 30").round(&["2 scan 7"], [replies([page("0", &["c"])])]).ends_with([page("3", &["c"])]);
+    scan(Some(vec![1, 3]), "scan 0 count 1")
+        .round(&["1 scan 0 count 1", "3 scan 0 count 1"], last_two(page("0", &["a"]), page("0", &["b"])))
+        .ends_with([page("3", &["a"])]);
+    scan(Some(Vec::new()), "scan 0; dbsize").ends_with([page("0", &[]), Reply::Integer(0)]);
+    scan(None, "scan x").ends_with_error("ERR invalid cursor");
+}
+
+#[test]
+fn some_requests_cannot_use_several_shards() {
+    Test::pipeline(LEADERLESS, "sunion foo bar").ends_with_error("CROSSSLOT");
+    Test::pipeline(SHARDED, "blpop foo bar 0").ends_with_error("CROSSSLOT");
+    Test::pipeline(SHARDED, "sort foo by a_*").ends_with_error("ERR BY and GET");
+    Test::multi(LEADERLESS, Vec::new(), "incr foo; incr bar").ends_with_error("CROSSSLOT");
+    Test::multi(LEADERLESS, Vec::new(), "incr foo; dbsize")
+        .ends_with_error("ERR 'DBSIZE' concerns all shards");
+    Test::multi(SHARDED, Vec::new(), "rename foo bar; flushdb")
+        .ends_with_error("ERR 'FLUSHDB' concerns all shards");
+    Test::multi(UNSHARDED, Vec::new(), "lb.create a shards 2")
+        .ends_with_error("ERR a leaderboard with SHARDS");
+}
+
+#[test]
+fn a_write_that_some_shards_have_done_has_an_unknown_outcome() {
+    let (done, refusal) = (|| replies([Reply::Integer(1)]), RequestFailure::TooFewReplicas);
+    let failure = |outcomes| {
+        Test::pipeline(LEADERLESS, "del foo bar").round(&["1 del bar", "2 del foo"], outcomes).response()
+    };
+    assert_eq!(failure([done(), Err(refusal)]), Err(RequestFailure::TimedOut));
+    assert_eq!(failure([Err(refusal), Err(refusal)]), Err(refusal));
+    assert_eq!(failure([Err(RequestFailure::TimedOut), Err(refusal)]), Err(RequestFailure::TimedOut));
+}
+
+#[test]
+fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
+    let begin = || Test::pipeline(SHARDED, "set foo 1; set bar 1; mset foo 2 bar 2; get foo");
+    let (first, ok) = (["1 set bar 1", "2 set foo 1"], || replies([Reply::OK]));
+    begin()
+        .round(&first, [ok(), ok()])
+        .round(
+            &["2 commit [1: mset bar 2, 2: mset foo 2]"],
+            [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
+        )
+        .round(&["2 get foo"], [replies([text("2")])])
+        .ends_with([Reply::OK, Reply::OK, Reply::OK, text("2")]);
+    let failures = begin().round(&first, [Err(RequestFailure::TimedOut), ok()]).response().unwrap().failures;
+    assert_eq!(
+        failures,
+        [(1, RequestFailure::TimedOut), (2, RequestFailure::NotApplied), (3, RequestFailure::NotApplied)]
+    );
+}
+
+#[test]
+fn postponed_commands_are_sent_again() {
+    Test::pipeline(SHARDED, "lrange foo 0 -1; lrange foo 1 -1; get bar")
+        .round(
+            &["1 get bar", "2 lrange foo 0 -1; lrange foo 1 -1"],
+            [replies([Reply::Null]), replies([text("0")])],
+        )
+        .round(&["2 lrange foo 1 -1"], [replies([text("1")])])
+        .ends_with([text("0"), text("1"), Reply::Null]);
+}
+
+#[test]
+fn functions_change_in_all_shards_at_once() {
+    let versions = || [0; 4].map(|_| Ok(ShardResponse::Watching(Vec::new())));
+    let probe = ["0 Watch", "1 Watch", "2 Watch", "3 Watch"];
+    let all = "3 commit [0: function flush, 1: function flush, 2: function flush, 3: function flush]";
+    Test::pipeline(SHARDED, "function flush")
+        .round(&probe, versions())
+        .round(&[all], [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 4]))])
+        .ends_with([Reply::OK]);
+    let mut one_is_down = versions();
+    one_is_down[2] = Err(RequestFailure::TimedOut);
+    let response = Test::multi(SHARDED, Vec::new(), "incr foo; dbsize").round(&probe, one_is_down).response();
+    assert_eq!(response, Err(RequestFailure::NotApplied));
+}
+
+#[test]
+fn reads_lock_their_keys_after_two_changes() {
+    let mut test = Test::pipeline(SHARDED, "mget foo bar");
+    for _ in 0..2 {
+        test.round(&["1 Watch", "2 Watch"], [watching("bar"), watching("foo")]);
+        test.round(
+            &["1 multi mget bar", "2 multi mget foo"],
+            [replies([Reply::Array(vec![texts(&["b"])])]), refused(Refusal::Changed)],
+        );
+    }
+    let committed = ShardResponse::Committed(vec![vec![texts(&["b"])], vec![texts(&["f"])]]);
+    test.round(&["2 commit [1: mget bar, 2: mget foo]"], [Ok(committed)]).ends_with([texts(&["f", "b"])]);
+}
+
+#[test]
+fn a_script_is_found_in_another_shard_although_a_third_one_is_down() {
+    let missing = || refused(Refusal::MissingScript("x".into()));
+    let (search, absent) =
+        ([0, 1, 2, 3].map(|shard| format!("{shard} SCRIPT SHOW x")), || replies([Reply::error("NOSCRIPT")]));
+    let search: Vec<&str> = search.iter().map(String::as_str).collect();
+    let begin = || {
+        let mut test = Test::multi(SHARDED, Vec::new(), "decr foo; evalsha x 1 foo");
+        test.round(&["2 multi decr foo; evalsha x 1 foo"], [missing()]);
+        test
+    };
+    begin()
+        .round(&search, [absent(), replies([text("code")])])
+        .round(&["2 multi decr foo; eval code 1 foo"], []);
+    begin().round(&search, [0; 4].map(|_| absent())).round(&["2 multi decr foo; evalsha x 1 foo"], []);
+    let down = [absent(), absent(), absent(), Err(RequestFailure::TimedOut)];
+    assert_eq!(begin().round(&search, down).response(), Err(RequestFailure::NotApplied));
+}
+
+/// Responds to the steps of `rename foo bar` up to its write, after the keys were watched.
+fn dry_run(test: &mut Test) -> &mut Test {
+    let result =
+        DryRun { replies: vec![Reply::OK], changes: commands("del foo; del bar"), messages: Vec::new() };
+    test.round(&["1 ReadValues", "2 ReadValues"], [0; 2].map(|_| Ok(ShardResponse::Values(Vec::new()))))
+        .round(&["2 DryRun rename foo bar"], [Ok(ShardResponse::DryRun(result))])
+}
+
+#[test]
+fn after_a_conflict_the_keys_are_locked_in_the_order_of_their_shards() {
+    let write = "2 commit [1: del bar, 2: del foo]";
+    let begin = || {
+        let mut test = Test::pipeline(SHARDED, "rename foo bar");
+        test.round(&["1 Watch", "2 Watch"], [watching("bar"), watching("foo")]);
+        dry_run(&mut test).round(&[write], [refused(Refusal::Changed)]);
+        test.round(&["1 Lock"], [watching("bar")]).round(&["2 Lock"], [watching("foo")]);
+        test
+    };
+    let committed = || Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]));
+    dry_run(&mut begin())
+        .round(&[write], [committed()])
+        .round(&["2 Unlock", "1 Unlock"], [])
+        .ends_with([Reply::OK]);
+    let unknown = dry_run(&mut begin())
+        .round(&[write], [Err(RequestFailure::TimedOut)])
+        .round(&["2 Unlock", "1 Unlock"], [])
+        .response();
+    assert_eq!(unknown, Err(RequestFailure::TimedOut));
+    let mut late = begin();
+    late.now = late.now + TIMEOUT;
+    assert_eq!(
+        dry_run(&mut late).round(&[write], [refused(Refusal::Changed)]).response(),
+        Err(RequestFailure::NotApplied)
+    );
+    let mut gone = begin();
+    gone.step(Input::Disconnect);
+    gone.round(&["1 ReadValues", "2 ReadValues", "2 Unlock", "1 Unlock"], []);
+    assert!(gone.router.is_idle() && gone.effects.is_empty());
+}
+
+#[test]
+fn a_key_that_the_client_watches_ends_the_attempts() {
+    let old = Watched { epoch: 0, ..version("b") };
+    Test::multi(SHARDED, vec![old], "rename foo bar")
+        .round(&["0 Watch", "1 Watch", "2 Watch"], [watching("b"), watching("bar"), watching("foo")])
+        .ends_with([Reply::NullArray]);
+}
+
+#[test]
+fn a_script_without_declared_keys_moves_to_their_shard_once() {
+    let stopped = |key: &'static str| {
+        Ok(ShardResponse::Stopped {
+            replies: Vec::new(),
+            refusal: Refusal::MissingKeys(vec![(0, key.into())]),
+        })
+    };
+    let mut test = Test::pipeline(SHARDED, "eval x 0; get foo");
+    test.round(&["0 eval x 0"], [stopped("foo")])
+        .round(&["2 eval x 0"], [stopped("bar")])
+        .round(&["1 Watch"], []);
+    assert!(matches!(test.effects[..], [Effect::Warn(Warning::UndeclaredKeys)]));
+}
+
+#[test]
+fn an_element_is_put_back_if_its_client_has_disconnected() {
+    let (mut test, element) = (Test::pipeline(SHARDED, "blpop foo 0"), || replies([texts(&["foo", "x"])]));
+    test.step(Input::Disconnect);
+    assert!(matches!(test.effects.pop(), Some(Effect::Cancel(CallId(0)))));
+    test.round(&["2 blpop foo 0"], [element()]);
+    test.round(&["2 Requeue"], [element()])
+        .wait()
+        .round(&["2 Requeue"], [Err(RequestFailure::NoLeader)])
+        .wait();
+    test.round(&["2 Requeue"], [replies([Reply::Integer(1)])]);
+    assert!(test.router.is_idle() && test.effects.is_empty());
+    let mut test = Test::pipeline(SHARDED, "blpop foo 0");
+    test.step(Input::Unblock);
+    test.round(&["2 blpop foo 0"], [Err(RequestFailure::NotApplied)]).ends_with([Reply::NullArray]);
+}
+
+#[test]
+fn a_backup_counts_only_if_all_shards_confirm_their_barriers() {
+    let mut test = Test::with(ShardMap { count: 2, ..SHARDED }, Session::default(), Input::Backup);
+    let barrier = |index: Option<u64>| Ok(ShardResponse::Barrier(index.map(LogIndex)));
+    let pause = |test: &mut Test, last| {
+        test.round(&["0 multi ", "1 multi "], [replies([]), replies([])])
+            .round(&["0 Begin", "1 Begin"], [Ok(ShardResponse::Done), Ok(ShardResponse::Done)])
+            .round(&["0 Resume", "1 Resume"], [barrier(Some(7)), barrier(last)]);
+    };
+    pause(&mut test, None);
+    test.round(&["1 End", "0 End"], []).wait();
+    pause(&mut test, Some(7));
+    test.round(&["1 Read"], [Ok(ShardResponse::Rows { rows: "rows".into(), is_last: true })])
+        .round(&["1 End"], []);
+    let rows = BackupStep::Rows { shard: 1, rows: "rows".into(), is_first: true, is_last: true };
+    assert!(matches!(test.effects.pop(), Some(Effect::Backup(Ok(step))) if step == rows));
+    test.step(Input::Continue);
+    (1..5).for_each(|_| _ = test.round(&["0 Read"], [Ok(ShardResponse::RowsGone)]).wait());
+    test.round(&["0 Read"], [Ok(ShardResponse::RowsGone)]).round(&["0 End"], []);
+    assert!(matches!(test.effects[..], [Effect::Backup(Err(BackupFailure::RowsGone))]));
+}

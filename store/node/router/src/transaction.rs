@@ -1,0 +1,236 @@
+//! Executes `MULTI`, or one command, at one moment in all of its shards.
+//!
+//! **Reads need no locks and no log entries.** First, all shards report the versions of their keys. Then each one
+//! returns the values, unless a version has changed. So all keys had these values at the moment between the two rounds.
+//! If they change too often, the reads are committed like writes, which locks their keys.
+
+use crate::commit::{self, Commit};
+use crate::context::{Context, Stop, unexpected};
+use crate::coverage_points;
+use crate::fan_out::{FanOut, Outcome, Scope};
+use crate::interface::{Effect, Warning};
+use crate::optimistic::Optimistic;
+use crate::plan::{self, Plan};
+use crate::script_search;
+use quorate_redis_data::{Command, Refusal, ResourceLimit, ShardRequest, ShardResponse, Step, Watched};
+use quorate_resp::Reply;
+use quorate_types::{Bytes, bug};
+use std::task::{Poll, ready};
+
+/// How often reads are tried without locks.
+const READ_TRIES_MAX: u8 = 2;
+
+pub(crate) struct Transaction {
+    watched: Vec<Watched>,
+    commands: Vec<Command>,
+    /// Whether the client has sent `MULTI`. Otherwise, there is one command.
+    is_multi: bool,
+    read_tries: u8,
+    /// Whether the commands declare no key, and were not sent to the shard of a key that they use yet.
+    may_move: bool,
+    state: State,
+}
+
+/// What the current round is for.
+enum State {
+    Begin(Plan),
+    /// This shard has refused the commands.
+    Refused(usize, Refusal),
+    Single(usize),
+    /// Searches a script for this shard.
+    Search(usize, Bytes),
+    /// Gets the versions of the keys to read.
+    Versions,
+    Read(FanOut, Vec<usize>),
+    /// Checks that all shards respond.
+    Probe,
+    Commit(Commit),
+    Optimistic(Box<Optimistic>),
+}
+
+/// The next state, or the reply to each command.
+enum Next {
+    State(State),
+    Done(Vec<Reply>),
+}
+
+impl Transaction {
+    fn new(state: State, watched: Vec<Watched>, commands: Vec<Command>, is_multi: bool) -> Transaction {
+        let may_move = watched.is_empty() && commands.iter().all(|command| command.keys().next().is_none());
+        Transaction { watched, commands, is_multi, read_tries: 0, may_move, state }
+    }
+
+    pub fn multi(plan: Plan, watched: Vec<Watched>, commands: Vec<Command>) -> Transaction {
+        Transaction::new(State::Begin(plan), watched, commands, true)
+    }
+
+    pub fn command(plan: Plan, command: Command) -> Transaction {
+        Transaction::new(State::Begin(plan), Vec::new(), vec![command], false)
+    }
+
+    /// Continues a script that its shard has refused.
+    pub fn refused(shard: usize, command: Command, refusal: Refusal) -> Transaction {
+        Transaction::new(State::Refused(shard, refusal), Vec::new(), vec![command], false)
+    }
+
+    /// Returns the reply for the client.
+    pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<Outcome> {
+        context.limit_replies();
+        Poll::Ready(match ready!(self.next(context)) {
+            Ok(Next::State(state)) => {
+                self.state = state;
+                return Poll::Pending;
+            }
+            Ok(Next::Done(replies)) if self.is_multi => Ok(Reply::Array(replies)),
+            Ok(Next::Done(mut replies)) => Ok(replies.pop().expect("a command has a reply")),
+            // Shards execute even one command as a transaction.
+            Err(Stop::Refused(Refusal::Error(error)))
+                if !self.is_multi && error == ResourceLimit::Memory.transaction_refusal() =>
+            {
+                Ok(ResourceLimit::Memory.refusal())
+            }
+            Err(Stop::Refused(refusal)) => Ok(refusal.reply()),
+            Err(Stop::Failed(failure)) => Err(failure),
+        })
+    }
+
+    fn next(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Stop>> {
+        let state = match &mut self.state {
+            State::Begin(plan) => {
+                let plan = *plan;
+                self.begin(context, plan)
+            }
+            State::Refused(shard, refusal) => {
+                let (shard, refusal) = (*shard, refusal.clone());
+                self.on_refusal(context, shard, refusal)?
+            }
+            State::Single(shard) => match context.take_outcome().map_err(Stop::Failed)? {
+                ShardResponse::Replies(replies) if self.is_multi => {
+                    return Poll::Ready(of_multi(replies).map(Next::Done));
+                }
+                ShardResponse::Replies(replies) => return Poll::Ready(Ok(Next::Done(replies))),
+                ShardResponse::Stopped { refusal, .. } | ShardResponse::Refused(refusal) => {
+                    State::Refused(*shard, refusal)
+                }
+                other => unexpected(&other),
+            },
+            State::Search(shard, name) => {
+                script_search::end(context, name, &mut self.commands).map_err(Stop::Failed)?;
+                State::Begin(Plan::Single(*shard))
+            }
+            State::Versions => {
+                let versions: Vec<Watched> =
+                    context.take_responses()?.into_iter().flat_map(plan::watched).collect();
+                self.read(context, &versions)
+            }
+            State::Read(fan_out, shards) => match read_replies(context) {
+                Ok(replies) => {
+                    coverage_points::SHARDS_READ.reach();
+                    let replies = commit::merge(fan_out, shards.iter().copied().zip(replies));
+                    return Poll::Ready(Ok(Next::Done(replies)));
+                }
+                Err(Stop::Refused(Refusal::Changed)) => {
+                    State::Begin(if self.read_tries < READ_TRIES_MAX { Plan::Read } else { Plan::Commit })
+                }
+                Err(stop) => return Poll::Ready(Err(stop)),
+            },
+            State::Probe => {
+                context.take_responses()?;
+                self.commit(context)
+            }
+            State::Commit(commit) => return Poll::Ready(commit.replies(context).map(Next::Done)),
+            State::Optimistic(optimistic) => return optimistic.advance(context).map_ok(Next::Done),
+        };
+        Poll::Ready(Ok(Next::State(state)))
+    }
+
+    fn begin(&mut self, context: &mut Context<'_>, plan: Plan) -> State {
+        match plan {
+            Plan::Single(shard) => {
+                let (watched, commands) = (self.watched.clone(), self.commands.clone());
+                let body = if self.is_multi {
+                    ShardRequest::Transaction { watched, commands }
+                } else {
+                    ShardRequest::Commands(commands)
+                };
+                context.send(shard, body);
+                State::Single(shard)
+            }
+            Plan::Read => {
+                self.read_tries += 1;
+                bug!(ReadOnce, return self.read(context, &[]));
+                context.watch(self.commands.iter().flat_map(Command::database_keys));
+                State::Versions
+            }
+            // It locks whole shards. If one did not respond, the others would stay locked until the deadline.
+            Plan::Commit if self.commands.iter().any(|command| Scope::of(command) != Scope::Keys) => {
+                context.send_to_all(&ShardRequest::Watch(Vec::new()));
+                State::Probe
+            }
+            Plan::Commit => self.commit(context),
+            Plan::Optimistic => self.optimistic(context, Vec::new()),
+        }
+    }
+
+    fn read(&self, context: &mut Context<'_>, versions: &[Watched]) -> State {
+        let (fan_out, steps) = commit::split(context, versions, &self.commands);
+        let shards = steps.keys().copied().collect();
+        for (shard, Step { watched, commands }) in steps {
+            context.send(shard, ShardRequest::Transaction { watched, commands });
+        }
+        State::Read(fan_out, shards)
+    }
+
+    fn commit(&self, context: &mut Context<'_>) -> State {
+        bug!(TransactionFannedOut, return self.read(context, &self.watched));
+        // `MULTI` continues after an error, but half of a command must not take effect.
+        State::Commit(Commit::send(context, &self.watched, &self.commands, !self.is_multi, None))
+    }
+
+    fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> State {
+        let (watched, commands) = (std::mem::take(&mut self.watched), std::mem::take(&mut self.commands));
+        State::Optimistic(Box::new(Optimistic::new(context, watched, commands, undeclared)))
+    }
+
+    /// A shard has refused the commands, and has done nothing.
+    fn on_refusal(
+        &mut self,
+        context: &mut Context<'_>,
+        shard: usize,
+        refusal: Refusal,
+    ) -> Result<State, Stop> {
+        Ok(match refusal {
+            Refusal::MissingScript(name) => {
+                script_search::begin(context, &name);
+                State::Search(shard, name)
+            }
+            // All keys that it uses may be in that one shard.
+            Refusal::MissingKeys(keys) if std::mem::take(&mut self.may_move) => {
+                State::Begin(Plan::Single(keys.first().map_or(0, |(_, key)| context.shards().of(key))))
+            }
+            Refusal::MissingKeys(keys) => {
+                coverage_points::UNDECLARED_KEYS.reach();
+                context.out.push(Effect::Warn(Warning::UndeclaredKeys));
+                self.optimistic(context, keys)
+            }
+            Refusal::Changed | Refusal::Error(_) => return Err(Stop::Refused(refusal)),
+        })
+    }
+}
+
+/// The replies to the commands of a transaction, from its only reply.
+fn of_multi(mut replies: Vec<Reply>) -> Result<Vec<Reply>, Stop> {
+    match replies.pop().expect("a transaction has a reply") {
+        Reply::Array(replies) => Ok(replies),
+        error => Err(Stop::Refused(Refusal::Error(error))),
+    }
+}
+
+/// The replies of each shard to the second round of reads.
+fn read_replies(context: &mut Context<'_>) -> Result<Vec<Vec<Reply>>, Stop> {
+    let replies = |response| match response {
+        ShardResponse::Replies(replies) => of_multi(replies),
+        other => unexpected(&other),
+    };
+    context.take_responses()?.into_iter().map(replies).collect()
+}

@@ -1,0 +1,70 @@
+//! The routers that run on all hosts, and their requests to shards.
+
+use super::backup::BackupReader;
+use super::event::Timer;
+use crate::client::RequestId;
+use crate::scenario::Keyspace;
+use quorate_router::{CallId, Router};
+use quorate_types::{GroupId, LogIndex, NodeId, VersionVector};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Requests to a single shard have ids above this number. All others have lower ids.
+pub(super) const FIRST_SHARD: RequestId = 1 << 42;
+
+/// The router for the request of a client.
+pub(super) struct Routed {
+    pub router: Router,
+    pub node: NodeId,
+    pub keyspace: Keyspace,
+    /// What the client requires of an unsharded keyspace. The oracle gets it from here, not from the router.
+    pub seen: LogIndex,
+    pub max_staleness: Option<Duration>,
+    /// The timeout of each request to a shard.
+    pub timeout: Duration,
+    pub timer: Timer,
+    /// What replicas without a leader have shown. The client has seen it once it has its response.
+    pub shown: BTreeMap<GroupId, VersionVector>,
+    pub backup: Option<BackupReader>,
+}
+
+#[derive(Default)]
+pub(super) struct Routers {
+    /// By the requests of the clients.
+    running: BTreeMap<RequestId, Routed>,
+    /// For each request to a shard, the request of the client and the router's name for it.
+    calls: BTreeMap<RequestId, (RequestId, CallId)>,
+    last: u64,
+}
+
+impl Routers {
+    pub fn insert(&mut self, request: RequestId, routed: Routed) {
+        self.running.insert(request, routed);
+    }
+
+    pub fn remove(&mut self, request: RequestId) -> Option<Routed> {
+        self.running.remove(&request)
+    }
+
+    /// Returns the id of a new request to a shard.
+    pub fn add_call(&mut self, request: RequestId, call: CallId) -> RequestId {
+        self.last += 1;
+        self.calls.insert(FIRST_SHARD + self.last, (request, call));
+        FIRST_SHARD + self.last
+    }
+
+    pub fn find_call(&self, request: RequestId, call: CallId) -> Option<RequestId> {
+        self.calls.iter().find(|(_, other)| **other == (request, call)).map(|(id, _)| *id)
+    }
+
+    /// Removes a request to a shard. Returns the request of its client, and the router's name for it.
+    pub fn remove_call(&mut self, id: RequestId) -> Option<(RequestId, CallId)> {
+        self.calls.remove(&id)
+    }
+
+    /// The routers of this node are gone.
+    pub fn abort_at(&mut self, node: NodeId) {
+        self.running.retain(|_, routed| routed.node != node);
+        self.calls.retain(|_, (request, _)| self.running.contains_key(request));
+    }
+}
