@@ -53,9 +53,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             tests(&["--no-run"])?;
             // From here on, use the programs that were built for tests. A separate build would use other library
             // features.
-            let mut simulation = Command::new(programs.join("quorate"));
-            simulation.args(steps::SMOKE);
-            start("smoke", low_priority(&simulation))?;
+            for (name, arguments) in steps::SMOKE {
+                start(name, low_priority(Command::new(programs.join("quorate")).args(arguments)))?;
+            }
             // `cargo doc` would check all dependencies once more.
             let rustdoc = root.join("xtask/rustdoc");
             let rustdoc = [("RUSTDOC", &*rustdoc.to_string_lossy())];
@@ -65,7 +65,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             installation.take().map(JoinHandle::join);
             tests(&["--no-fail-fast"])
         }),
-        ("smoke", &|| finish("smoke")),
+        ("smoke", &|| steps::SMOKE.iter().try_for_each(|(name, _)| finish(name))),
         ("etcd-diff", &|| {
             for name in ["etcd-programs", "redis-packages", "console"] {
                 start(name, interop::built(&programs, name, &["--smoke"]))?;

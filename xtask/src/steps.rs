@@ -51,15 +51,19 @@ pub fn check_checkers(root: &Path) -> Result<(), String> {
 
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
-/// The arguments of that simulation: all guarantees must hold, and the usual coverage points must be reached.
-pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"];
+/// The names and arguments of these simulations. All guarantees must hold, and the coverage points must be reached. Few
+/// seeds have shards by themselves, so the second one requires commits and aborts across them.
+pub const SMOKE: [(&str, &[&str]); 2] = [
+    ("smoke", &["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"]),
+    ("sharded", &["sim", "--seeds", "0..300", "--redis=true", "--sharded=true", "--require-coverage=shards"]),
+];
 
-/// Runs the simulation for every change, with `binary`.
+/// Runs the simulations for every change, with `binary`.
 ///
 /// # Errors
 /// If a guarantee was violated, or a coverage point was not reached.
 pub fn smoke(binary: &Path) -> Result<(), String> {
-    run(Command::new(binary).args(SMOKE))
+    SMOKE.iter().try_for_each(|(_, arguments)| run(Command::new(binary).args(*arguments)))
 }
 
 /// Injects and searches each known bug, then minimizes and replays the failure.

@@ -40,9 +40,7 @@ pub const BEYOND: [&str; 11] = [
 ];
 
 /// Coverage points that fewer than 1 in 100 seeds reach. Only long campaigns require them.
-pub const RARE: [&str; 25] = [
-    "sim: the shards of a node learned that a member is suspected",
-    "sim: a member that had lost its disk during a membership change was removed",
+pub const RARE: [&str; 18] = [
     "leaderless: a replica lacked updates that were on every disk",
     "sim: leaderless replicas started from an old copy of their disk",
     "node: a forwarded request arrived so late that it was not executed",
@@ -58,19 +56,25 @@ pub const RARE: [&str; 25] = [
     "node: the cancellation of a Redis request arrived before the request",
     "node: a follower renewed a blocking Redis command",
     "node: clients stopped waiting at the leader because their node did not respond",
-    "node: a cross-shard transaction was committed",
-    "node: a cross-shard transaction began again because a key was locked",
-    "node: keys in several shards were read at one moment",
-    "node: a shard queried the outcome of a transaction that it had prepared",
-    "node: a backup read the rows of a shard as they were at its barrier",
     "node: a shard had continued before the others reached the moment of a backup",
     "wal: recovery cut off a torn tail",
     "members: a learner was removed",
 ];
 
+/// Coverage points that need a sharded keyspace with leaders. Few seeds have one, so a campaign with only such
+/// keyspaces requires them.
+pub fn of_shards() -> impl Iterator<Item = &'static str> {
+    let of_nodes = [
+        "node: a cross-shard transaction began again because a key was locked",
+        "node: a shard queried the outcome of a transaction that it had prepared",
+        "node: a backup read the rows of a shard as they were at its barrier",
+    ];
+    quorate_router::COVERAGE_POINTS.iter().map(|point| point.0).chain(of_nodes)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{BEYOND, COVERAGE_POINTS, RARE};
+    use super::{BEYOND, COVERAGE_POINTS, RARE, of_shards};
     use std::collections::BTreeSet;
 
     #[test]
@@ -85,6 +89,7 @@ mod tests {
     fn all_exceptions_exist() {
         let names: BTreeSet<&str> =
             COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|point| point.0)).collect();
+        assert!(of_shards().all(|name| names.contains(name)));
         let excused = BEYOND.iter().chain(&RARE);
         assert!(excused.clone().all(|name| names.contains(name)));
         assert_eq!(excused.collect::<BTreeSet<_>>().len(), BEYOND.len() + RARE.len());

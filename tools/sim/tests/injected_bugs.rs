@@ -57,6 +57,11 @@ const fn cross_shard(bug: Bug, seeds: u64) -> Hunt {
     Hunt { sharded: true, workloads: &[Workload::Transactions, Workload::Transfers], ..on_redis(bug, seeds) }
 }
 
+/// Searches in sharded keyspaces whose clients end pipelines with writes to registers.
+const fn in_pipelines(bug: Bug, seeds: u64) -> Hunt {
+    Hunt { workloads: &[Workload::Register], ..cross_shard(bug, seeds) }
+}
+
 /// Searches in leaderless keyspaces.
 const fn on_replicas(bug: Bug, seeds: u64) -> Hunt {
     Hunt { leaderless: true, ..anywhere(bug, seeds) }
@@ -178,6 +183,20 @@ const HUNTS: &[Hunt] = &[
     cross_shard(Bug::NewTermInMemory, 100),
     cross_shard(Bug::BackupUnconfirmed, 100),
     cross_shard(Bug::BackupIgnoresPrepared, 100),
+    in_pipelines(Bug::PipelineReordered, 50),
+    in_pipelines(Bug::ExecutedCommandsRepeated, 50),
+    in_pipelines(Bug::ValuesInShardOrder, 50),
+    in_pipelines(Bug::RankOfOneShard, 50),
+    cross_shard(Bug::FlushFannedOut, 400),
+    cross_shard(Bug::TransactionFannedOut, 100),
+    Hunt { workloads: &[W::Transactions], ..cross_shard(Bug::WatchedShardLeftOut, 400) },
+    cross_shard(Bug::FirstShardCoordinates, 400),
+    cross_shard(Bug::ScriptNotSearched, 100),
+    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ClientWatchIgnored, 1600) },
+    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ValuesReadUnwatched, 800) },
+    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::UnknownWriteRepeated, 1600) },
+    on_redis(Bug::TimeoutCalledNotApplied, 100),
+    on_replicas(Bug::SessionNotAdvanced, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
     on_placed_groups(Bug::EntriesWithoutData, 400),
     on_replicas(Bug::SequenceReused, 100),

@@ -142,9 +142,11 @@ impl Campaign<'_> {
 
     /// Whether a required situation did not occur.
     fn lacks_coverage(&self) -> bool {
+        let needs_shards = |name: &str| quorate_sim::coverage_of_shards().any(|other| other == name);
         let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
-            Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name),
+            Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name) && !needs_shards(name),
+            Some(RequiredCoverage::Shards) => needs_shards(name),
             Some(RequiredCoverage::All) => true,
         };
         self.never_reached().iter().any(is_demanded)

@@ -97,7 +97,9 @@ pub(crate) struct Args {
 enum RequiredCoverage {
     /// Situations that occur at least once in a hundred seeds.
     Usual,
-    /// Also the rare ones.
+    /// Situations in keyspaces with several leaders, for `--redis true --sharded true`.
+    Shards,
+    /// All of these, and the rare ones.
     All,
 }
 

@@ -294,7 +294,9 @@ impl Dataset {
             Run::Script(Script::Function { only_reads }) => {
                 functions::call(&mut edit, only_reads, resource_limit).map(BlockingResult::Done)
             }
-            Run::Script(Script::Libraries) => functions::manage(&mut edit, resource_limit).map(BlockingResult::Done),
+            Run::Script(Script::Libraries) => {
+                functions::manage(&mut edit, resource_limit).map(BlockingResult::Done)
+            }
             Run::Script(kind) => {
                 edit.dataset.check_script(command);
                 script::evaluate(&mut edit, kind, resource_limit).map(BlockingResult::Done)

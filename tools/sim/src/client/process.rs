@@ -5,7 +5,7 @@ use super::descriptions::describe_call;
 use super::numbered::{self, Attempted, NextAction, Numbers};
 use super::recording::Recorder;
 use super::request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent};
-use super::state::{End, ClientMemory, Next, Request, Why};
+use super::state::{ClientMemory, End, Next, Request, Why};
 use super::watching::{WatchUpdate, Watching};
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Trace};

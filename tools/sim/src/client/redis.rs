@@ -11,7 +11,7 @@ mod scripts;
 use super::command::{self, SeenList};
 use super::replies::{delivered, is_crossing, standing, value};
 use super::request::RedisWork;
-use super::state::{End, ClientMemory, Next, Request, Why, mops, number};
+use super::state::{ClientMemory, End, Next, Request, Why, mops, number};
 use crate::scenario::{ApiCall, Keyspace};
 use quorate_check::history::Value;
 use quorate_redis_data::{Command, Request as RedisRequest, Response, Watched};

@@ -114,12 +114,12 @@ impl State {
                         .for_each(|pending| keyspace.cancel(pending));
                 }
                 Effect::Publish(messages) => {
-                    messages.iter().for_each(|message| _ = keyspace.node.shared.pubsub.publish(message))
+                    messages.iter().for_each(|message| _ = keyspace.node.shared.pubsub.publish(message));
                 }
                 Effect::Warn(warning @ Warning::UndeclaredKeys) => {
                     static ONCE: Once = Once::new();
                     ONCE.call_once(|| {
-                        tracing::warn!(keyspace = keyspace.name(), "{warning}. This is logged only once")
+                        tracing::warn!(keyspace = keyspace.name(), "{warning}. This is logged only once");
                     });
                 }
                 Effect::Warn(warning) => tracing::warn!(keyspace = keyspace.name(), "{warning}"),

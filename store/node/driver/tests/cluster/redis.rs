@@ -3,7 +3,7 @@
 use super::{configs, leader_position};
 use quorate_driver::{Keyspace, NodeConfig, RedisOptions, RequestFailure, Running, start};
 use quorate_node::declaration::{Declarations, REDIS_KEYSPACE};
-use quorate_redis_data::{Command, MissingKeys, Request, Response};
+use quorate_redis_data::{Command, Refusal, Request, Response, script_name};
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::path::Path;
@@ -231,6 +231,82 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
     assert!(done > 20, "most scripts succeed: {done} of 40");
 }
 
+/// The keys `a` and `b` are in two shards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cross_shard_command_does_not_starve_beside_busy_writers() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = start_sharded(dir.path()).await;
+    assert!(send_request(&nodes[0], &["DEL a b", "RPUSH a x"]).await.is_ok());
+    let produce = async |node| loop {
+        let _ = send_request(node, &["LPUSH a x", "LTRIM a 0 9"]).await;
+    };
+    let consume = async {
+        let mut outcomes = Vec::new();
+        for _ in 0..20 {
+            outcomes.push(send_request(&nodes[0], &["RPOPLPUSH a b"]).await);
+        }
+        outcomes
+    };
+    let outcomes = tokio::select! {
+        outcomes = consume => outcomes,
+        ((), ()) = async { tokio::join!(produce(&nodes[1]), produce(&nodes[2])) } => unreachable!("they never end"),
+    };
+    // Only an election can make a request fail.
+    let moved = outcomes.iter().flatten().filter(|replies| !replies[0].is_error()).count();
+    assert!(moved >= 18 && moved == outcomes.iter().flatten().count(), "{outcomes:?}");
+}
+
+/// The keys `a`, `b`, `c` and `d` are in four shards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_and_functions_belong_to_all_shards() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = start_sharded(dir.path()).await;
+    let (number, script) = (Reply::Integer, "return(redis.call('INCR',KEYS[1]))");
+    let (name, unknown) = (script_name(script.as_bytes()), script_name(b"unknown"));
+    let multi = async |lines: &[&str]| {
+        let request = Request::Transaction {
+            watched: Vec::new(),
+            commands: lines.iter().copied().map(command).collect(),
+        };
+        let body =
+            redis(&nodes[1]).execute_redis(request, RedisOptions::default()).await.expect("it works").body;
+        let Response::Replies(mut replies) = body else { panic!("{body:?}") };
+        replies.remove(0)
+    };
+    let by_name = |key| format!("EVALSHA {name} 1 {key}");
+    // The first call is a dry run in another shard.
+    assert_eq!(
+        multi(&["DECR b", &format!("EVAL {script} 1 a")]).await,
+        Reply::Array(vec![number(1), number(2)])
+    );
+    assert_eq!(multi(&["DECR c", &by_name("c")]).await, Reply::Array(vec![number(2), number(3)]));
+    let lines = [
+        &by_name("d")[..],
+        &format!("SCRIPT EXISTS {name} {unknown}"),
+        &format!("EVALSHA {unknown} 1 a"),
+        "GET a",
+    ];
+    let no_script = Refusal::MissingScript(Bytes::new()).reply();
+    let expect =
+        vec![number(5), Reply::Array(vec![number(1), number(0)]), no_script.clone(), Reply::text("2")];
+    assert_eq!(send_request(&nodes[2], &lines).await, Ok(expect));
+    assert_eq!(
+        send_request(&nodes[0], &["SCRIPT FLUSH", &by_name("c")]).await,
+        Ok(vec![Reply::OK, no_script])
+    );
+    let library =
+        "#!lua name=l\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)";
+    let load = Command::parse(["FUNCTION", "LOAD", library].map(Bytes::from).to_vec(), 0).expect("a command");
+    let commands = vec![load.clone(), load, command("FCALL f 1 a"), command("FCALL f 1 b")];
+    let response = redis(&nodes[0]).execute_redis(Request::Commands(commands), RedisOptions::default()).await;
+    let expect = vec![Reply::text("l"), Reply::error("ERR Library 'l' already exists"), number(3), number(2)];
+    assert_eq!(response.map(|response| response.body), Ok(Response::Replies(expect)));
+    let all = multi(&["DBSIZE", "FLUSHDB", "SET c 1", "DBSIZE", "FUNCTION DELETE l"]).await;
+    assert_eq!(all, Reply::Array(vec![number(4), Reply::OK, Reply::OK, number(1), Reply::OK]));
+    let expect = vec![Reply::error("ERR Function not found"), number(1), Reply::text("1")];
+    assert_eq!(send_request(&nodes[0], &["FCALL f 1 c", "COPY c d DB 1", "GET c"]).await, Ok(expect));
+}
+
 /// Three nodes whose keyspace has four shards. Returns when a cross-shard transaction succeeds.
 async fn start_sharded(dir: &Path) -> Vec<Running> {
     let declarations = Declarations::parse(SHARDED).expect("a declaration");
@@ -270,7 +346,10 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     let drain = "EVAL while(redis.pcall('RPOP','b'))do\tend\treturn(1) 1 a";
     assert_eq!(send_request(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
     let many = "EVAL for\ti=1,100\tdo\tredis.call('DEL','a',i)end 1 a";
-    assert_eq!(send_request(&nodes[0], &[many, "GET a"]).await, Ok(vec![MissingKeys::reply(), text("7")]));
+    assert_eq!(
+        send_request(&nodes[0], &[many, "GET a"]).await,
+        Ok(vec![Refusal::MissingKeys(Vec::new()).reply(), text("7")])
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

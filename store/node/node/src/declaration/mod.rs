@@ -42,7 +42,9 @@ pub use cache::{MemorySize, Policy};
 pub use error::DeclarationError;
 pub use level::Level;
 pub use quorate_router::{route, slots};
-pub use shards::{DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_GROUPS, MAX_RAFT_SHARDS};
+pub use shards::{
+    DEFAULT_LEADERLESS_SHARDS, DEFAULT_RAFT_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_GROUPS, MAX_RAFT_SHARDS,
+};
 
 use quorate_types::GroupId;
 use serde::{Deserialize, Serialize};

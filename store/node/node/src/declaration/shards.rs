@@ -3,7 +3,7 @@
 //! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
 //! range of Redis Cluster hash slots.
 
-use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Data, DeclarationError, Keyspace, Level, DEFAULT_WRITE_QUORUM};
+use super::{DEFAULT_GROUP, DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, RowHash, StateHash};
 

@@ -10,7 +10,7 @@
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Command, ShardRequest};
-use quorate_types::{Bytes, LogIndex, Time, NO_WAITER};
+use quorate_types::{Bytes, LogIndex, NO_WAITER, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::input::Input;
 use crate::machine::input::MachineEffect;
 use crate::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Eviction, ShardRequest};
-use quorate_types::{LogIndex, Time, NO_WAITER};
+use quorate_types::{LogIndex, NO_WAITER, Time};
 use std::time::Duration;
 
 /// How many keys one entry evicts.
