@@ -2,11 +2,10 @@
 
 use quorate_driver::{
     Freshness, Keyspace, Member, NodeConfig, NodeFailure, RedisOptions, RequestFailure, RequestOptions,
-    Running, StartError, node_id, start,
+    RoutedResponse, Running, StartError, node_id, start,
 };
 use quorate_kv::{Command, KeyRange, Outcome, PutRequest, RangeRequest, Refusal};
 use quorate_membership::{MemberCommand, MemberRefusal};
-use quorate_node::RedisResponse;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations};
 use quorate_redis_data::{Request, Response};
 use quorate_resp::Reply;
@@ -56,7 +55,7 @@ async fn cart(node: &Running, line: &str) -> Reply {
     loop {
         match keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default()).await
         {
-            Ok(RedisResponse { body: Response::Replies(mut replies), .. }) => return replies.remove(0),
+            Ok(RoutedResponse { body: Response::Replies(mut replies), .. }) => return replies.remove(0),
             Err(RequestFailure::Loading) => tokio::time::sleep(Duration::from_millis(50)).await,
             other => panic!("{line}: {other:?}"),
         }
