@@ -40,7 +40,9 @@ pub const BEYOND: [&str; 11] = [
 ];
 
 /// Coverage points that fewer than 1 in 100 seeds reach. Only long campaigns require them.
-pub const RARE: [&str; 18] = [
+pub const RARE: [&str; 20] = [
+    "sim: the shards of a node learned that a member is suspected",
+    "sim: a member that had lost its disk during a membership change was removed",
     "leaderless: a replica lacked updates that were on every disk",
     "sim: leaderless replicas started from an old copy of their disk",
     "node: a forwarded request arrived so late that it was not executed",
