@@ -161,20 +161,9 @@ async fn transactions_use_keys_in_several_shards() {
         let expect = [Reply::Integer(1), all, Reply::Integer(3), Reply::Integer(3)];
         let expect = expect.into_iter().chain([Reply::Array(vec![Reply::Null]), Reply::OK]);
         assert_eq!(send_request(node, &lines).await, Ok(expect.collect()));
-        let keys = ["a", "b"].map(|key| (0, Bytes::from_static(key.as_bytes()))).to_vec();
-        let keyspace = redis(node);
-        let execute = |request| keyspace.execute_redis(request, RedisOptions::default());
-        let Ok(Response::Watching(watched)) =
-            execute(Request::Watch(keys)).await.map(|response| response.body)
-        else {
-            panic!("both are watched")
-        };
-        let commands = ["INCR a", "INCR d"].map(command).to_vec();
-        let transaction = Request::Transaction { watched, commands };
-        for expect in [Reply::Array([2, 5].map(Reply::Integer).to_vec()), Reply::NullArray] {
-            let response = execute(transaction.clone()).await.map(|response| response.body);
-            assert_eq!(response, Ok(Response::Replies(vec![expect])));
-        }
+        let (transaction, reply) = after_watch(node, &["a", "b"], &["INCR a", "INCR d"]).await;
+        assert_eq!(reply, Reply::Array([2, 5].map(Reply::Integer).to_vec()));
+        assert_eq!(execute(node, transaction).await, Response::Replies(vec![Reply::NullArray]));
     }
 }
 
@@ -268,8 +257,7 @@ async fn scripts_and_functions_belong_to_all_shards() {
             watched: Vec::new(),
             commands: lines.iter().copied().map(command).collect(),
         };
-        let body =
-            redis(&nodes[1]).execute_redis(request, RedisOptions::default()).await.expect("it works").body;
+        let body = execute(&nodes[1], request).await;
         let Response::Replies(mut replies) = body else { panic!("{body:?}") };
         replies.remove(0)
     };
@@ -307,6 +295,33 @@ async fn scripts_and_functions_belong_to_all_shards() {
     assert_eq!(send_request(&nodes[0], &["FCALL f 1 c", "COPY c d DB 1", "GET c"]).await, Ok(expect));
 }
 
+async fn execute(node: &Running, request: Request) -> Response {
+    redis(node).execute_redis(request, RedisOptions::default()).await.expect("a response").body
+}
+
+/// Watches keys and executes a transaction. Returns it with its reply. A watch ends with its leader, so this begins
+/// again if a shard was handed over meanwhile.
+async fn after_watch(node: &Running, keys: &[&'static str], lines: &[&str]) -> (Request, Reply) {
+    let watch = async || {
+        let response =
+            execute(node, Request::Watch(keys.iter().map(|key| (0, Bytes::from(*key))).collect())).await;
+        let Response::Watching(watched) = response else { panic!("{response:?}") };
+        watched
+    };
+    loop {
+        let (watched, commands) = (watch().await, lines.iter().copied().map(command).collect());
+        let transaction = Request::Transaction { watched: watched.clone(), commands };
+        let Response::Replies(mut replies) = execute(node, transaction.clone()).await else {
+            panic!("no replies")
+        };
+        let has_same_leaders =
+            watch().await.iter().zip(&watched).all(|(now, before)| now.epoch == before.epoch);
+        if replies != [Reply::NullArray] || has_same_leaders {
+            return (transaction, replies.remove(0));
+        }
+    }
+}
+
 /// Three nodes whose keyspace has four shards. Returns when a cross-shard transaction succeeds.
 async fn start_sharded(dir: &Path) -> Vec<Running> {
     let declarations = Declarations::parse(SHARDED).expect("a declaration");
@@ -330,16 +345,8 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
         let replies = send_request(node, &["INCR a", add, "GET a", add, "INCR a"]).await;
         assert_eq!(replies, Ok(vec![number(2), number(4), text("3"), number(5), number(5)]));
-        let commands = ["INCR a", add, "GET a"].map(command).to_vec();
-        let watch = Request::Watch(vec![(0, Bytes::from_static(b"a"))]);
-        let watching = redis(node).execute_redis(watch, RedisOptions::default()).await;
-        let Ok(Response::Watching(watched)) = watching.map(|response| response.body) else {
-            panic!("watched")
-        };
-        let transaction = Request::Transaction { watched, commands };
-        let response = redis(node).execute_redis(transaction, RedisOptions::default()).await;
-        let expect = Reply::Array(vec![number(6), number(6), text("7")]);
-        assert_eq!(response.map(|response| response.body), Ok(Response::Replies(vec![expect])));
+        let (_, reply) = after_watch(node, &["a"], &["INCR a", add, "GET a"]).await;
+        assert_eq!(reply, Reply::Array(vec![number(6), number(6), text("7")]));
         let all = send_request(node, &["EVAL return(redis.call('MGET','a','b','c','d')) 0"]).await;
         assert_eq!(all, Ok(vec![Reply::Array(["7", "5", "6", "4"].map(text).to_vec())]));
     }
