@@ -16,7 +16,7 @@ use crate::value::Value;
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 
-/// The row of a string of this size counts as memory that is needed.
+/// From this size on, the copy of a string that is written to disk (its *row*) counts as needed memory.
 const LONG_LEN_BYTES: usize = 1 << 20;
 /// The charge for an effect includes a copy of a shorter string.
 const COPIED_MIN_BYTES: usize = 256;

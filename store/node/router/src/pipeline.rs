@@ -90,11 +90,16 @@ impl Pipeline {
         if let Some(plan) = plan::alone(shards, first) {
             return Some(Running::Alone(Box::new(Transaction::command(plan, self.left.pop_front()?))));
         }
-        let count =
-            1 + self.left.iter().skip(1).take_while(|next| plan::alone(shards, next).is_none()).count();
+        // The commands for the shards of a leaderboard follow the batch. Later commands must see it created or dropped.
+        let ends_batch = |command: &Command| matches!(command.spec().name, "lb.create" | "lb.drop");
+        let pairs = self.left.iter().zip(self.left.iter().skip(1));
+        let count = 1 + pairs
+            .take_while(|(last, next)| !ends_batch(last) && plan::alone(shards, next).is_none())
+            .count();
         let mut commands: Vec<Command> = self.left.drain(..count).collect();
         bug!(PipelineReordered, {
-            if !self.left.is_empty() && commands.len() > 1 {
+            if self.left.front().is_some_and(|next| plan::alone(shards, next).is_some()) && commands.len() > 1
+            {
                 // The last command of the batch and the one that runs alone change places.
                 self.left.insert(1, commands.pop()?);
             }

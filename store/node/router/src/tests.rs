@@ -273,6 +273,16 @@ fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
 }
 
 #[test]
+fn a_leaderboard_is_dropped_in_its_shards_before_the_next_command() {
+    let (spread, one) = (Reply::error("SPREAD highest 1: elsewhere"), || replies([Reply::Integer(1)]));
+    let mut test = Test::pipeline(UNSHARDED, "lb.drop a; exists a");
+    test.round(&["0 lb.drop a"], [replies([spread])]);
+    let shard = describe(&test.sent[0]);
+    assert!(shard.starts_with("0 lb.drop a@"), "{shard}");
+    test.round(&[&shard], [one()]).round(&["0 del a"], [one()]).round(&["0 exists a"], []);
+}
+
+#[test]
 fn postponed_commands_are_sent_again() {
     Test::pipeline(SHARDED, "lrange foo 0 -1; lrange foo 1 -1; get bar")
         .round(
