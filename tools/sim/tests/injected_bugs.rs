@@ -192,9 +192,9 @@ const HUNTS: &[Hunt] = &[
     Hunt { workloads: &[W::Transactions], ..cross_shard(Bug::WatchedShardLeftOut, 400) },
     cross_shard(Bug::FirstShardCoordinates, 400),
     cross_shard(Bug::ScriptNotSearched, 100),
-    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ClientWatchIgnored, 1600) },
-    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ValuesReadUnwatched, 800) },
-    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::UnknownWriteRepeated, 1600) },
+    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ClientWatchIgnored, 200) },
+    Hunt { workloads: &[W::Transfers], ..cross_shard(Bug::ValuesReadUnwatched, 400) },
+    in_pipelines(Bug::UnknownWriteRepeated, 1600),
     on_redis(Bug::TimeoutCalledNotApplied, 100),
     on_replicas(Bug::SessionNotAdvanced, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
@@ -350,6 +350,8 @@ fn broken_by(hunt: &Hunt, seed: u64) -> Option<(Scenario, Invariant)> {
     let mut scenario = draw(seed, &options(hunt));
     scenario.bug = Some(hunt.bug.name().to_owned());
     let violation = run(&scenario, false).violation?;
+    let without_bug = run(&Scenario { bug: None, ..scenario.clone() }, false).violation;
+    assert_eq!(without_bug, None, "seed {seed} for `{}` fails without the bug, too", hunt.bug.name());
     Some((scenario, violation.invariant))
 }
 
