@@ -3,7 +3,8 @@
 //! Keyspaces with and without a leader differ only in where a request goes, and in when it may be sent again. Their
 //! modules `forwarding` decide that.
 //!
-//! **Invariant:** a message is accepted at most once, and a response matches only its own request, even after a restart.
+//! **Invariant:** a message is accepted at most once, and a response matches only its own request, even after a
+//! restart.
 
 use crate::coverage_points;
 use crate::forwarded::send;
