@@ -334,8 +334,8 @@ impl Dataset {
         self.scope.slots()
     }
 
-    /// What scripts have lacked since the last call, if this is a shard. Then they were not executed, and the caller must
-    /// undo the other commands of their transaction.
+    /// What scripts have lacked since the last call, if this is a shard. Then they were not executed, and the caller
+    /// must undo the other commands of their transaction.
     pub fn take_missing(&mut self) -> Option<Refusal> {
         self.scope.take_missing()
     }

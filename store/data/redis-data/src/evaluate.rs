@@ -213,6 +213,19 @@ impl Dataset {
         notify(self, command, effects);
     }
 
+    /// Removes a key if it has expired and is not locked. Returns the effect, which was applied.
+    ///
+    /// # Panics
+    /// If the database does not exist.
+    pub fn expire(&mut self, now: UnixMs, database: u16, key: &Bytes) -> Option<Effect> {
+        let is_due = self.database(database).is_overdue(key, now)
+            && self.state().prepared_transactions().lock(key).is_none();
+        let effect = is_due.then(|| Effect { database, change: Change::Expire { key: key.clone() } })?;
+        self.apply(&effect);
+        self.notify(None, std::slice::from_ref(&effect));
+        Some(effect)
+    }
+
     /// Puts back what `command` took, if `reply` was its reply. Returns 1, or 0 if there was nothing to put back.
     ///
     /// # Panics

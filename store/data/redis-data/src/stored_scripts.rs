@@ -70,8 +70,8 @@ impl Dataset {
             && self.find_script(&command.arguments[1]).is_none()
     }
 
-    /// Stores the scripts of `EVAL` and `SCRIPT LOAD` among these commands, without running them. Returns the effects, which were
-    /// applied. A [dry run](Dataset::dry_run) needs this, because it changes nothing.
+    /// Stores the scripts of `EVAL` and `SCRIPT LOAD` among these commands, without running them. Returns the effects,
+    /// which were applied. A [dry run](Dataset::dry_run) needs this, because it changes nothing.
     pub fn store_scripts(&mut self, now: UnixMs, commands: &[Command]) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.budget().begin();

@@ -62,7 +62,8 @@ impl ShardsExport {
         Ok(ShardsExport { writer: begin_file(scratch)?, decided: None, rows: None, now })
     }
 
-    /// Adds a chunk of the rows of a shard. The first one replaces all earlier ones. Returns the rows after the last one.
+    /// Adds a chunk of the rows of a shard. The first one replaces all earlier ones. Returns the rows after the last
+    /// one.
     ///
     /// # Errors
     /// As above.

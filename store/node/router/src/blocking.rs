@@ -30,8 +30,8 @@ pub(crate) struct Blocking {
 /// What the current round is for.
 enum State {
     Begin,
-    /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader gets
-    /// it.
+    /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader
+    /// gets it.
     LastEntries,
     Waiting(CallId),
     Requeue(Requeue),

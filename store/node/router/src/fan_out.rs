@@ -1,7 +1,7 @@
 //! Splits commands among the shards of a keyspace, and merges their replies.
 //!
-//! **Idea:** a command belongs to the shard of its keys. Commands that concern all keys fan out: each shard gets its own
-//! command, and their replies are merged. The same applies to the few commands that treat each key independently.
+//! **Idea:** a command belongs to the shard of its keys. Commands that concern all keys fan out: each shard gets its
+//! own command, and their replies are merged. The same applies to the few commands that treat each key independently.
 //!
 //! **Invariant:** each shard gets its commands in the order in which they arrived.
 

@@ -1,7 +1,7 @@
 //! Executes commands that arrived together.
 //!
-//! **Idea:** successive commands that each shard can execute by itself form a batch. A command that needs several shards
-//! at once runs alone between two batches, because the commands around it may use the same keys.
+//! **Idea:** successive commands that each shard can execute by itself form a batch. A command that needs several
+//! shards at once runs alone between two batches, because the commands around it may use the same keys.
 //!
 //! **Invariant:** after a failure, nothing new begins. A write with an unknown outcome could overtake it, and each
 //! further step could wait for the same shard again.

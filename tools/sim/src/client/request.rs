@@ -61,8 +61,8 @@ pub struct RedisCall {
 #[derive(Clone, PartialEq, Debug)]
 pub enum RedisWork {
     Execute(quorate_redis_data::Request),
-    /// Makes a backup of a sharded keyspace, and executes these commands on it. Each of them reads one key. The reply is
-    /// that of a transaction.
+    /// Makes a backup of a sharded keyspace, and executes these commands on it. Each of them reads one key. The reply
+    /// is that of a transaction.
     ReadBackup(Vec<quorate_redis_data::Command>),
 }
 

@@ -161,8 +161,8 @@ impl State {
 }
 
 impl Keyspace {
-    /// Sends a request to the machine of its shard, which evaluates it if this node leads. Otherwise, the group sends it
-    /// to the leader.
+    /// Sends a request to the machine of its shard, which evaluates it if this node leads. Otherwise, the group sends
+    /// it to the leader.
     fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
         let ShardCall { id, shard: number, body, deadline, seen, max_staleness } = call;
         let shard = &self.shards[number];

@@ -41,8 +41,8 @@ impl Maintenance {
         [self.quota_again_at, self.compactor.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The command to propose now. `log_time_ns` is the group's replicated clock, or `None` unless this node leads. Must be called whenever the view
-    /// may have changed.
+    /// The command to propose now. `log_time_ns` is the group's replicated clock, or `None` unless this node leads.
+    /// Must be called whenever the view may have changed.
     pub(crate) fn step(&mut self, now: Time, view: &View, log_time_ns: Option<u64>) -> Option<Command> {
         let compaction = self.compactor.step(now, view, log_time_ns);
         if log_time_ns.is_none() {

@@ -243,8 +243,8 @@ impl Leaderboard {
         crc32c::crc32c(player) as usize % self.spread.shards.len()
     }
 
-    /// A command for each shard with the arguments about its own players, after the options. There are `width` arguments
-    /// for each player, and the last one is its name. Also returns the positions of each shard's players.
+    /// A command for each shard with the arguments about its own players, after the options. There are `width`
+    /// arguments for each player, and the last one is its name. Also returns the positions of each shard's players.
     fn to_owners(
         &self,
         name: &'static str,

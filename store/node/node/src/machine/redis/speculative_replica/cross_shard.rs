@@ -100,6 +100,7 @@ impl SpeculativeReplica {
                     }
                 );
                 batch.effects.extend(effects);
+                batch.has_expired_keys = self.is_expiry_due(now);
                 batch.kind = self.transaction_entries;
                 bug!(FinishInMemory, batch.kind = EntryKind::Plain);
                 self.queue.put_first(self.participant.take_waiting());

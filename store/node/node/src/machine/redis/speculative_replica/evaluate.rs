@@ -7,6 +7,7 @@ use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
+use crate::machine::redis::transactions::Participant;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, Savepoint, ShardRequest, ShardResponse, TOGETHER, UnixMs,
@@ -112,7 +113,7 @@ impl SpeculativeReplica {
         self.dataset.next_expiry().is_some() && now.since(self.timers.proposed_at) >= TIME_INTERVAL
     }
 
-    fn is_expiry_due(&self, now: Time) -> bool {
+    pub(super) fn is_expiry_due(&self, now: Time) -> bool {
         self.dataset.next_removal().is_some_and(|at| at < self.clock.now(now))
     }
 
@@ -124,6 +125,7 @@ impl SpeculativeReplica {
         for effect in &batch.effects {
             let _ = self.dataset.apply(effect);
         }
+        batch.has_expired_keys = !batch.effects.is_empty() && self.is_expiry_due(now);
         let admits = self.evict(&mut batch);
         self.dataset.notify(None, &batch.effects);
         let (mut len_bytes, mut read_ahead, steps) = (0, 0, self.dataset.steps());
@@ -280,6 +282,14 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) -> bool {
+        if batch.has_expired_keys {
+            // A follower shows a key until an entry removes it. So a client must not see it as expired before that.
+            let own_step = self.coordinator.own_step(&request).map(|(step, _)| step);
+            let keys = Participant::keys_of(&request.body, own_step);
+            batch.effects.extend(
+                keys.iter().filter_map(|(database, key)| self.dataset.expire(batch.at, *database, key)),
+            );
+        }
         match &request.body {
             body if body.runs_scripts() => return self.execute_scripts(now, request, batch, out),
             ShardRequest::Barrier(step) => {
@@ -903,6 +913,31 @@ mod tests {
             leader.work(later);
             assert_eq!(leader.index - before, entries);
         }
+    }
+
+    /// Otherwise, a follower could show the key after the leader has denied it.
+    #[test]
+    fn a_key_that_a_client_sees_as_expired_is_removed_by_the_same_entry() {
+        let (now, later, other) =
+            (Time::from_millis(1), Time::from_millis(1_000_000), Origin::Member(NodeId(2), 7));
+        let read_last = |leader: &mut Leader, key: &[u8]| {
+            leader.send(later, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"GET", key])]));
+            leader.replica.evaluate(later, Term(1), &mut Vec::new());
+            assert!(leader.replica.dataset.get(0, key).is_none());
+        };
+        let mut behind = Leader::new();
+        behind.send_keys(now, 0..1_500);
+        behind.request(now, 1, &[b"SET", b"last", b"x", b"EX", b"901"]);
+        read_last(&mut behind, b"last");
+        let (mut locked, id) = (Leader::new(), TransactionId { coordinator: 1, term: Term(1), number: 1 });
+        let step = Box::new(Step {
+            watched: Vec::new(),
+            commands: vec![command(&[b"SET", b"a", b"x", b"EX", b"1"])],
+        });
+        locked.send(now, other, ShardRequest::Prepare { id, waits: false, step, lock: None });
+        locked.work(now);
+        locked.send(later, other, ShardRequest::Finish { id, commits: true });
+        read_last(&mut locked, b"a");
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub(super) struct Batch {
     pub before: Savepoint,
     pub effects: Vec<Effect>,
     pub kind: EntryKind,
+    /// Whether keys have expired that no effect has removed yet.
+    pub has_expired_keys: bool,
     /// How many requests were taken from the queue.
     pub taken: usize,
     pub responses: Vec<(RedisRequest, ShardResponse)>,
@@ -40,7 +42,16 @@ pub(super) struct Batch {
 impl Batch {
     /// A batch without requests.
     pub fn new(at: UnixMs, epoch: u64, before: Savepoint, effects: Vec<Effect>) -> Batch {
-        Batch { at, epoch, before, effects, kind: EntryKind::Plain, taken: 0, responses: Vec::new() }
+        Batch {
+            at,
+            epoch,
+            before,
+            effects,
+            kind: EntryKind::Plain,
+            has_expired_keys: false,
+            taken: 0,
+            responses: Vec::new(),
+        }
     }
 }
 
@@ -196,7 +207,8 @@ impl Execution<'_> {
         ShardResponse::Watching(keys.iter().map(watched).collect())
     }
 
-    /// The replies to the commands of a transaction. With an id, it is only prepared, and its effects are not applied yet.
+    /// The replies to the commands of a transaction. With an id, it is only prepared, and its effects are not applied
+    /// yet.
     ///
     /// # Errors
     /// If nothing was done.

@@ -1,7 +1,7 @@
 //! The participant of two-phase commit: which requests must wait for a lock, and when to query a coordinator.
 //!
-//! Prepared transactions lock keys in the data, and routers lock them in memory. **Invariant:** a request that writes or
-//! locks a key waits behind earlier requests for this key, so nobody waits forever. The holder of a lock never does,
+//! Prepared transactions lock keys in the data, and routers lock them in memory. **Invariant:** a request that writes
+//! or locks a key waits behind earlier requests for this key, so nobody waits forever. The holder of a lock never does,
 //! because these wait for it.
 
 use super::lock_queue::LockQueue;
@@ -116,6 +116,14 @@ impl Participant {
         self.waiting.is_empty() && self.router_locks.is_empty()
     }
 
+    /// The databases and keys that a request names. `own_step` is that of the coordinator.
+    pub fn keys_of<'a>(body: &'a ShardRequest, own_step: Option<&'a Step>) -> Vec<(u16, &'a Bytes)> {
+        let Uses { mut watched, commands, .. } = Uses::of(body, own_step);
+        watched
+            .extend(commands.iter().flat_map(|command| command.keys().map(|key| (command.database(), key))));
+        watched
+    }
+
     /// The keys for [`Participant::wait`], if a request cannot be executed now. `own_step` is that of the coordinator.
     pub fn conflict(
         &self,
@@ -192,8 +200,8 @@ impl Participant {
         self.waiting.take_all()
     }
 
-    /// Drops the waiting requests for which `keep` is false. If there are some, returns all others: they may have waited
-    /// behind these.
+    /// Drops the waiting requests for which `keep` is false. If there are some, returns all others: they may have
+    /// waited behind these.
     pub fn drop_unless(&mut self, keep: impl FnMut(&RedisRequest) -> bool) -> VecDeque<RedisRequest> {
         self.waiting.drop_unless(keep)
     }
