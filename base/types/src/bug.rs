@@ -174,6 +174,9 @@ bugs! {
     DeletedCopyServed, "deleted-copy-served", "A node serves Redis reads from a copy that it has deleted.";
     EntriesWithoutData, "entries-without-data", "A node that has deleted its copy of a group applies entries again without a snapshot.";
     EarlierOutcomeAssumed, "earlier-outcome-assumed", "A node without a copy repeats a request that an earlier leader may have executed.";
+    // Client-side caching.
+    MissedChangesIgnored, "missed-changes-ignored", "A node that has missed changes of a shard does not invalidate the caches of its clients.";
+    SilentShardTrusted, "silent-shard-trusted", "Clients keep their cached values although their node hears from no leader of a shard.";
     // Machine, leases and watches.
     SnapshotWithoutLeases, "snapshot-without-leases", "A snapshot contains no leases.";
     SnapshotWithoutSessions, "snapshot-without-sessions", "A snapshot contains no write sessions.";

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::ops::{AddAssign, Sub};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -41,6 +41,12 @@ impl Sub for Traffic {
     }
 }
 
+/// Receives the messages about keys that another client caches (`CLIENT TRACKING` with `REDIRECT`).
+pub(crate) trait RedirectTarget: Send + Sync {
+    /// This key has changed, or all keys.
+    fn accept(&self, key: Option<&Bytes>);
+}
+
 /// The state that a connection shows to others.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientInfo {
@@ -61,6 +67,8 @@ pub(crate) struct ClientInfo {
     pub(crate) is_waiting: bool,
     /// Whether the blocked command gets an error when it is unblocked.
     fails_on_unblock: bool,
+    /// Its mailbox, while it has one.
+    pub(crate) mailbox: Option<Weak<dyn RedirectTarget>>,
 }
 
 /// The entry of a connection in the list of all.
@@ -101,6 +109,7 @@ impl Connected {
             subscribed: [0; 3],
             is_waiting: false,
             fails_on_unblock: false,
+            mailbox: None,
         };
         Connected {
             id,

@@ -15,6 +15,30 @@ pub(crate) enum ReplyMode {
     None,
 }
 
+/// Which keys a client caches.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum TrackingMode {
+    /// Those that it reads.
+    #[default]
+    Reads,
+    /// Some of these. The node tracks all of them nevertheless.
+    OptIn,
+    OptOut,
+    /// All keys with its prefixes.
+    Broadcast,
+}
+
+/// The options of `CLIENT TRACKING`.
+#[derive(Default)]
+pub(crate) struct TrackingOptions {
+    pub(crate) mode: TrackingMode,
+    /// At least one in [`TrackingMode::Broadcast`], otherwise none.
+    pub(crate) prefixes: Vec<Bytes>,
+    /// The id of the client that gets the messages instead.
+    pub(crate) redirect: Option<u64>,
+    pub(crate) has_noloop: bool,
+}
+
 /// A connection's settings, which only its own commands change.
 pub(crate) struct ConnectionState {
     pub(crate) port: Arc<Port>,
@@ -32,8 +56,8 @@ pub(crate) struct ConnectionState {
     pub(crate) subscribed: [usize; 3],
     /// Whether the connection receives the commands of all clients.
     pub(crate) is_monitor: bool,
-    /// Whether the client caches values and gets messages about their changes (`CLIENT TRACKING`).
-    pub(crate) is_caching: bool,
+    /// Set if the client caches values and gets messages about their changes (`CLIENT TRACKING`).
+    pub(crate) tracking: Option<Box<TrackingOptions>>,
     /// Whether the client is a Redis that wants to be a replica.
     pub(crate) is_replica: bool,
     /// Whether the connection ends after all replies.
@@ -53,7 +77,7 @@ impl ConnectionState {
             is_forwarded: false,
             subscribed: [0; 3],
             is_monitor: false,
-            is_caching: false,
+            tracking: None,
             is_replica: false,
             is_closing: false,
         }
@@ -62,6 +86,15 @@ impl ConnectionState {
     /// The state that other connections see.
     pub(crate) fn connected(&self) -> &Arc<Connected> {
         &self.entry.connected
+    }
+
+    pub(crate) fn is_caching(&self) -> bool {
+        self.tracking.is_some()
+    }
+
+    /// The client that gets the messages about the keys that this one caches, if it is another one.
+    pub(crate) fn redirect(&self) -> Option<u64> {
+        self.tracking.as_ref()?.redirect
     }
 
     /// Whether the connection receives published messages.
@@ -78,7 +111,7 @@ impl ConnectionState {
         self.is_forwarded = false;
         self.subscribed = [0; 3];
         self.is_monitor = false;
-        self.is_caching = false;
+        self.tracking = None;
         let mut seen = self.connected().seen();
         seen.name = Bytes::new();
         seen.subscribed = self.subscribed;

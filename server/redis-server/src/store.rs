@@ -62,6 +62,11 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Reads the subscriptions on all nodes.
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T;
 
+    /// Returns when a client can begin to cache values.
+    fn begin_tracking(&self) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Whether clients of this node that cache keys of this database are informed when they change.
     fn reports_changes(&self, database: u16) -> bool;
 

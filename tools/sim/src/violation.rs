@@ -54,6 +54,8 @@ quorate_types::named! {
         Leases = "a lease lasts for its time to live, and then expires",
         /// A watcher receives every change of its range once and in order, or learns where the gap starts.
         Watches = "a watcher gets every change once and in order",
+        /// A client that caches a value is informed of its change within a few seconds.
+        Caches = "a cached value is invalidated when it changes",
         /// The histories of the clients satisfy the declared consistency level.
         History = "the results of all clients satisfy the declared consistency level",
         /// Every request ends by its deadline, and a healed cluster serves requests.

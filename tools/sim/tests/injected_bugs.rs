@@ -199,6 +199,8 @@ const HUNTS: &[Hunt] = &[
     on_replicas(Bug::SessionNotAdvanced, 100),
     on_placed_groups(Bug::DeletedCopyServed, 400),
     on_placed_groups(Bug::EntriesWithoutData, 400),
+    on_redis(Bug::MissedChangesIgnored, 800),
+    on_redis(Bug::SilentShardTrusted, 100),
     on_replicas(Bug::SequenceReused, 100),
     on_replicas(Bug::OutdatedStateKept, 200),
     on_replicas(Bug::DeliveredBeforeCauses, 20),

@@ -136,6 +136,7 @@ fn the_leader_moves_to_its_preferred_region() {
         maxmemory: None,
         shards: None,
         replicas: None,
+        tracking: false,
         skews_ms: Vec::new(),
     };
     let mut scenario = Scenario { redis: Some(redis), ..with(FaultKind::Pause { target: TWO }, 500) };

@@ -272,6 +272,10 @@ impl Store for RedisStore {
         self.inner.handle.pubsub().broker(read)
     }
 
+    async fn begin_tracking(&self) {
+        self.inner.handle.pubsub().begin_tracking().await;
+    }
+
     fn reports_changes(&self, database: u16) -> bool {
         self.inner.keyspaces[self.inner.keyspace_index(database)].level().has_leader()
     }

@@ -2,7 +2,7 @@
 
 use super::{is, syntax_error};
 use crate::connected::Connected;
-use crate::state::ConnectionState;
+use crate::state::{ConnectionState, TrackingMode};
 use bytes::Bytes;
 use quorate_redis_data::pubsub::Pause;
 use quorate_resp::{Protocol, Reply, parse_integer};
@@ -205,16 +205,29 @@ pub(crate) fn no_evict(_: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
 }
 
 pub(crate) fn trackinginfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
-    let mode = if state.is_caching { "on" } else { "off" };
+    let (mut flags, mut prefixes) = (vec![if state.is_caching() { "on" } else { "off" }], Vec::new());
+    if let Some(tracking) = &state.tracking {
+        flags.extend(match tracking.mode {
+            TrackingMode::Reads => None,
+            TrackingMode::OptIn => Some("optin"),
+            TrackingMode::OptOut => Some("optout"),
+            TrackingMode::Broadcast => Some("bcast"),
+        });
+        flags.extend(tracking.has_noloop.then_some("noloop"));
+        flags.extend(
+            tracking.redirect.filter(|id| state.port.clients.get(*id).is_none()).map(|_| "broken_redirect"),
+        );
+        prefixes.extend(tracking.prefixes.iter().cloned().map(Reply::Bulk));
+    }
     Reply::Map(vec![
-        (Reply::text("flags"), Reply::Set(vec![Reply::text(mode)])),
+        (Reply::text("flags"), Reply::Set(flags.into_iter().map(Reply::text).collect())),
         (Reply::text("redirect"), getredir(state, arguments)),
-        (Reply::text("prefixes"), Reply::Array(Vec::new())),
+        (Reply::text("prefixes"), Reply::Array(prefixes)),
     ])
 }
 
 pub(crate) fn getredir(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
-    Reply::Integer(if state.is_caching { 0 } else { -1 })
+    Reply::Integer(if state.is_caching() { state.redirect().unwrap_or(0) as i64 } else { -1 })
 }
 
 /// `CLIENT CACHING`. All keys that a client reads are remembered, so this changes nothing.
@@ -222,7 +235,7 @@ pub(crate) fn caching(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply
     if !is(&arguments[2], "yes") && !is(&arguments[2], "no") {
         return syntax_error();
     }
-    if state.is_caching {
+    if state.is_caching() {
         return Reply::OK;
     }
     Reply::error(

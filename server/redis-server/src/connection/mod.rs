@@ -100,7 +100,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Ok(None) => {
                     let received_len_bytes = self.wire.received_len_bytes;
                     self.execute_batch().await?;
-                    if self.state.is_caching {
+                    if self.state.is_caching() {
+                        if self.state.redirect().is_some() {
+                            // The replies leave first, because the messages take another connection.
+                            self.wire.flush().await?;
+                        }
                         self.collect_some(usize::MAX);
                     }
                     self.wire.flush().await?;
@@ -337,7 +341,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Step::ConfigSet => self.set_config(arguments).await,
             Step::Sync => return self.send_dump().await,
             Step::Monitor => return self.monitor(),
-            Step::Track => self.track(arguments),
+            Step::Track => self.track(arguments).await.unwrap_or_else(|refusal| refusal),
         })
     }
 

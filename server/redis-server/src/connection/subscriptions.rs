@@ -46,6 +46,11 @@ fn memory_bytes(topic: &Topic) -> usize {
     1024 + 3 * topic.name.len()
 }
 
+/// The topic that needs the same permission as the names of all keys with this prefix.
+pub(super) fn keys_with(prefix: &[u8]) -> Topic {
+    Topic { kind: Kind::Pattern, name: [b"__keyspace@0__:", prefix, b"*"].concat().into() }
+}
+
 /// Returns when the client closes the connection, and sends published messages until then.
 pub(super) async fn ended<S: Store, T: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<T>,
@@ -87,7 +92,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Moves published messages to the output. If the user has lost the permission for a topic, the connection ends, as
     /// in Redis. A client that [caches](super::tracking) gets them later.
     pub(super) fn collect_messages(&mut self) {
-        if !self.state.is_caching {
+        if !self.state.is_caching() {
             self.collect_some(usize::MAX);
         }
     }
@@ -101,7 +106,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let rules = self.store.rules_revision();
         if subscriptions.rules != rules {
             let may_monitor = !self.state.is_monitor || self.session.may_administer();
-            if !may_monitor || !subscriptions.topics.iter().all(|topic| self.session.may_subscribe(topic)) {
+            let prefixes = self.state.tracking.as_ref().map_or(&[][..], |tracking| &tracking.prefixes);
+            let may_track = prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(prefix)));
+            if !may_monitor
+                || !may_track
+                || !subscriptions.topics.iter().all(|topic| self.session.may_subscribe(topic))
+            {
                 self.state.is_closing = true;
                 return;
             }
@@ -124,7 +134,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) fn open_subscriptions(&mut self, rules: u64) -> &mut Subscriptions<S> {
         self.subscriptions.get_or_insert_with(|| {
             let (port, connected) = (self.state.port.clone(), self.state.connected().clone());
-            let mailbox = Arc::new(Mailbox::new(port, connected, self.state.protocol));
+            let mailbox = Mailbox::open(port, connected, self.state.protocol);
             Box::new(Subscriptions { store: self.store.clone(), mailbox, topics: BTreeSet::new(), rules })
         })
     }
@@ -211,7 +221,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     pub(super) fn note_subscriptions(&mut self) {
         self.state.connected().seen().subscribed = self.state.subscribed;
-        if !self.state.is_subscriber() && !self.state.is_monitor && !self.state.is_caching {
+        if !self.state.is_subscriber() && !self.state.is_monitor && !self.state.is_caching() {
             self.subscriptions = None;
             self.wire.topics_len_bytes = 0;
         }

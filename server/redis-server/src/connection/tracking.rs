@@ -1,54 +1,141 @@
 //! Client-side caching: `CLIENT TRACKING`.
 //!
 //! Messages about changed keys go through the mailbox of the connection. A key can change while a reply with its old
-//! value is on the way. So a client that caches gets all messages after the replies, not before them.
+//! value is on the way. So a client that caches gets all messages after the replies, not before them. With
+//! `REDIRECT`, its connection passes them on at the same moment.
 //!
 //! **Invariant.** A client learns nothing about a key that its user may not read. Refused commands track no keys. When
 //! permissions change, the node forgets all tracked keys, and invalidates the caches of all clients.
 
 use super::Connection;
+use super::subscriptions::keys_with;
 use crate::commands::{is, syntax_error};
+use crate::failure::CommandFailure;
+use crate::state::{TrackingMode, TrackingOptions};
 use crate::store::{Session, Store};
 use bytes::Bytes;
-use quorate_redis_data::Command;
 use quorate_redis_data::pubsub::{CachingClient, Subscriber};
-use quorate_resp::Reply;
+use quorate_redis_data::{Command, Group};
+use quorate_resp::{Protocol, Reply, parse_integer};
 use std::sync::{Arc, Weak};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// These restrict what the node remembers. It remembers all keys that the client reads.
-const OPTIONS: [&str; 3] = ["OPTIN", "OPTOUT", "NOLOOP"];
+/// The maximum number of prefixes of a client, and the maximum length of each. A changed key is looked up once for each
+/// length.
+const PREFIXES_MAX: usize = 256;
+const PREFIX_LEN_MAX_BYTES: usize = 256;
+
+/// The options of `CLIENT TRACKING`.
+fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
+    let (mut options, mut arguments) = (TrackingOptions::default(), arguments.iter());
+    let (mut has_optin, mut has_optout, mut has_bcast) = (false, false, false);
+    while let Some(option) = arguments.next() {
+        match &option.to_ascii_lowercase()[..] {
+            b"optin" => has_optin = true,
+            b"optout" => has_optout = true,
+            b"bcast" => has_bcast = true,
+            b"noloop" => options.has_noloop = true,
+            b"prefix" => {
+                options.prefixes.push(Bytes::copy_from_slice(arguments.next().ok_or_else(syntax_error)?));
+            }
+            b"redirect" => {
+                let id = parse_integer(arguments.next().ok_or_else(syntax_error)?);
+                let id = id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
+                if options.redirect.replace(id as u64).is_some() {
+                    return Err(Reply::error("ERR A client can only redirect to a single other client"));
+                }
+            }
+            _ => return Err(syntax_error()),
+        }
+    }
+    options.mode = match (has_bcast, has_optin, has_optout) {
+        (false, ..) if !options.prefixes.is_empty() => {
+            return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
+        }
+        (true, false, false) => TrackingMode::Broadcast,
+        (true, ..) => return Err(Reply::error("ERR OPTIN and OPTOUT are not compatible with BCAST")),
+        (false, true, true) => return Err(Reply::error("ERR You can't use both OPTIN and OPTOUT")),
+        (false, true, false) => TrackingMode::OptIn,
+        (false, false, true) => TrackingMode::OptOut,
+        (false, false, false) => TrackingMode::Reads,
+    };
+    if has_bcast && options.prefixes.is_empty() {
+        options.prefixes.push(Bytes::new());
+    }
+    Ok(options)
+}
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// `CLIENT TRACKING`.
-    pub(super) fn track(&mut self, arguments: &[Bytes]) -> Reply {
-        let (mode, options) = (&arguments[2], &arguments[3..]);
-        if !is(mode, "ON") && !is(mode, "OFF") {
-            return syntax_error();
+    pub(super) async fn track(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        let (mut options, rules) = (parse(&arguments[3..])?, self.store.rules_revision());
+        if is(&arguments[2], "OFF") {
+            self.state.tracking = None;
+            if let Some(subscriptions) = &self.subscriptions {
+                self.store.broker(|broker| broker.tracked_keys().remove(subscriptions.mailbox.id()));
+                self.note_subscriptions();
+            }
+            return Ok(Reply::OK);
         }
-        if !options.iter().all(|option| OPTIONS.iter().any(|known| is(option, known))) {
-            return Reply::error(
-                "ERR only OPTIN, OPTOUT and NOLOOP are supported: a client is informed about the keys that it has read, \
-                 on the same connection",
-            );
+        if !is(&arguments[2], "ON") {
+            return Err(syntax_error());
         }
-        self.state.is_caching = is(mode, "ON");
-        if self.state.is_caching {
-            let rules = self.store.rules_revision();
-            let mailbox = self.open_subscriptions(rules).mailbox.clone();
-            let client: Weak<dyn CachingClient> = Arc::<crate::mailbox::Mailbox>::downgrade(&mailbox);
-            self.store.broker(|broker| broker.tracked_keys().add(mailbox.id(), client));
-        } else if let Some(subscriptions) = &self.subscriptions {
-            let id = subscriptions.mailbox.id();
-            self.store.broker(|broker| broker.tracked_keys().remove(id));
-            self.note_subscriptions();
+        if let Some(before) = &self.state.tracking {
+            if (before.mode == TrackingMode::Broadcast) != (options.mode == TrackingMode::Broadcast) {
+                return Err(Reply::error(
+                    "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
+                     re-enabling it with a different mode.",
+                ));
+            }
+            options.prefixes.extend(before.prefixes.iter().cloned());
         }
-        Reply::OK
+        options.prefixes.sort();
+        options.prefixes.dedup();
+        self.check_prefixes(&options.prefixes)?;
+        options.redirect.map_or(Ok(()), |id| self.check_redirect(id))?;
+        self.store.begin_tracking().await;
+        let mailbox = self.open_subscriptions(rules).mailbox.clone();
+        mailbox.set_redirect(options.redirect);
+        let client: Weak<dyn CachingClient> = Arc::<crate::mailbox::Mailbox>::downgrade(&mailbox);
+        self.store.broker(|broker| broker.tracked_keys().add(mailbox.id(), client, &options.prefixes));
+        self.state.tracking = Some(Box::new(options));
+        Ok(Reply::OK)
+    }
+
+    fn check_prefixes(&self, prefixes: &[Bytes]) -> Result<(), Reply> {
+        if prefixes.len() > PREFIXES_MAX || prefixes.iter().any(|prefix| prefix.len() > PREFIX_LEN_MAX_BYTES)
+        {
+            return Err(Reply::error("ERR a client can track 256 prefixes, each of up to 256 bytes"));
+        }
+        if !prefixes.is_empty() && !self.store.reports_changes(self.state.database) {
+            return Err(Reply::error("ERR BCAST needs a linearizable or sequential keyspace"));
+        }
+        let is_permitted = prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(prefix)));
+        if is_permitted { Ok(()) } else { Err(CommandFailure::KeyNotPermitted.reply()) }
+    }
+
+    /// Checks whether the client with this id can get the messages of this one.
+    fn check_redirect(&self, id: u64) -> Result<(), Reply> {
+        let other = self.state.port.clients.get(id).map(|other| other.seen().clone());
+        let other =
+            other.ok_or_else(|| Reply::error("ERR The client ID you want redirect to does not exist"))?;
+        if other.user != self.state.connected().seen().user {
+            return Err(Reply::error("ERR the client that gets the messages must have the same user"));
+        }
+        let has_mailbox =
+            id == self.client.id || other.mailbox.is_some_and(|mailbox| mailbox.strong_count() > 0);
+        if other.protocol == Protocol::Resp3 && !has_mailbox {
+            return Err(Reply::error(
+                "ERR the client that gets the messages must subscribe to __redis__:invalidate first",
+            ));
+        }
+        Ok(())
     }
 
     /// Remembers the keys that the client is about to read. The commands of a transaction are refused together.
     pub(super) fn note_reads(&self, commands: &[Command], is_transaction: bool) {
-        let Some(subscriptions) = self.subscriptions.as_ref().filter(|_| self.state.is_caching) else {
+        let Some((tracking, subscriptions)) = self.state.tracking.as_ref().zip(self.subscriptions.as_ref())
+        else {
             return;
         };
         let (mailbox, rules) = (&subscriptions.mailbox, self.store.rules_revision());
@@ -56,13 +143,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if is_transaction && !commands.iter().all(is_permitted) {
             return;
         }
-        for command in commands.iter().filter(|command| command.spec().only_reads() && is_permitted(command))
-        {
-            if self.store.reports_changes(command.database()) {
-                self.store.broker(|broker| broker.tracked_keys().read(mailbox.id(), command.keys()));
-            } else {
+        let reads = |command: &&Command| command.spec().only_reads() || command.spec().group == Group::Script;
+        for command in commands.iter().filter(reads).filter(|command| is_permitted(command)) {
+            // The scores of a leaderboard are in other keys.
+            if !self.store.reports_changes(command.database()) || command.spec().group == Group::Leaderboard {
                 // The message follows the reply, so the client keeps nothing.
                 command.keys().for_each(|key| mailbox.invalidate(Some(key)));
+            } else if tracking.mode != TrackingMode::Broadcast {
+                self.store.broker(|broker| broker.tracked_keys().read(mailbox.id(), command.keys()));
             }
         }
         if self.store.rules_revision() != rules {
@@ -73,5 +161,5 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
 /// Permissions have changed, so clients must read their keys again.
 pub(crate) fn forget_tracked_keys(store: &impl Store) {
-    store.broker(|broker| broker.tracked_keys().changed(std::iter::once(None)));
+    store.broker(|broker| broker.tracked_keys().changed(None));
 }

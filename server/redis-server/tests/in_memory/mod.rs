@@ -46,7 +46,7 @@ impl SubscriberInterest for Subscribers {
         Some(&self.1)
     }
 
-    fn tracked_keys(&self) -> Option<&TrackedKeys> {
+    fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {
         Some(&self.2)
     }
 }
@@ -114,7 +114,7 @@ impl Inner {
     }
 
     fn serve(&mut self, effects: &[Effect]) {
-        self.dataset.report_changes(&self.dataset.changed_keys(effects));
+        self.broker.2.changed(self.dataset.changed_keys(effects).as_deref());
         for message in self.dataset.take_published() {
             self.broker.0.read().unwrap_or_else(PoisonError::into_inner).deliver(&message);
         }

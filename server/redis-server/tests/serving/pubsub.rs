@@ -35,8 +35,6 @@ fn a_client_that_caches_learns_of_changes_after_its_replies() {
     while !introduction.ends_with("*0\r\n") {
         introduction += &caching.read(1);
     }
-    caching.check("CLIENT TRACKING on BCAST\r\n", "-ERR only OPTIN, OPTOUT and NOLOOP are supported");
-    caching.check("", ": a client is informed about the keys that it has read, on the same connection\r\n");
     caching.check("CLIENT TRACKING on OPTIN\r\nCLIENT CACHING yes\r\nGET a\r\n", "+OK\r\n+OK\r\n_\r\n");
     let changed = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n";
     // The second change concerns nobody.
@@ -52,4 +50,37 @@ fn a_client_that_caches_learns_of_changes_after_its_replies() {
     // Where nobody reports changes, nothing is kept.
     caching.check("SELECT 15\r\nGET a\r\n", &format!("+OK\r\n_\r\n{changed}"));
     caching.check("CLIENT TRACKING off\r\nGET a\r\nPING\r\n", "+OK\r\n_\r\n+PONG\r\n");
+}
+
+#[test]
+fn changes_of_a_prefix_reach_another_connection() {
+    let server = Server::open();
+    let (mut receiver, mut caching) = (server.connect(), server.connect());
+    receiver.send("CLIENT ID\r\n");
+    let mut id = String::new();
+    while !id.ends_with('\n') {
+        id += &receiver.read(1);
+    }
+    let subscribed = "*3\r\n$9\r\nsubscribe\r\n$20\r\n__redis__:invalidate\r\n:1\r\n";
+    receiver.check("SUBSCRIBE __redis__:invalidate\r\n", subscribed);
+    caching
+        .check("CLIENT TRACKING on PREFIX a\r\n", "-ERR PREFIX option requires BCAST mode to be enabled\r\n");
+    caching.check(
+        "CLIENT TRACKING on REDIRECT 999\r\n",
+        "-ERR The client ID you want redirect to does not exist\r\n",
+    );
+    let refused = "+OK\r\n-ERR BCAST needs a linearizable or sequential keyspace\r\n+OK\r\n";
+    caching.check("SELECT 15\r\nCLIENT TRACKING on BCAST\r\nSELECT 0\r\n", refused);
+    caching.check(&format!("CLIENT TRACKING on BCAST PREFIX a REDIRECT {}", &id[1..]), "+OK\r\n");
+    caching.check("CLIENT GETREDIR\r\n", &id);
+    let message = |keys: &str| format!("*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n{keys}\r\n");
+    for _ in 0..2 {
+        caching.check("SET b 1\r\nSET a1 1\r\n", "+OK\r\n+OK\r\n");
+        receiver.check("", &message("*1\r\n$2\r\na1"));
+    }
+    // Scripts are not keys.
+    caching.check("EVAL return 0\r\nSCRIPT FLUSH\r\nDEL a1\r\n", "$-1\r\n+OK\r\n:1\r\n");
+    receiver.check("", &message("*1\r\n$2\r\na1"));
+    caching.check("FLUSHALL\r\n", "+OK\r\n");
+    receiver.check("", &message("$-1"));
 }

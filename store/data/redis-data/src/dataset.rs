@@ -406,19 +406,6 @@ impl Dataset {
         self.published.add(message)
     }
 
-    /// The keys that these effects change, for [`Dataset::report_changes`]. `None` stands for all keys. Empty if no
-    /// client caches values.
-    #[must_use]
-    pub fn changed_keys(&self, effects: &[Effect]) -> Vec<Option<Bytes>> {
-        self.published.changed_keys(effects.iter().filter(|effect| effect.database < self.databases()))
-    }
-
-    /// Informs the clients of this node that cache these keys. To be called once the change is committed and visible
-    /// here.
-    pub fn report_changes(&self, changed: &[Option<Bytes>]) {
-        self.published.report_changes(changed);
-    }
-
     pub(crate) fn state(&self) -> &ReplicatedState {
         &self.state
     }

@@ -5,6 +5,7 @@ use crate::dataset::Dataset;
 use crate::effect::{Change, Effect};
 use crate::entry::{Entry, UnixMs, Version};
 use crate::interpreter;
+use crate::pubsub::ChangedKeys;
 use crate::usage::Lookups;
 use crate::value::Value;
 use bytes::Bytes;
@@ -103,6 +104,19 @@ impl Dataset {
             keys.map(move |key| Effect { database: number, change: Change::Expire { key: key.clone() } })
         };
         (0..).zip(self.state().all()).flat_map(in_one).take(limit).collect()
+    }
+
+    /// The keys of clients that these effects change.
+    #[must_use]
+    pub fn changed_keys(&self, effects: &[Effect]) -> ChangedKeys {
+        let databases = self.databases();
+        let of_clients = effects.iter().filter(|effect| effect.database < databases);
+        let mut keys: Vec<Bytes> = of_clients
+            .flat_map(|effect| effect.change.keys())
+            .map(Option::<&Bytes>::cloned)
+            .collect::<Option<_>>()?;
+        keys.dedup();
+        Some(keys)
     }
 
     /// When the next key expires.

@@ -2,12 +2,8 @@
 //!
 //! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
 //! caller takes them, and disappear if the effects are undone. They are not part of the state.
-//!
-//! The subscriber interest also includes the clients that cache values, so changed keys are reported here, too.
 
-use crate::effect::Effect;
-use crate::pubsub::{Message, SubscriberInterest, TrackedKeys};
-use bytes::Bytes;
+use crate::pubsub::{Message, SubscriberInterest};
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
@@ -26,24 +22,6 @@ impl Published {
 
     pub(crate) fn interest(&self) -> Option<&Arc<dyn SubscriberInterest>> {
         self.interest.as_ref()
-    }
-
-    fn tracked_keys(&self) -> Option<&TrackedKeys> {
-        self.interest()?.tracked_keys().filter(|tracked| tracked.are_there())
-    }
-
-    /// The keys that these effects change. Empty if no client caches values.
-    pub(crate) fn changed_keys<'a>(&self, effects: impl Iterator<Item = &'a Effect>) -> Vec<Option<Bytes>> {
-        if self.tracked_keys().is_none() {
-            return Vec::new();
-        }
-        effects.flat_map(|effect| effect.change.keys().map(Option::<&Bytes>::cloned)).collect()
-    }
-
-    pub(crate) fn report_changes(&self, changed: &[Option<Bytes>]) {
-        if let Some(tracked) = self.tracked_keys().filter(|_| !changed.is_empty()) {
-            tracked.changed(changed.iter().map(Option::as_ref));
-        }
     }
 
     /// Adds a message, and returns how many clients will get it.

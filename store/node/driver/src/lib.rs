@@ -55,6 +55,7 @@ mod member_health;
 mod membership;
 mod meters;
 mod node_identity;
+mod notifications_file;
 mod open;
 mod peer_auth;
 mod peer_clock;

@@ -6,9 +6,10 @@
 
 use crate::clock::Clock;
 use crate::inbox::{Event, Inbox};
+use crate::notifications_file::NotificationsFile;
 use quorate_redis_data::pubsub::{
-    Broker, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber, SubscriberInterest,
-    Topic, TrackedKeys,
+    Broker, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
+    SubscriberInterest, Topic, TrackedKeys,
 };
 use quorate_types::{Lock, NodeId, Time};
 use std::collections::BTreeSet;
@@ -26,12 +27,16 @@ const JOBS_MAX: usize = 16_384;
 const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
 /// How long a client waits at most until the other nodes know its subscription.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the first clients that cache check whether the leaders have responded.
+const READY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Work for the thread.
 pub(crate) enum Job {
     /// Another node sent this.
     Receive(NodeId, PeerMessage),
     Publish(Vec<Message>),
+    /// A client has changed which notifications are published.
+    Save,
     Stop,
 }
 
@@ -102,7 +107,22 @@ impl PubSub {
             broker.tick(now, out);
             number
         });
+        // If the queue is full, the next message of another node saves it.
+        let _ = self.jobs.try_send(Job::Save);
         self.known(number).await;
+    }
+
+    /// Continues with the notifications that this node has saved.
+    pub(crate) fn restore(&self, file: &NotificationsFile) {
+        self.change(|broker, _, _| broker.restore_notifications(file.saved()));
+    }
+
+    /// Returns when this node learns of the changed keys of all shards, so that a client can begin to cache them.
+    pub async fn begin_tracking(&self) {
+        self.change(Broker::begin_tracking);
+        while !self.tracked_keys.is_ready(self.clock.now()) {
+            tokio::time::sleep(READY_INTERVAL).await;
+        }
     }
 
     /// Lets the commands of Redis clients wait on all nodes, and returns when all nodes that respond know about it.
@@ -224,7 +244,7 @@ impl PubSub {
     }
 
     /// The body of the thread. `executor` sends messages to other nodes.
-    pub(crate) fn run(&self, executor: &Inbox) {
+    pub(crate) fn run(&self, executor: &Inbox, mut file: NotificationsFile) {
         let _ = self.executor.set(executor.clone());
         // There may be messages already.
         executor.complete(Event::Published);
@@ -237,6 +257,7 @@ impl PubSub {
                         self.broker(|broker| broker.deliver(&message));
                     } else {
                         self.change(|broker, now, out| broker.on_message(now, from, message, out));
+                        file.save(self.broker(Broker::notifications_setting));
                     }
                 }
                 Job::Publish(messages) => {
@@ -244,6 +265,7 @@ impl PubSub {
                         self.publish(message);
                     }
                 }
+                Job::Save => file.save(self.broker(Broker::notifications_setting)),
                 Job::Stop => return,
             }
         }
@@ -274,7 +296,11 @@ impl SubscriberInterest for PubSub {
         Some(&self.script_monitors)
     }
 
-    fn tracked_keys(&self) -> Option<&TrackedKeys> {
+    fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {
         Some(&self.tracked_keys)
+    }
+
+    fn send_changes(&self, messages: Vec<(NodeId, FeedMessage)>) {
+        self.send(messages.into_iter().map(|(to, message)| (to, PeerMessage::Feed(message))));
     }
 }

@@ -17,6 +17,7 @@ use crate::maintenance_job::{self, MaintenanceJob};
 use crate::member_announcement::publish;
 use crate::membership::MembersChanged;
 use crate::node_identity::NodeIdentity;
+use crate::notifications_file::NotificationsFile;
 use crate::open::open;
 use crate::peer_directory::PeerDirectory;
 use crate::peers::{Source, bootstrap, introduction, protect};
@@ -89,6 +90,8 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let opened = open(&config, disk, &own, clock, crash_recovery.clone(), || seeds.next_u64())?;
     crash_loop::record_skipped(&config, disk.as_ref(), &crash_recovery)?;
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
+    let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());
+    shared.pubsub.restore(&notifications);
     // A restored member may also have addresses to join, but there is no list yet that it could get there.
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
     let bootstrapper = Bootstrapper::new(own.me, initial.to_vec(), random()?.max(1), opened.other_groups())
@@ -100,7 +103,7 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     peer_directory.bootstrapping.begin(opened.bootstrap);
     let node = HandleInner::new(config, own.cluster, own.me, peer_directory, clock, shared, shards);
     let handle = Handle { inner: Arc::new(node) };
-    Running::start(handle, peer_address, executors, opened.log, &security, crash_file)
+    Running::start(handle, peer_address, executors, opened.log, &security, crash_file, notifications)
 }
 
 fn check_members(config: &NodeConfig) -> Result<(), StartError> {
@@ -162,6 +165,7 @@ impl Running {
         mut log: Log,
         security: &PeerSecurity,
         crash_file: Option<Arc<CrashFile>>,
+        notifications: NotificationsFile,
     ) -> Result<Running, StartError> {
         let (node, shared) = (handle.inner.clone(), handle.inner.shared.clone());
         let threads = || Threads::new(&node.config.name, &shared);
@@ -180,7 +184,7 @@ impl Running {
             others: threads(),
         };
         let (pubsub, inbox) = (shared.pubsub.clone(), running.inboxes[0].clone());
-        running.others.spawn("pubsub", move || pubsub.run(&inbox))?;
+        running.others.spawn("pubsub", move || pubsub.run(&inbox, notifications))?;
         let exits = executors.iter().flat_map(ExecutorThread::exits).collect();
         let maintenance =
             Maintenance::new(node.clone(), running.disk.log.clone(), log.wal().map(|wal| wal.reader()));

@@ -41,11 +41,14 @@ const SHARDS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
 /// In 1 of this many sharded keyspaces, clients send in bursts: all calls within `CROWD_US` begin at once.
 const CROWDED_ONE_OF: u64 = 2;
 const CROWD_US: Range = (100_000, 1_000_000);
+/// 1 of this many Redis keyspaces has clients that cache values.
+const TRACKED_ONE_OF: u64 = 3;
 /// The seeds of this module's random streams.
 const OWN: u64 = 0x0062_6f61_7264_7321;
 const REGION: u64 = 0x7265_6769_6f6e_7321;
 const CACHE: u64 = 0x6361_6368_6573_2121;
 const CROWD: u64 = 0x6372_6f77_6473_2121;
+const TRACKING: u64 = 0x7472_6163_6b69_6e67;
 const FAN_OUT: u64 = 0x7061_7274_7321_2121;
 
 /// Whether the workloads require a Redis keyspace (true) or exclude it (false).
@@ -130,6 +133,7 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
     // The limit is split among the shards.
     let maxmemory = maxmemory.map(|bytes| bytes * u32::from(shards.unwrap_or(1)));
     let leader_region = None;
+    let tracking = Rng::new(Rng::new(seed ^ TRACKING).next_u64()).chance(1, TRACKED_ONE_OF);
     let settings = RedisSettings {
         level,
         durability,
@@ -138,6 +142,7 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
         maxmemory,
         shards,
         replicas,
+        tracking,
         skews_ms,
     };
     request.unwrap_or(is_served).then_some(settings)

@@ -54,7 +54,7 @@ use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::Members;
 use quorate_node::declaration::Level;
 use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
-use quorate_redis_data::ShardRequest;
+use quorate_redis_data::{Dataset, ShardRequest};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use redis_data::RedisData;
 use std::time::Duration;
@@ -89,6 +89,17 @@ impl Oracle {
     /// Expects that entries are acknowledged before they are on disk.
     pub fn expect_memory(&mut self) {
         self.invariants.disks.expect_memory();
+    }
+
+    /// Whether the Redis data had this property after the entry at `index`, or at any later moment.
+    pub fn has_held_since(&self, index: LogIndex, holds: impl Fn(&Dataset) -> bool) -> bool {
+        self.invariants.redis_data.as_ref().is_none_or(|data| data.has_held_since(index, holds))
+    }
+
+    /// The Redis data after the last entry that any node has applied.
+    #[must_use]
+    pub fn redis_dataset(&self) -> Option<&Dataset> {
+        self.invariants.redis_data.as_ref().map(RedisData::dataset)
     }
 
     pub fn on_redis_state(&mut self, now: Time, node: NodeId, index: LogIndex, hash: StateHash) {

@@ -116,6 +116,18 @@ impl RedisData {
         }
     }
 
+    pub(super) fn dataset(&self) -> &Dataset {
+        &self.dataset
+    }
+
+    /// Whether the data had this property after the entry at `index`, or at any later moment. True if that entry is
+    /// from before the run.
+    pub(super) fn has_held_since(&self, index: LogIndex, holds: impl Fn(&Dataset) -> bool) -> bool {
+        let later = self.states.iter().skip(index.0.saturating_sub(self.base.0) as usize);
+        let then = self.state(index).and_then(|state| state.redis_data.last());
+        then.is_none_or(&holds) || later.flat_map(|state| &state.redis_data).any(holds)
+    }
+
     fn newest(&self) -> LogIndex {
         LogIndex(self.base.0 + self.states.len() as u64)
     }

@@ -29,6 +29,9 @@ pub struct RedisSettings {
     /// The number of nodes that keep each shard. If absent, all do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
+    /// Whether each node has clients that cache values (`CLIENT TRACKING`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tracking: bool,
     /// How far the wall clock of each node is ahead, in order of node ids. If absent, all are correct.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skews_ms: Vec<i64>,

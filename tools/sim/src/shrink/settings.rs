@@ -19,6 +19,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.maxmemory = None));
+    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.tracking = false));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.replicas = None));
     attempt(search, |scenario| {
         scenario.redis.iter_mut().for_each(|redis| (redis.shards, redis.replicas) = (None, None));

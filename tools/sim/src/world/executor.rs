@@ -4,7 +4,7 @@ use super::machine_worker::installs_snapshot;
 use super::network::Fate;
 use super::noise::Topic;
 use super::requests::Requests;
-use super::{Event, Local, MS, World, coverage_points, descriptions};
+use super::{Event, Local, MS, World, caches, coverage_points, descriptions};
 use crate::trace::{Actor, EventKind};
 use crate::violation::Invariant;
 use crate::world::event::LogJob;
@@ -75,6 +75,7 @@ impl World {
                 }
                 self.step(id, input);
             }
+            Local::Caches => self.tick_caches(id),
             Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
         }
     }
@@ -173,6 +174,12 @@ impl World {
                     self.kv(id).on_readable(sequence);
                 }
             }
+            Effect::Fail { sequence, .. } if caches::is_read(sequence) => {
+                self.on_cache_read(id, sequence, None);
+            }
+            Effect::Respond { sequence, response } if caches::is_read(sequence) => {
+                self.on_cache_read(id, sequence, Some(&response));
+            }
             Effect::Fail { sequence, failure } if Requests::is_of_redis(sequence) => {
                 self.redis().on_response(sequence, Err(failure));
             }
@@ -226,6 +233,7 @@ impl World {
                 return;
             }
         }
+        self.send_changes(id);
         self.hosts[&id].schedule_ticks(&mut self.env);
     }
 
@@ -239,6 +247,9 @@ impl World {
             }
             MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
+            MachineEffect::Respond { sequence, response } if caches::is_read(sequence) => {
+                self.on_cache_read(id, sequence, response.as_ref().ok());
+            }
             MachineEffect::Respond { sequence, response } => self.redis().on_response(sequence, response),
             MachineEffect::Watch { stream, message } => {
                 running.connections.send(stream, message, &mut env.timeline);
@@ -256,7 +267,7 @@ impl World {
     }
 
     /// Encodes a message and sends it.
-    fn send(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
         assert_ne!(from, to, "nodes never send messages to themselves");
         self.counts.messages += 1;
         let (number, link) = (self.counts.messages, (from.0, to.0));
@@ -326,6 +337,7 @@ impl World {
                         let messages = suspicions.on_message(local, from, message);
                         self.send_probes(to, messages);
                     }
+                    PeerMessage::PubSub(message) => self.on_pubsub(to, from, message),
                     message => self.step(to, Input::Peer { from, group, message, sent_at }),
                 }
             }

@@ -95,6 +95,7 @@ impl World {
             coverage_points::HARM_SURVIVED.reach();
         }
         self.host(id).running = Some(running);
+        self.start_caches(id);
         // The planned interruption, if any, did not happen.
         self.host(id).disk.keep_power();
         self.env.timeline.record(Actor::Node(id), EventKind::Started { description });

@@ -13,6 +13,7 @@ use quorate_membership::Bootstrapper;
 use quorate_node::{
     ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness, StoredState,
 };
+use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
 use quorate_types::{GroupId, LogIndex, Time};
 use std::collections::VecDeque;
@@ -97,6 +98,12 @@ impl MachineWorker {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         self.machine.as_ref()?.next_deadline()
+    }
+
+    pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
+        if let Some(Machine::Redis(machine)) = &mut self.machine {
+            machine.set_up(interest, None);
+        }
     }
 
     pub fn set_bootstrapper(&mut self, bootstrapper: Bootstrapper) {

@@ -12,6 +12,7 @@
 //! **Invariant:** everything that happens follows from the scenario.
 
 mod backup;
+mod caches;
 mod checks;
 pub(crate) mod clock;
 mod connections;
@@ -41,6 +42,7 @@ mod running;
 mod sessions;
 mod suspicions;
 mod timeline;
+mod tracking;
 mod wall_clocks;
 
 use crate::client::{ClientRequest, Clients, RequestKind};

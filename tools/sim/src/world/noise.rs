@@ -9,7 +9,7 @@ use quorate_types::Rng;
 #[derive(Clone, Copy, Debug)]
 pub struct Noise(pub u64);
 
-pub const TOPICS: usize = Topic::Detector as usize + 1;
+pub const TOPICS: usize = Topic::Cache as usize + 1;
 
 /// The subject of a decision.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +52,8 @@ pub enum Topic {
     Upgrade,
     /// The seed of a failure detector.
     Detector,
+    /// What the clients that cache do.
+    Cache,
 }
 
 impl Noise {

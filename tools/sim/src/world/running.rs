@@ -1,5 +1,6 @@
 //! A running node with its threads and timers: everything on a host that a crash destroys.
 
+use super::caches::Caches;
 use super::clock::HostClock;
 use super::connections::Connections;
 use super::disk::HostDisk;
@@ -41,6 +42,7 @@ pub struct Running {
     /// Whether the node may take part in the cluster. Keeps the data directory locked.
     pub bootstrap: Bootstrap,
     pub connections: Connections,
+    pub caches: Option<Caches>,
     owner: Incarnation,
     /// The state machine of each Raft group.
     machines: BTreeMap<GroupId, MachineWorker>,
@@ -93,6 +95,7 @@ impl Running {
             timer: Timer::default(),
             bootstrap,
             connections: Connections::new(owner),
+            caches: None,
         }
     }
 

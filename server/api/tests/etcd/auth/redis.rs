@@ -191,6 +191,12 @@ async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     assert_eq!(ann.send_request("PUBSUB NUMSUB z").await, "*2\r\n$1\r\nz\r\n:0\r\n");
 
     ann.send_request("HELLO 3").await;
+    for line in ["CLIENT TRACKING on BCAST", "CLIENT TRACKING on BCAST PREFIX z"] {
+        assert!(ann.send_request(line).await.starts_with("-NOPERM"), "{line}");
+    }
+    let id = root.send_request("CLIENT ID").await;
+    let redirect = format!("CLIENT TRACKING on REDIRECT {}", id[1..].trim_end());
+    assert!(ann.send_request(&redirect).await.ends_with("must have the same user\r\n"));
     assert_eq!(ann.send_request("CLIENT TRACKING on").await, "+OK\r\n");
     for line in ["GET z", "MGET a z", "EVAL_RO x 1 z", "WATCH z", "MONITOR"] {
         assert!(ann.send_request(line).await.starts_with("-NOPERM"), "{line}");

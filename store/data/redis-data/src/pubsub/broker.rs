@@ -1,7 +1,7 @@
 //! The subscribers of a node's clients and of the other nodes.
 
 use crate::pubsub::changes::Changes;
-use crate::pubsub::exchange::{Exchange, Pause, PeerMessage};
+use crate::pubsub::exchange::{Exchange, Pause, PeerMessage, Setting};
 use crate::pubsub::notifications::Notifications;
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::{Kind, Message, Topic};
@@ -86,6 +86,12 @@ impl Broker {
     #[must_use]
     pub fn tracked_keys(&self) -> &Arc<TrackedKeys> {
         &self.tracked_keys
+    }
+
+    /// A client is about to cache values. It should wait until [`TrackedKeys::is_ready`].
+    pub fn begin_tracking(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
+        self.tracked_keys.follow(now);
+        self.tick(now, out);
     }
 
     /// Adds a subscription. Returns its number for [`Broker::known_until`], or 0 if the client has it already.
@@ -186,7 +192,20 @@ impl Broker {
     /// Which changes of keys are published.
     #[must_use]
     pub fn notifications(&self) -> Notifications {
+        self.exchange.notifications().value
+    }
+
+    /// The same with its version, to store it.
+    #[must_use]
+    pub fn notifications_setting(&self) -> Setting<Notifications> {
         self.exchange.notifications()
+    }
+
+    /// Continues with the setting that this node has stored. The newest one of all nodes wins.
+    pub fn restore_notifications(&mut self, stored: Setting<Notifications>) {
+        if self.exchange.merge_notifications(stored) {
+            self.on_set();
+        }
     }
 
     /// Sets it for all nodes. Returns the number of the change for [`Broker::known_until`].
@@ -233,6 +252,11 @@ impl Broker {
     ) {
         match message {
             PeerMessage::Published(_) => {}
+            PeerMessage::Feed(message) => {
+                let mut sent = Vec::new();
+                self.tracked_keys.on_message(now, from, message, &mut sent);
+                out.extend(sent.into_iter().map(|(to, message)| (to, PeerMessage::Feed(message))));
+            }
             PeerMessage::Received { incarnation, round, until } => {
                 self.exchange.on_received(from, incarnation, round, until);
                 self.send_changes(now, out);
@@ -283,6 +307,9 @@ impl Broker {
             self.forget(node);
         }
         self.send_changes(now, out);
+        let mut sent = Vec::new();
+        self.tracked_keys.tick(now, &self.exchange.peers(), &mut sent);
+        out.extend(sent.into_iter().map(|(to, message)| (to, PeerMessage::Feed(message))));
     }
 
     fn send_changes(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {

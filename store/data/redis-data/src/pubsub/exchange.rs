@@ -6,6 +6,7 @@
 //!
 //! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer knows.
 
+use crate::pubsub::change_feed::FeedMessage;
 use crate::pubsub::changes::Changes;
 use crate::pubsub::notifications::Notifications;
 use crate::pubsub::topic::{Message, Topic};
@@ -38,6 +39,8 @@ pub enum PeerMessage {
         /// The receiver knows all changes up to this number.
         until: u64,
     },
+    /// About keys that clients cache.
+    Feed(FeedMessage),
 }
 
 /// A value that is the same on all nodes.
@@ -140,8 +143,18 @@ impl Exchange {
         Exchange { incarnation, round: 0, notifications, pause, paused_until: Time(0), peers, inbound }
     }
 
-    pub(crate) fn notifications(&self) -> Notifications {
-        self.notifications.value
+    pub(crate) fn notifications(&self) -> Setting<Notifications> {
+        self.notifications
+    }
+
+    /// Takes a stored setting if it is newer. Returns whether it is.
+    pub(crate) fn merge_notifications(&mut self, stored: Setting<Notifications>) -> bool {
+        self.notifications.merge(stored)
+    }
+
+    /// The nodes that this one is connected with.
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
+        self.peers.keys().copied().collect()
     }
 
     pub(crate) fn set_notifications(&mut self, notifications: Notifications) {

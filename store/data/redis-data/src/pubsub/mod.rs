@@ -8,21 +8,31 @@
 //! exchanges the numbers of subscribers. A lost message about these numbers is repeated; a published message is not: it
 //! reaches each subscriber at most once, as in Redis.
 //!
+//! The broker also informs clients that cache values about changed keys. `change_feed` describes that protocol.
+//!
 //! **Invariant:** once [`Broker::known_until`] has reached the number of a subscription, all reachable nodes send the
 //! messages for it. A client that waits for this misses nothing that is published afterwards.
 
 mod broker;
+mod change_feed;
+mod change_reporter;
 mod changes;
 mod exchange;
+mod journal;
 mod notifications;
+mod readers;
 mod script_monitors;
 mod topic;
 mod tracked_keys;
 mod wire;
 
 pub use broker::{Broker, Delivery, Subscriber};
-pub use exchange::{Pause, PeerMessage};
+pub use change_feed::{FeedMessage, SILENCE};
+pub use change_reporter::ChangeReporter;
+pub use exchange::{Pause, PeerMessage, Setting};
+pub use journal::{ChangedKeys, Position};
 pub use notifications::{Notifications, SubscriberInterest};
+pub use readers::CachingClient;
 pub use script_monitors::{ScriptMonitor, ScriptMonitors};
 pub use topic::{Kind, Message, Topic};
-pub use tracked_keys::{CachingClient, TrackedKeys};
+pub use tracked_keys::TrackedKeys;

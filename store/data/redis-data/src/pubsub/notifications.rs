@@ -1,9 +1,12 @@
 //! Keyspace notifications, and the setting that decides whether they are sent.
 
+use crate::pubsub::change_feed::FeedMessage;
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::Message;
 use crate::pubsub::tracked_keys::TrackedKeys;
+use quorate_types::NodeId;
 use std::fmt;
+use std::sync::Arc;
 
 /// In the order in which Redis prints them. `A` stands for all between `g` and `t`.
 const LETTERS: &[u8; 14] = b"g$lshzxetdnKEm";
@@ -73,9 +76,12 @@ pub trait SubscriberInterest: fmt::Debug + Send + Sync {
     }
 
     /// The keys that clients of this node cache; none by default.
-    fn tracked_keys(&self) -> Option<&TrackedKeys> {
+    fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {
         None
     }
+
+    /// Sends messages about changed keys to other nodes. It must not block, and may drop them.
+    fn send_changes(&self, _messages: Vec<(NodeId, FeedMessage)>) {}
 }
 
 #[cfg(test)]

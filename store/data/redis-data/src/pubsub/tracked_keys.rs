@@ -1,110 +1,108 @@
-//! Client-side caching: which clients have read which keys on this node.
-//!
-//! **Problem.** A client that caches values must learn when they change. **Idea.** Each node applies all changes
-//! anyway. So it remembers what its own clients have read, and informs them without messages between nodes. As in
-//! Redis, a client is informed once, until it reads the key again, and the number of the database does not matter.
+//! Client-side caching: shares the [`ChangeFeed`] between the clients, the replicas and the network of a node.
 //!
 //! **Invariant:** after a client was added, it is informed about each key that it [reads](TrackedKeys::read), at the
 //! next change of the key or earlier.
 
-use quorate_types::{Bytes, Lock};
+use crate::pubsub::change_feed::{ChangeFeed, FeedMessage, Outbox};
+use crate::pubsub::readers::CachingClient;
+use quorate_types::{Bytes, GroupId, Lock, LogIndex, NodeId, Time};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
-/// The memory for all keys. Beyond it, some are reported as changed.
-const LEN_MAX_BYTES: usize = 64 << 20;
-/// The memory that a key needs besides its name.
-const KEY_LEN_BYTES: usize = 100;
-
-/// A client that caches values.
-pub trait CachingClient: Send + Sync {
-    /// This key has changed, or all keys. It must not block.
-    fn invalidate(&self, key: Option<&Bytes>);
-}
-
-/// The keys that each caching client has read. Without clients, a change only checks a flag.
+/// The keys that each caching client has read. While no client of any node caches, a log entry only checks a flag.
 #[derive(Default)]
 pub struct TrackedKeys {
-    are_there: AtomicBool,
-    table: Mutex<Table>,
+    /// [`ChangeFeed::is_active`].
+    is_active: AtomicBool,
+    shared: Mutex<Shared>,
 }
 
 #[derive(Default)]
-struct Table {
-    clients: BTreeMap<u64, Weak<dyn CachingClient>>,
-    /// The clients that have read each key.
-    readers: BTreeMap<Bytes, Vec<u64>>,
-    len_bytes: usize,
-}
-
-impl Table {
-    fn inform(&mut self, key: &Bytes) {
-        let Some(readers) = self.readers.remove(key) else { return };
-        self.len_bytes -= key.len() + KEY_LEN_BYTES;
-        for client in readers.iter().filter_map(|id| self.clients.get(id)?.upgrade()) {
-            client.invalidate(Some(key));
-        }
-    }
+struct Shared {
+    feed: ChangeFeed,
+    /// The last entry that each replica has applied.
+    applied: BTreeMap<GroupId, Arc<AtomicU64>>,
 }
 
 impl TrackedKeys {
-    /// Whether there are clients.
-    #[must_use]
-    pub fn are_there(&self) -> bool {
-        self.are_there.load(Ordering::SeqCst)
-    }
-
-    /// Adds a client, until it is [removed](TrackedKeys::remove).
-    pub fn add(&self, id: u64, client: Weak<dyn CachingClient>) {
-        self.table.hold().clients.insert(id, client);
-        self.are_there.store(true, Ordering::SeqCst);
+    /// Adds a client, until it is [removed](TrackedKeys::remove). It is also informed about all keys with these
+    /// prefixes. Call [`Broker::begin_tracking`](super::Broker::begin_tracking) first.
+    pub fn add(&self, id: u64, client: Weak<dyn CachingClient>, prefixes: &[Bytes]) {
+        self.feed(|feed| feed.readers.add(id, client, prefixes));
     }
 
     pub fn remove(&self, id: u64) {
-        let mut table = self.table.hold();
-        if table.clients.remove(&id).is_some() && table.clients.is_empty() {
-            *table = Table::default();
-            self.are_there.store(false, Ordering::SeqCst);
-        }
+        self.feed(|feed| feed.readers.remove(id));
     }
 
     /// The client is about to read these keys.
     pub fn read<'a>(&self, id: u64, keys: impl Iterator<Item = &'a Bytes>) {
-        let mut table = self.table.hold();
-        for key in keys {
-            if let Some(readers) = table.readers.get_mut(key) {
-                if !readers.contains(&id) {
-                    readers.push(id);
-                }
-                continue;
-            }
-            // A slice would keep the whole buffer that the request came in.
-            table.readers.insert(Bytes::copy_from_slice(key), vec![id]);
-            table.len_bytes += key.len() + KEY_LEN_BYTES;
-        }
-        while table.len_bytes > LEN_MAX_BYTES
-            && let Some(key) = table.readers.keys().next().cloned()
-        {
-            table.inform(&key);
+        self.feed(|feed| feed.readers.read(id, keys));
+    }
+
+    /// Informs the clients of this node that these keys have changed. `None` stands for all keys.
+    pub fn changed(&self, keys: Option<&[Bytes]>) {
+        self.feed(|feed| feed.readers.invalidate(keys));
+    }
+
+    /// Whether clients should be added now. If one is added earlier, its first values may be invalidated needlessly.
+    #[must_use]
+    pub fn is_ready(&self, now: Time) -> bool {
+        self.feed(|feed| feed.is_ready(now))
+    }
+
+    /// The last entry of a shard whose keys this node has invalidated. A read that arrives now must see it.
+    #[must_use]
+    pub fn heard(&self, group: GroupId) -> LogIndex {
+        if self.is_active() { self.feed(|feed| feed.heard(group)) } else { LogIndex(0) }
+    }
+
+    pub(crate) fn follow(&self, now: Time) {
+        self.activate(|feed| feed.follow(now));
+    }
+
+    pub(crate) fn on_message(&self, now: Time, from: NodeId, message: FeedMessage, out: &mut Outbox) {
+        match message {
+            FeedMessage::Poll(poll) => self.activate(|feed| feed.on_poll(now, from, poll, out)),
+            FeedMessage::Response(response) => self.feed(|feed| feed.on_response(now, from, response, out)),
         }
     }
 
-    /// These keys have changed on this node. `None` stands for all keys.
-    pub fn changed<'a>(&self, keys: impl Iterator<Item = Option<&'a Bytes>>) {
-        if !self.are_there() {
-            return;
+    pub(crate) fn tick(&self, now: Time, peers: &[NodeId], out: &mut Outbox) {
+        if self.feed(|feed| feed.readers.has_clients()) {
+            self.follow(now);
         }
-        let mut table = self.table.hold();
-        for key in keys {
-            let Some(key) = key else {
-                (table.readers, table.len_bytes) = (BTreeMap::new(), 0);
-                table.clients.values().filter_map(Weak::upgrade).for_each(|client| client.invalidate(None));
-                continue;
-            };
-            table.inform(key);
+        self.feed(|feed| {
+            feed.tick(now, peers, out);
+            self.is_active.store(feed.is_active(), Ordering::SeqCst);
+        });
+    }
+
+    /// Adds a replica. It stores the index of each applied entry, and then checks [`TrackedKeys::is_active`].
+    pub(crate) fn register(&self, group: GroupId) -> Arc<AtomicU64> {
+        self.shared.hold().applied.entry(group).or_default().clone()
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn feed<T>(&self, work: impl FnOnce(&mut ChangeFeed) -> T) -> T {
+        work(&mut self.shared.hold().feed)
+    }
+
+    /// Does `work`, which makes the feed active.
+    fn activate(&self, work: impl FnOnce(&mut ChangeFeed)) {
+        let Shared { feed, applied } = &mut *self.shared.hold();
+        // The flag is set first. So a replica reports each entry after the index that is read here.
+        if !self.is_active.swap(true, Ordering::SeqCst) {
+            applied
+                .iter()
+                .for_each(|(group, index)| feed.restart(*group, LogIndex(index.load(Ordering::SeqCst))));
         }
+        work(feed);
     }
 }
 
@@ -116,7 +114,8 @@ impl fmt::Debug for TrackedKeys {
 
 #[cfg(test)]
 mod tests {
-    use super::{CachingClient, LEN_MAX_BYTES, TrackedKeys};
+    use super::{CachingClient, TrackedKeys};
+    use crate::pubsub::readers::LEN_MAX_BYTES;
     use quorate_types::Bytes;
     use std::sync::{Arc, Mutex, Weak};
 
@@ -136,7 +135,7 @@ mod tests {
         let clients = [Arc::new(Client::default()), Arc::new(Client::default())];
         for (id, client) in (0..).zip(&clients) {
             let client: Weak<Client> = Arc::downgrade(client);
-            tracked.add(id, client);
+            tracked.add(id, client, &[]);
         }
         let [a, b] = ["a", "b"].map(|key| Bytes::from_static(key.as_bytes()));
         let check = |expect: [&[&str]; 2]| {
@@ -145,20 +144,24 @@ mod tests {
         };
         tracked.read(0, [&a, &b].into_iter());
         tracked.read(1, [&a, &a].into_iter());
-        tracked.changed([Some(&a), Some(&a)].into_iter());
+        tracked.changed(Some(&[a.clone(), a.clone()]));
         check([&["a"], &["a"]]);
-        tracked.changed([Some(&a), Some(&b)].into_iter());
+        tracked.changed(Some(&[a.clone(), b.clone()]));
         check([&["b"], &[]]);
         tracked.read(1, [&a].into_iter());
-        tracked.changed([None, Some(&a)].into_iter());
+        tracked.changed(None);
+        tracked.changed(Some(std::slice::from_ref(&a)));
         check([&["all"], &["all"]]);
         // The two keys do not fit together.
         let long = Bytes::from(vec![b'c'; LEN_MAX_BYTES - 150]);
         tracked.read(1, [&a, &long].into_iter());
         check([&[], &["a"]]);
+        let client: Weak<Client> = Arc::downgrade(&clients[0]);
+        tracked.add(0, client, &["a".into(), "ab".into()]);
+        tracked.changed(Some(&["abc".into(), b, a.clone(), a.clone()]));
+        check([&["abc", "a", "a"], &[]]);
         tracked.remove(0);
-        assert!(tracked.are_there());
-        tracked.remove(1);
-        assert!(!tracked.are_there());
+        tracked.changed(Some(&[a]));
+        check([&[], &[]]);
     }
 }

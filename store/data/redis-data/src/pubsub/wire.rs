@@ -7,17 +7,19 @@
 //! │         │     of the pause, twice its ms plus 1 if only writes wait; count, then for each topic       │
 //! │         │     1: kind, bytes: name, varint: subscribers                                               │
 //! │         │ 3 → varints: incarnation, round, until                                                      │
+//! │         │ 4 → a `FeedMessage`                                                                         │
 //! └─────────┴─────────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
 use crate::pubsub::exchange::{Pause, PeerMessage, Setting, Subscribers};
 use crate::pubsub::notifications::Notifications;
 use crate::pubsub::topic::{Kind, Message, Topic};
-use quorate_types::codec::{DecodeError, Reader, Write};
+use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 
 const PUBLISHED: u8 = 1;
 const SUBSCRIBERS: u8 = 2;
 const RECEIVED: u8 = 3;
+const FEED: u8 = 4;
 
 impl PeerMessage {
     /// The approximate encoded size.
@@ -27,6 +29,7 @@ impl PeerMessage {
             PeerMessage::Published(message) => message.channel.len() + message.payload.len(),
             PeerMessage::Subscribers(news) => news.counts.iter().map(|(topic, _)| topic.name.len()).sum(),
             PeerMessage::Received { .. } => 0,
+            PeerMessage::Feed(message) => message.len_bytes(),
         }
     }
 
@@ -53,6 +56,10 @@ impl PeerMessage {
                     out.put_bytes(&topic.name);
                     out.put_varint(*count);
                 }
+            }
+            PeerMessage::Feed(message) => {
+                out.put_u8(FEED);
+                message.encode(out);
             }
             PeerMessage::Received { incarnation, round, until } => {
                 out.put_u8(RECEIVED);
@@ -97,6 +104,7 @@ impl PeerMessage {
                 round: reader.varint()?,
                 until: reader.varint()?,
             },
+            FEED => PeerMessage::Feed(reader.read()?),
             _ => return Err(DecodeError::Invalid { field: "kind of a pub/sub message" }),
         })
     }

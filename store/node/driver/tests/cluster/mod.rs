@@ -9,6 +9,7 @@ mod pubsub;
 mod redis;
 mod scripts;
 mod sharded;
+mod tracking;
 
 use pki::{Authority, CertificateOptions, side};
 use quorate_driver::{

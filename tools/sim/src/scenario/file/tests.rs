@@ -114,6 +114,7 @@ fn serving() -> Scenario {
         maxmemory: None,
         shards: None,
         replicas: None,
+        tracking: false,
         skews_ms: vec![0, -3, 5],
     };
     let call = ApiCall::Push { queue: 1, element: 1 };

@@ -184,8 +184,7 @@ impl SpeculativeReplica {
             }
             self.note_effects(count);
             self.timers.proposed_at = now;
-            let changed_keys = self.dataset.changed_keys(&batch.effects);
-            self.propose(term, before, entry, changed_keys, out);
+            self.propose(term, before, entry, out);
             self.coordinator.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind);
             None
@@ -236,16 +235,9 @@ impl SpeculativeReplica {
     }
 
     /// Proposes an entry. `before` is the data before its effects.
-    fn propose(
-        &mut self,
-        term: Term,
-        before: Savepoint,
-        entry: Bytes,
-        changed_keys: Vec<Option<Bytes>>,
-        out: &mut Vec<MachineEffect>,
-    ) {
+    fn propose(&mut self, term: Term, before: Savepoint, entry: Bytes, out: &mut Vec<MachineEffect>) {
         let hash = self.dataset.state_hash();
-        let number = self.in_flight.push(term, entry.len(), before, hash, changed_keys);
+        let number = self.in_flight.push(term, entry.len(), before, hash);
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 

@@ -5,7 +5,7 @@
 
 use crate::machine::redis::entry::EntrySequence;
 use quorate_redis_data::Savepoint;
-use quorate_types::{Bytes, StateHash, Term};
+use quorate_types::{StateHash, Term};
 use std::collections::VecDeque;
 
 /// Maximum number of entries in flight.
@@ -14,7 +14,7 @@ const COUNT_MAX: usize = 32;
 const LEN_MAX_BYTES: usize = 16 << 20;
 
 /// An entry that was proposed and is not known to be committed.
-pub(super) struct InFlightEntry {
+struct InFlightEntry {
     number: u64,
     sequence: EntrySequence,
     term: Term,
@@ -23,14 +23,12 @@ pub(super) struct InFlightEntry {
     before: Savepoint,
     /// The state hash after it.
     hash: StateHash,
-    /// The keys that it changes, if clients cache any.
-    pub changed_keys: Vec<Option<Bytes>>,
 }
 
 /// A committed entry.
 pub(super) enum Committed {
     /// This node has proposed it, and its data contains the effects.
-    Own(InFlightEntry),
+    Own,
     /// Another leader has proposed it.
     Other,
     /// It does not follow the last valid one.
@@ -111,19 +109,12 @@ impl InFlight {
     }
 
     /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(
-        &mut self,
-        term: Term,
-        len_bytes: usize,
-        before: Savepoint,
-        hash: StateHash,
-        changed_keys: Vec<Option<Bytes>>,
-    ) -> u64 {
+    pub fn push(&mut self, term: Term, len_bytes: usize, before: Savepoint, hash: StateHash) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
         self.len_bytes += len_bytes;
         let (number, sequence) = (self.last_proposed, self.proposed);
-        let entry = InFlightEntry { number, sequence, term, len_bytes, before, hash, changed_keys };
+        let entry = InFlightEntry { number, sequence, term, len_bytes, before, hash };
         self.entries.push_back(entry);
         number
     }
@@ -145,7 +136,7 @@ impl InFlight {
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
         self.len_bytes -= entry.len_bytes;
         (self.last, self.hash, self.committed) = (sequence, entry.hash, entry.number);
-        Committed::Own(entry)
+        Committed::Own
     }
 
     /// The effects of another leader's entry are applied.
@@ -199,7 +190,7 @@ mod tests {
     fn propose(in_flight: &mut InFlight, len_bytes: usize) -> (u64, EntrySequence) {
         let (sequence, mut data) = (in_flight.next_sequence(), Dataset::new(1));
         data.record();
-        (in_flight.push(Term(2), len_bytes, data.savepoint(), StateHash::default(), Vec::new()), sequence)
+        (in_flight.push(Term(2), len_bytes, data.savepoint(), StateHash::default()), sequence)
     }
 
     #[test]
@@ -209,7 +200,7 @@ mod tests {
         assert_eq!(entries.map(|(_, sequence)| (sequence.epoch, sequence.number)), [(5, 1), (5, 2), (5, 3)]);
         assert_eq!((in_flight.newest(), in_flight.committed()), (3, 0));
         for (number, sequence) in entries {
-            assert!(matches!(in_flight.commit(sequence), Committed::Own(entry) if entry.number == number));
+            assert!(matches!(in_flight.commit(sequence), Committed::Own));
             assert_eq!(in_flight.committed(), number);
             assert!(matches!(in_flight.commit(sequence), Committed::Void), "only once");
         }
@@ -224,7 +215,7 @@ mod tests {
         let [first, second, third] = [0; 3].map(|_| propose(&mut in_flight, 10));
         assert_eq!(in_flight.take_rejected(second.0).map(|(number, _)| number), Some(second.0));
         assert_eq!(in_flight.take_rejected(third.0).map(|(number, _)| number), None);
-        assert!(matches!(in_flight.commit(first.1), Committed::Own(_)));
+        assert!(matches!(in_flight.commit(first.1), Committed::Own));
         assert!(matches!(in_flight.commit(third.1), Committed::Void), "it is in the log although it is lost");
         let (_, sequence) = propose(&mut in_flight, 10);
         assert_eq!((sequence.epoch, sequence.number), (6, 1));
@@ -241,7 +232,7 @@ mod tests {
                 std::iter::from_fn(|| in_flight.has_capacity().then(|| propose(&mut in_flight, len_bytes)));
             let count = proposed.count();
             let first = EntrySequence { epoch: 1, number: 1 };
-            assert!(matches!(in_flight.commit(first), Committed::Own(_)));
+            assert!(matches!(in_flight.commit(first), Committed::Own));
             assert!(in_flight.has_capacity());
             count
         };

@@ -20,6 +20,7 @@
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
 //! | `senders` | responds to the senders of requests |
+//! | `tracking` | reports changed keys to clients that cache them |
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
 //! | `leadership` | says whether this node can execute commands |
 //!
@@ -39,6 +40,7 @@ mod long_scripts;
 mod request_queue;
 mod senders;
 mod storage;
+mod tracking;
 
 use super::RedisOptions;
 use super::entry::{self, EntryKind, RedisEntry};
@@ -69,6 +71,7 @@ use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
 use request_queue::RequestQueue;
 use std::sync::Arc;
+use tracking::Tracking;
 
 pub(crate) struct SpeculativeReplica {
     group: GroupId,
@@ -92,6 +95,7 @@ pub(crate) struct SpeculativeReplica {
     rng: Rng,
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
     rows: Rows,
+    tracking: Tracking,
     /// Only its counters are up to date.
     counted: RedisStatus,
 }
@@ -136,12 +140,15 @@ impl SpeculativeReplica {
             rng,
             supervisor: None,
             rows: Rows::new(is_deleted),
+            tracking: Tracking::default(),
             counted: RedisStatus::default(),
         })
     }
 
     /// Sets the receivers of published messages, and the memory meter for large data.
     pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+        self.tracking = Tracking::new(self.group, interest.clone());
+        self.tracking.on_loaded(self.applied(), self.is_deleted());
         self.dataset.set_interest(Some(interest));
         self.dataset.set_memory_meter(meter);
     }
@@ -178,7 +185,8 @@ impl SpeculativeReplica {
 
     pub fn on_message(&mut self, now: Time, message: ToMachine, out: &mut Vec<MachineEffect>) {
         match message {
-            ToMachine::Execute { requests } => {
+            ToMachine::Execute { mut requests } => {
+                self.tracking.require_heard(&mut requests);
                 for request in requests {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
                         self.queue.resume_with(request);
@@ -243,6 +251,7 @@ impl SpeculativeReplica {
             return;
         }
         self.begin();
+        self.report_role();
         // It can no longer be confirmed that this node was the leader when it executed these requests. They have
         // changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.held.take_unconfirmed();
@@ -254,6 +263,7 @@ impl SpeculativeReplica {
     /// An entry without Redis effects was applied.
     pub fn on_other(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.enter(index, term, out);
+        self.report_applied(None);
     }
 
     /// An entry with Redis effects was committed. Returns its kind, unless it is void.
@@ -269,13 +279,20 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) -> Result<Option<EntryKind>, DecodeError> {
         self.enter(index, term, out);
-        let (kind, sequence) = entry::peek(&command)?;
+        let kind = self.apply(now, &command);
+        self.report_applied(matches!(kind, Ok(Some(_))).then_some(command));
+        kind
+    }
+
+    /// Applies the effects of the entry that was entered last, unless the data contains them.
+    fn apply(&mut self, now: Time, command: &Bytes) -> Result<Option<EntryKind>, DecodeError> {
+        let (index, term) = self.applied();
+        let (kind, sequence) = entry::peek(command)?;
         match self.in_flight.commit(sequence) {
-            Committed::Own(entry) => {
+            Committed::Own => {
                 self.kept_responses.note_own();
                 let kept = self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
-                self.dataset.report_changes(&entry.changed_keys);
                 self.rows.on_entry(index, kind);
                 return Ok(Some(kind));
             }
@@ -285,13 +302,11 @@ impl SpeculativeReplica {
             }
             Committed::Other => {}
         }
-        let mut entry = RedisEntry::decode(command)?;
+        let mut entry = RedisEntry::decode(command.clone())?;
         self.kept_responses.take(self.dataset.library_database(), &mut entry.effects);
         self.clock.follow(now, entry.at, term);
         self.note_effects(entry.effects.len());
-        let changed_keys = self.dataset.changed_keys(&entry.effects);
         self.dataset.apply_all(entry.at, &entry.effects);
-        self.dataset.report_changes(&changed_keys);
         self.in_flight.set_last(sequence, self.dataset.state_hash());
         self.rows.on_entry(index, kind);
         Ok(Some(kind))
@@ -389,7 +404,7 @@ impl SpeculativeReplica {
         self.dataset.set_eviction(eviction);
         self.dataset.set_slots(slots);
         self.dataset.set_memory_meter(meter);
-        self.dataset.report_changes(&[None]);
+        self.tracking.on_loaded((at.index, at.term), is_deleted);
         self.clock.follow(now, moment.at, at.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
