@@ -13,8 +13,8 @@ use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
 
-/// The maximum depth of nested replies.
-const DEPTH_MAX: usize = 8;
+/// The maximum depth of nested replies: that of a script, and some levels around it, such as those of a transaction.
+const DEPTH_MAX: usize = crate::lua::REPLY_DEPTH_MAX + 8;
 
 layout! {
     enum ShardRequest: "request" {
@@ -396,13 +396,15 @@ mod tests {
     }
 
     #[test]
-    fn deeply_nested_lists_are_refused() {
-        let mut reply = Reply::Null;
-        for _ in 0..100 {
-            reply = Reply::Array(vec![reply]);
-        }
-        let mut bytes = Vec::new();
-        Response::Replies(vec![reply]).encode(&mut bytes);
-        assert!(Response::decode(&mut Reader::new(Bytes::from(bytes))).is_err());
+    fn lists_are_refused_only_if_they_are_nested_deeper_than_a_script_can() {
+        let is_decoded = |depth: usize| {
+            let reply = (0..depth).fold(Reply::Null, |reply, _| Reply::Array(vec![reply]));
+            Response::decode(&mut Reader::new(Bytes::from(Response::Replies(vec![reply]).encoded()))).is_ok()
+        };
+        assert!(
+            is_decoded(crate::lua::REPLY_DEPTH_MAX + 1),
+            "the deepest reply of a script, in a transaction"
+        );
+        assert!(!is_decoded(200));
     }
 }

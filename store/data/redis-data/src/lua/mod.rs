@@ -32,6 +32,7 @@ pub use budget::{STEPS_MAX, Supervisor};
 pub use interpreter::{Ran, ScriptArguments};
 pub use libraries::{Libraries, Library};
 pub use registry::FunctionInfo;
+pub(crate) use reply::REPLY_DEPTH_MAX;
 pub use scripts::{Digest, Script, Scripts, digest_of, parse_digest, script_name};
 
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use mlua::{Either, Lua, LuaString, Table, Value};
 use quorate_resp::{Protocol, Reply, double_text};
 
 /// The maximum depth of nested tables in a reply. Beyond it, the reply contains an error.
-const DEPTH_MAX: usize = 100;
+pub(crate) const REPLY_DEPTH_MAX: usize = 100;
 /// The size of a reply.
 const REPLY_LEN_MAX_BYTES: usize = 128 << 20;
 
@@ -169,7 +169,7 @@ impl Converter<'_> {
             Value::Number(number) => Reply::Integer(integer(*number)),
             Value::Boolean(flag) if self.protocol == Protocol::Resp3 => Reply::Bool(*flag),
             Value::Boolean(true) => Reply::Integer(1),
-            Value::Table(_) if depth >= DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
+            Value::Table(_) if depth >= REPLY_DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
             Value::Table(table) => self.table(table, depth + 1)?,
             _ => Reply::Null,
         })
