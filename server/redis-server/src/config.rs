@@ -29,6 +29,9 @@ pub struct Config {
     pub before_sleep: fn(),
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
+    /// When the node has been [cut off](crate::Store::is_cut_off) for this long, it closes the connections that it
+    /// cannot serve.
+    pub outage_timeout: Duration,
     /// How long commands in progress may continue after a shutdown has started.
     pub shutdown_grace: Duration,
 }
@@ -46,6 +49,7 @@ impl Default for Config {
             threads: std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
             before_sleep: || (),
             tls: None,
+            outage_timeout: Duration::from_secs(5),
             shutdown_grace: Duration::from_secs(2),
         }
     }

@@ -63,6 +63,10 @@ pub(crate) struct ClientInfo {
     pub(crate) queued: Option<usize>,
     /// The number of subscriptions of each kind.
     pub(crate) subscribed: [usize; 3],
+    /// Whether the client has set a maximum staleness (`STALENESS`).
+    pub(crate) accepts_stale_reads: bool,
+    /// Whether the client relies on messages about changed keys (`CLIENT TRACKING`).
+    pub(crate) is_caching: bool,
     /// Whether its command is blocked.
     pub(crate) is_waiting: bool,
     /// Whether the blocked command gets an error when it is unblocked.
@@ -107,6 +111,8 @@ impl Connected {
             traffic: Traffic::default(),
             queued: None,
             subscribed: [0; 3],
+            accepts_stale_reads: false,
+            is_caching: false,
             is_waiting: false,
             fails_on_unblock: false,
             mailbox: None,

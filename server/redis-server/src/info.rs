@@ -14,6 +14,8 @@ pub struct Info {
     pub synced: Synced,
     /// Whether this node is the leader, of at least one shard if the keyspace has several.
     pub is_leader: bool,
+    /// Whether this node reaches neither a leader of the keyspace nor a majority of the members.
+    pub is_in_minority: bool,
     /// The log index, which Redis calls the replication offset.
     pub position: u64,
     /// The Raft term, which Redis Cluster calls the epoch.

@@ -27,6 +27,7 @@ mod memory;
 mod monitors;
 
 mod failure;
+mod outages;
 mod port;
 mod server_command;
 mod state;
@@ -38,7 +39,7 @@ mod transaction;
 mod visible_topics;
 mod wire;
 
-pub use commands::sentinel::MASTER_NAME;
+pub use commands::sentinel::{MASTER_NAME, sentinel_master};
 pub use config::Config;
 pub use failure::CommandFailure;
 pub use info::{Address, DatabaseInfo, Info, Node, ShardInfo, Synced};

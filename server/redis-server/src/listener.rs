@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::connection::{Connection, forget_tracked_keys};
+use crate::outages::{self, Outages};
 use crate::port::Port;
 use crate::state::ConnectionState;
 use crate::store::{Client, Store};
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::MissedTickBehavior;
 
-/// How often to close idle clients and measure the command rate.
+/// How often to close idle clients, look for outages and measure the command rate.
 const ROUND: Duration = Duration::from_secs(1);
 /// The number of keepalive probes before a connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
@@ -52,6 +53,7 @@ pub async fn serve<S: Store>(
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_round = Instant::now();
+    let mut outages = Outages::default();
     let mut shutdown = pin!(shutdown);
     let (mut listener, mut rules) = (Listener::new(listener), store.rules_revision());
     loop {
@@ -71,6 +73,7 @@ pub async fn serve<S: Store>(
                 if let Some(timeout) = port.changeable.idle_timeout() {
                     port.clients.close_silent(timeout);
                 }
+                end_unserved(&port, &store, &mut outages);
             }
             (socket, _) = listener.next() => {
                 if let Err(error) = admit(socket, &port, &store, &threads) {
@@ -88,6 +91,24 @@ pub async fn serve<S: Store>(
         );
     }
     Ok(())
+}
+
+/// Ends the connections that a long outage makes useless, so that their clients look for another node.
+fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages) {
+    let (now, timeout) = (Instant::now(), port.config.outage_timeout);
+    let is_due = |database: &u16| outages.observe(now, *database, store.is_cut_off(*database), timeout);
+    let databases: Vec<u16> = (0..store.databases()).filter(is_due).collect();
+    if databases.is_empty() || port.clients.all().is_empty() {
+        return;
+    }
+    tracing::warn!(
+        ?databases,
+        "closing connections of Redis clients: this node reaches no leader, or its disk has failed"
+    );
+    port.clients.end(|connected| {
+        let seen = connected.seen();
+        databases.contains(&seen.database) && outages::waits_in_vain(&seen, store)
+    });
 }
 
 /// Accepts a connection, if there are not too many.

@@ -102,6 +102,11 @@ impl ConnectionState {
         self.subscribed != [0; 3]
     }
 
+    /// Whether the client treats the nodes as a Redis Cluster, in which each primary has only its own data.
+    pub(crate) fn is_cluster_client(&self) -> bool {
+        self.port.config.redirects && !self.is_forwarded
+    }
+
     /// Resets the connection to its initial state.
     pub(crate) fn reset(&mut self) {
         self.select(0);
@@ -115,6 +120,8 @@ impl ConnectionState {
         let mut seen = self.connected().seen();
         seen.name = Bytes::new();
         seen.subscribed = self.subscribed;
+        seen.accepts_stale_reads = false;
+        seen.is_caching = false;
     }
 
     pub(crate) fn select(&mut self, database: u16) {

@@ -92,6 +92,13 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Whether this database evicts keys. Then only its leader decides whether there is memory for a write.
     fn evicts(&self, database: u16) -> bool;
 
+    /// Whether this node can execute no write in this database, while other nodes may: it reaches no leader of the
+    /// keyspace, or its disk has failed.
+    fn is_cut_off(&self, database: u16) -> bool;
+
+    /// Whether the keyspace of this database declares reads that need no leader.
+    fn reads_without_leader(&self, database: u16) -> bool;
+
     /// The current state of the node, and of the keyspace that contains this database.
     fn info(&self, database: u16) -> impl Future<Output = Info> + Send;
 }
@@ -120,8 +127,13 @@ pub trait Session: Send + 'static {
     fn may_publish(&self, channel: &Bytes) -> bool;
 
     /// The leader's address for a key in this database, if it is another node that serves Redis clients. `None` if this
-    /// node can execute the read or write without the leader.
+    /// node can execute the read or write without the leader. A node that is cut off names a member that it does not
+    /// reach, because the leader must be among those.
     fn leader_elsewhere(&self, key: (u16, &Bytes), is_read: bool) -> Option<Address>;
+
+    /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads. Clients of Redis
+    /// Cluster send them to every primary, and merge the replies. A new session sees all shards.
+    fn list_only_own_shards(&mut self, is_limited: bool);
 
     /// Logs in, if the password is correct. Otherwise, nothing changes.
     fn authenticate(

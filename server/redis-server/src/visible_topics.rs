@@ -7,11 +7,21 @@ use quorate_redis_data::pubsub::{Broker, Kind, Topic};
 pub(crate) struct VisibleTopics<'a> {
     pub(crate) broker: &'a Broker,
     pub(crate) may_see: &'a dyn Fn(&Topic) -> bool,
+    /// Whether only the subscribers on this node count. Clients of Redis Cluster add up the replies of all nodes.
+    pub(crate) is_local: bool,
 }
 
 impl VisibleTopics<'_> {
     pub(crate) fn names(&self, kind: Kind) -> impl Iterator<Item = &Bytes> {
         let names = self.broker.topics(kind).map(|(name, _)| name);
-        names.filter(move |name| (self.may_see)(&Topic { kind, name: (*name).clone() }))
+        names.filter(move |name| self.subscribers(&Topic { kind, name: (*name).clone() }) > 0)
+    }
+
+    pub(crate) fn subscribers(&self, topic: &Topic) -> usize {
+        match topic {
+            _ if !(self.may_see)(topic) => 0,
+            _ if self.is_local => self.broker.local_subscribers(topic),
+            _ => self.broker.subscribers(topic),
+        }
     }
 }

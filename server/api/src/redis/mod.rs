@@ -6,6 +6,8 @@
 //! decided here that replicas must agree on, and only [`quorate_kv::View::permit`] decides about permissions.
 
 mod dump;
+mod own_shards;
+mod reach;
 mod rights;
 mod seen;
 mod sentinel;
@@ -16,8 +18,8 @@ use crate::passwords::Passwords;
 use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_backup::Exported;
 use quorate_consensus::raft;
-use quorate_driver::{BackupFailure, Handle, Keyspace, MemberState};
-use quorate_node::declaration::{DATABASES_MAX, DEFAULT_KEYSPACE, Data, Durability, slots};
+use quorate_driver::{BackupFailure, Handle, Keyspace};
+use quorate_node::declaration::{DATABASES_MAX, DEFAULT_KEYSPACE, Data, Durability, Level, slots};
 use quorate_node::{RedisStatus, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage};
@@ -30,6 +32,7 @@ use quorate_types::{Bytes, NodeId};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -59,6 +62,8 @@ struct Inner {
     slow: SlowLog,
     /// For dump files, until they are sent.
     dumps: Arc<Semaphore>,
+    /// How many commands this node has redirected without knowing the leader.
+    redirects: AtomicUsize,
 }
 
 impl Inner {
@@ -73,9 +78,7 @@ impl Inner {
 
     /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are those of its shards.
     fn nodes(&self, statuses: &[ShardStatus]) -> Vec<Node> {
-        let (me, connected) = (self.handle.node_id(), self.handle.connected_members());
-        let health = self.handle.member_health();
-        let is_silent = |id| health.get(&id).is_some_and(|health| health.state != MemberState::Alive);
+        let (me, responding) = (self.handle.node_id(), reach::responding(&self.handle));
         let position = |status: &ShardStatus, id| {
             let known = status.followers.iter().find(|(follower, _)| *follower == id);
             if id == me { Some(status.applied.0) } else { known.map(|(_, position)| position.0) }
@@ -86,11 +89,18 @@ impl Inner {
                 address: self.address(id)?,
                 is_me: id == me,
                 is_leader: statuses.iter().any(|status| self.leader(status) == Some(id)),
-                is_connected: connected.contains(&id) && !is_silent(id),
+                is_connected: responding.contains(&id),
                 position: statuses.iter().map(|status| position(status, id)).sum(),
             })
         };
         self.handle.members().iter().filter_map(|member| node(member.id)).collect()
+    }
+
+    /// Where to redirect clients if this node is in a minority. Some of these members may be dead, so they take turns.
+    fn address_beyond_minority(&self, keyspace: &Keyspace) -> Option<Address> {
+        let members = reach::beyond_minority(&self.handle, keyspace)?;
+        let turn = self.redirects.fetch_add(1, Ordering::Relaxed);
+        self.address(*members.get(turn.checked_rem(members.len())?)?)
     }
 
     /// The leader of a shard. Without one, every node accepts writes.
@@ -106,6 +116,12 @@ impl Inner {
         let eviction = self.handle.declarations().selected(database).and_then(|keyspace| keyspace.eviction());
         eviction.is_some_and(|eviction| eviction.policy.evicts())
     }
+}
+
+/// The shards that clients see. A keyspace without leaders looks like one shard, because every node accepts all keys.
+fn visible_shards(keyspace: &Keyspace) -> Vec<ShardStatus> {
+    let count = if keyspace.level().has_leader() { usize::MAX } else { 1 };
+    keyspace.shards().take(count).map(|shard| shard.status().borrow().clone()).collect()
 }
 
 impl RedisStore {
@@ -136,6 +152,7 @@ impl RedisStore {
             waiting,
             slow: SlowLog::new(SLOW_CALL),
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
+            redirects: AtomicUsize::new(0),
         };
         (!inner.keyspace_indexes.is_empty()).then(|| RedisStore { inner: Arc::new(inner) })
     }
@@ -161,6 +178,7 @@ impl RedisStore {
         shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + Send>> {
         Box::pin(async move {
+            let config = Config { outage_timeout: self.inner.handle.timing().request_timeout(), ..config };
             let announce = sentinel::announce_leaders(self.inner.clone());
             tokio::select! {
                 served = quorate_redis_server::serve(listener, self, config, shutdown) => served,
@@ -319,14 +337,22 @@ impl Store for RedisStore {
         self.inner.evicts(database)
     }
 
+    fn is_cut_off(&self, database: u16) -> bool {
+        let (handle, keyspace) =
+            (&self.inner.handle, &self.inner.keyspaces[self.inner.keyspace_index(database)]);
+        handle.failure().borrow().is_some() || reach::lacks_leaders(handle, keyspace)
+    }
+
+    fn reads_without_leader(&self, database: u16) -> bool {
+        self.inner.keyspaces[self.inner.keyspace_index(database)].level() != Level::Linearizable
+    }
+
     async fn info(&self, database: u16) -> Info {
         let keyspace = &self.inner.keyspaces[self.inner.keyspace_index(database)];
         let has_leader = keyspace.level().has_leader();
-        let count = if has_leader { keyspace.shards().count() } else { 1 };
-        let shards: Vec<ShardStatus> =
-            keyspace.shards().take(count).map(|shard| shard.status().borrow().clone()).collect();
+        let shards = visible_shards(keyspace);
         let shard = |(shard, status): (usize, &ShardStatus)| ShardInfo {
-            slots: slots(shard, count),
+            slots: slots(shard, shards.len()),
             leader: self.inner.leader(status).map(|id| id.0),
             replicas: status.members.members().filter(|_| has_leader).map(|id| id.0).collect(),
         };
@@ -353,6 +379,7 @@ impl Store for RedisStore {
             synced,
             // Without a leader, every node accepts writes.
             is_leader: shards.iter().any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
+            is_in_minority: reach::beyond_minority(&self.inner.handle, keyspace).is_some(),
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),
             nodes: self.inner.nodes(&shards),

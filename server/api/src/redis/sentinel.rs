@@ -1,9 +1,9 @@
 //! Notifies Redis Sentinel clients on this node when the leader changes. Some libraries wait for this message before
 //! they connect to the new leader.
 
-use super::Inner;
+use super::{Inner, visible_shards};
 use quorate_redis_data::pubsub::{Kind, Message};
-use quorate_redis_server::{Address, MASTER_NAME};
+use quorate_redis_server::{Address, MASTER_NAME, sentinel_master};
 use quorate_types::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
 pub(super) async fn announce_leaders(store: Arc<Inner>) {
     let mut last: Option<Address> = None;
     loop {
-        let leader = store.keyspaces[store.keyspace_index(0)].status().borrow().leader;
-        if let Some(new) = leader.and_then(|leader| store.address(leader))
+        let nodes = store.nodes(&visible_shards(&store.keyspaces[store.keyspace_index(0)]));
+        if let Some(new) = sentinel_master(&nodes).map(|master| master.address.clone())
             && last.as_ref() != Some(&new)
         {
             if let Some(old) = &last {

@@ -1,6 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 use super::Inner;
+use super::own_shards::own_shards;
 use super::rights::{self, Rules};
 use super::seen::SeenKeyspaces;
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
@@ -35,6 +36,7 @@ pub struct RedisSession {
     quorum: Quorum,
     /// The maximum staleness of reads that the client requests in keyspaces with a leader.
     max_staleness: Option<Duration>,
+    lists_only_own_shards: bool,
 }
 
 impl RedisSession {
@@ -56,6 +58,7 @@ impl RedisSession {
             seen,
             quorum: Quorum::default(),
             max_staleness: None,
+            lists_only_own_shards: false,
         }
     }
 
@@ -103,6 +106,10 @@ impl RedisSession {
         if max_staleness.is_some() && !level.has_leader() {
             return Err(CommandFailure::StalenessUnknown);
         }
+        let only_shards = match self.lists_only_own_shards {
+            true => own_shards(&self.store.handle, keyspace, &request).await?,
+            false => None,
+        };
         let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
         let waiting = request.waiting().filter(|_| level.has_leader());
         let may_wait = waiting.is_some();
@@ -114,7 +121,7 @@ impl RedisSession {
             updates: self.seen.updates(keyspace_index, level),
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
-            only_shards: None,
+            only_shards,
         };
         let (name, len_bytes, begun) = (name(&request), request.len_bytes(), Instant::now());
         let response = keyspace.execute_redis(request, options).await;
@@ -267,9 +274,16 @@ impl Session for RedisSession {
     fn leader_elsewhere(&self, (database, key): (u16, &Bytes), is_read: bool) -> Option<Address> {
         let keyspace = self.store.keyspaces[self.store.keyspace_index(database)].route(key);
         let may_be_stale = keyspace.level() != Level::Linearizable || self.max_staleness.is_some();
-        let is_read_here = is_read && may_be_stale;
-        let leader = keyspace.status().borrow().leader.filter(|_| !is_read_here)?;
+        if is_read && may_be_stale {
+            return None;
+        }
+        let leader = keyspace.status().borrow().leader;
+        let Some(leader) = leader else { return self.store.address_beyond_minority(&keyspace) };
         (leader != self.store.handle.node_id()).then(|| self.store.address(leader)).flatten()
+    }
+
+    fn list_only_own_shards(&mut self, is_limited: bool) {
+        self.lists_only_own_shards = is_limited;
     }
 
     async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {

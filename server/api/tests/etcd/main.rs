@@ -23,6 +23,7 @@ mod outside;
 #[path = "../../../../base/tls/tests/pki/mod.rs"]
 mod pki;
 mod ports;
+mod redis_clients;
 mod session;
 mod snapshot;
 mod tls;

@@ -61,6 +61,12 @@ fn first_and_last(slots: &RangeInclusive<u16>) -> [Reply; 2] {
     [slots.start(), slots.end()].map(|slot| Reply::Integer((*slot).into()))
 }
 
+/// The error of a node that must not describe the cluster. Its clients would stay with it, instead of asking another one.
+fn cut_off(info: &Info) -> Option<Reply> {
+    let text = "CLUSTERDOWN this node reaches no majority, so it does not know the leaders: ask another node";
+    info.is_in_minority.then(|| Reply::error(text))
+}
+
 pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     let node = |node: &Node| {
         Reply::Array(vec![
@@ -79,7 +85,7 @@ pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
             )
         })
     };
-    Reply::Array(info.shards.iter().filter_map(shard).collect())
+    cut_off(info).unwrap_or_else(|| Reply::Array(info.shards.iter().filter_map(shard).collect()))
 }
 
 pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
@@ -104,7 +110,7 @@ pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply
             (text("nodes"), Reply::Array(nodes.map(|of| node(of, shard.leader)).collect())),
         ])
     };
-    Reply::Array(info.shards.iter().map(shard).collect())
+    cut_off(info).unwrap_or_else(|| Reply::Array(info.shards.iter().map(shard).collect()))
 }
 
 /// A node's line in `CLUSTER NODES`. There is no cluster bus port, and there are no ping times.

@@ -24,8 +24,7 @@ fn names(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
 
 fn counts(topics: &VisibleTopics<'_>, kind: Kind, arguments: &[Bytes]) -> Reply {
     let count = |name: &Bytes| {
-        let topic = Topic { kind, name: name.clone() };
-        let count = if (topics.may_see)(&topic) { topics.broker.subscribers(&topic) } else { 0 };
+        let count = topics.subscribers(&Topic { kind, name: name.clone() });
         [Reply::Bulk(name.clone()), Reply::count(count)]
     };
     Reply::Array(arguments[2..].iter().flat_map(count).collect())

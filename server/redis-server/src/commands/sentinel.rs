@@ -11,8 +11,10 @@ use quorate_resp::Reply;
 /// The name of the only master, which is the usual one.
 pub const MASTER_NAME: &str = "mymaster";
 
-fn leader(info: &Info) -> Option<&Node> {
-    info.nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
+/// The master for clients of Redis Sentinel: the first node that leads a shard, among those that this one reaches.
+#[must_use]
+pub fn sentinel_master(nodes: &[Node]) -> Option<&Node> {
+    nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
 }
 
 /// The leader, if the client asks for the right name and it is known.
@@ -20,7 +22,7 @@ fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
     if arguments[2] != MASTER_NAME {
         return Err(Reply::error(format!("ERR No such master with that name: use {MASTER_NAME}")));
     }
-    leader(info).ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
+    sentinel_master(&info.nodes).ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
 }
 
 /// A node's fields, with the names that clients read.
@@ -51,7 +53,7 @@ fn master_fields(info: &Info, leader: &Node) -> Reply {
 }
 
 pub(crate) fn masters(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
-    Reply::Array(leader(info).into_iter().map(|leader| master_fields(info, leader)).collect())
+    Reply::Array(sentinel_master(&info.nodes).into_iter().map(|leader| master_fields(info, leader)).collect())
 }
 
 pub(crate) fn master(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {

@@ -151,7 +151,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Some((command, arguments)) => self.run(command, arguments).await,
             };
             self.collect_messages();
-            reply.iter().for_each(|reply| self.state.port.statistics.replied(reply));
+            reply.iter().for_each(|reply| self.note_reply(reply));
             if let Some(reply) = reply.filter(|_| is_wanted) {
                 self.write(&reply).await?;
             }

@@ -5,6 +5,7 @@
 
 mod dump;
 mod exec;
+mod functions;
 mod identity;
 mod monitor;
 mod subscriptions;
@@ -14,6 +15,7 @@ mod waiting;
 use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
+use crate::outages;
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::state::{ConnectionState, ReplyMode};
 use crate::store::{Client, Session, Store};
@@ -184,8 +186,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if command.may_wait() {
             return self.wait(command).await;
         }
+        let is_last = self.may_be_repeated(&command);
         self.batch.push(command);
-        if self.batch.len() >= BATCH_MAX || self.chunk_len_bytes >= BATCH_LEN_MAX_BYTES {
+        if is_last || self.batch.len() >= BATCH_MAX || self.chunk_len_bytes >= BATCH_LEN_MAX_BYTES {
             self.execute_batch().await?;
         }
         Ok(())
@@ -193,9 +196,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The leader's address, if the client must use it for this key.
     fn moved(&self, database: u16, is_read: bool, key: Option<&Bytes>) -> Option<Reply> {
-        let state = &self.state;
-        let is_taken_here =
-            !state.port.config.redirects || state.is_forwarded || (is_read && state.reads_here);
+        let is_taken_here = !self.state.is_cluster_client() || (is_read && self.state.reads_here);
         let key = key.filter(|_| !is_taken_here)?;
         let leader = self.session.leader_elsewhere((database, key), is_read)?;
         Some(Reply::error(format!("MOVED {} {leader}", slot(key))))
@@ -298,8 +299,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 respond(&self.state, &info, arguments)
             }
             Run::Subscribed(respond) => self.store.broker(|broker| {
+                let may_see = &|topic: &_| self.session.may_subscribe(topic);
                 respond(
-                    &VisibleTopics { broker, may_see: &|topic| self.session.may_subscribe(topic) },
+                    &VisibleTopics { broker, may_see, is_local: self.state.is_cluster_client() },
                     arguments,
                 )
             }),
@@ -381,6 +383,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.chunk_len_bytes = 0;
         let Some(last) = self.batch.last() else { return Ok(()) };
         let (name, count) = (last.spec().name, self.batch.len());
+        let function = self.may_be_repeated(last).then(|| last.clone());
         if !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
             self.batch.clear();
             return Ok(());
@@ -388,6 +391,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.note(name, count);
         self.show(&self.batch);
         self.note_reads(&self.batch, false);
+        self.session.list_only_own_shards(self.state.is_cluster_client());
         let mut batch = std::mem::take(&mut self.batch);
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
@@ -396,7 +400,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.specs.clear();
             self.specs.extend(batch.iter().map(Command::spec));
             let started_at = Instant::now();
-            let response = self.session.execute(Request::Commands(batch)).await;
+            let mut response = self.session.execute(Request::Commands(batch)).await;
+            if let (Some(command), Ok(Response::Replies(replies))) = (&function, &mut response)
+                && let Some(Reply::Error(error)) = replies.get(count - 1)
+                && let Some(reply) = Box::pin(self.repeated_change(command, error)).await
+            {
+                replies[count - 1] = reply;
+            }
             self.count(&response, started_at.elapsed());
             let replied = self.write_replies(response, count).await?;
             assert!(replied > 0 && (replied == count || may_be_left), "each command has a reply");
@@ -435,7 +445,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.wire.keep_beside(len_bytes);
         let are_short = len_bytes < self.wire.buffer_limits.output_len_bytes;
         for reply in &replies {
-            self.state.port.statistics.replied(reply);
+            self.note_reply(reply);
             match self.state.wanted {
                 ReplyMode::All if are_short => reply.write(self.state.protocol, &mut self.wire.output),
                 ReplyMode::All => self.write(reply).await?,
@@ -459,12 +469,26 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Adds a reply to the output, if the client wants replies.
     fn push_reply(&mut self, reply: &Reply) {
-        self.state.port.statistics.replied(reply);
+        self.note_reply(reply);
         self.collect_messages();
         match self.state.wanted {
             ReplyMode::All => reply.write(self.state.protocol, &mut self.wire.output),
             ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,
             ReplyMode::None => {}
+        }
+    }
+
+    /// Counts an error. If the reason is that this node is cut off, the connection ends after the requests that it has
+    /// received.
+    fn note_reply(&self, reply: &Reply) {
+        if !reply.is_error() {
+            return;
+        }
+        self.state.port.statistics.replied(reply);
+        let connected = self.state.connected();
+        if outages::may_explain(reply) && !connected.is_ending() && self.store.is_cut_off(self.state.database)
+        {
+            connected.end();
         }
     }
 

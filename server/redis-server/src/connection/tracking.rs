@@ -71,6 +71,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let (mut options, rules) = (parse(&arguments[3..])?, self.store.rules_revision());
         if is(&arguments[2], "OFF") {
             self.state.tracking = None;
+            self.state.connected().seen().is_caching = false;
             if let Some(subscriptions) = &self.subscriptions {
                 self.store.broker(|broker| broker.tracked_keys().remove(subscriptions.mailbox.id()));
                 self.note_subscriptions();
@@ -99,6 +100,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let client: Weak<dyn CachingClient> = Arc::<crate::mailbox::Mailbox>::downgrade(&mailbox);
         self.store.broker(|broker| broker.tracked_keys().add(mailbox.id(), client, &options.prefixes));
         self.state.tracking = Some(Box::new(options));
+        self.state.connected().seen().is_caching = true;
         Ok(Reply::OK)
     }
 

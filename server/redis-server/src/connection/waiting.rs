@@ -174,6 +174,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             [ms] => match parse_integer(ms).map(u64::try_from) {
                 Some(Ok(ms)) => {
                     *max_staleness = Some(Duration::from_millis(ms)).filter(|max| !max.is_zero());
+                    self.state.connected().seen().accepts_stale_reads = ms > 0;
                     Reply::OK
                 }
                 _ => Reply::error("ERR value is not an integer or out of range"),

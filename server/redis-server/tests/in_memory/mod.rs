@@ -17,6 +17,7 @@ use quorate_types::{Lock, RequestFailure};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{Seek, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Semaphore, oneshot};
@@ -69,6 +70,8 @@ pub struct InMemory {
     broker: Arc<Subscribers>,
     /// The leader, if it is another node.
     pub leader: Option<Address>,
+    /// Whether it behaves like a node that reaches no other one: `INCR` fails.
+    pub is_cut_off: Arc<AtomicBool>,
 }
 
 fn now() -> UnixMs {
@@ -92,7 +95,13 @@ impl InMemory {
             evaluations: 0,
         };
         let password = password.map(|password| Bytes::copy_from_slice(password.as_bytes()));
-        InMemory { inner: Arc::new(Mutex::new(inner)), password, broker, leader: None }
+        InMemory {
+            inner: Arc::new(Mutex::new(inner)),
+            password,
+            broker,
+            leader: None,
+            is_cut_off: Arc::default(),
+        }
     }
 }
 
@@ -263,6 +272,8 @@ impl Session for InMemorySession {
         self.store.leader.clone()
     }
 
+    fn list_only_own_shards(&mut self, _is_limited: bool) {}
+
     async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
         let Some(expected) = &self.store.password else { return Err(AuthFailure::NotRequired) };
         if &user[..] == b"queued" {
@@ -297,6 +308,9 @@ impl Session for InMemorySession {
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
         match request {
+            Request::Commands(commands) if self.store.is_cut_off(0) && commands[0].spec().name == "incr" => {
+                Err(RequestFailure::NoLeader.into())
+            }
             Request::Commands(commands) => {
                 let (mut replies, waits) = self.commands(&commands)?;
                 if let Some(waits) = waits {
@@ -402,6 +416,15 @@ impl Store for InMemory {
         false
     }
 
+    fn is_cut_off(&self, database: u16) -> bool {
+        self.reports_changes(database) && self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    /// As if database 1 were sequential.
+    fn reads_without_leader(&self, database: u16) -> bool {
+        database == 1 || !self.reports_changes(database)
+    }
+
     async fn info(&self, _database: u16) -> Info {
         let inner = self.inner.hold();
         let databases = (0..DATABASES_DEFAULT).map(|number| {
@@ -419,6 +442,7 @@ impl Store for InMemory {
         Info {
             node: "in-memory".to_owned(),
             is_leader: leader.is_none(),
+            is_in_minority: self.is_cut_off(0),
             shards: vec![ShardInfo {
                 slots: 0..=SLOTS - 1,
                 leader: leader.as_ref().map(|node| node.id),

@@ -2,7 +2,10 @@
 
 use crate::in_memory::InMemory;
 use crate::server::Server;
+use bytes::Bytes;
+use quorate_redis_oracle::Connection;
 use quorate_redis_server::{Address, Config};
+use quorate_resp::{Protocol, Reply};
 
 /// A leader, and a follower that redirects to it.
 fn pair() -> (Server, Server) {
@@ -45,4 +48,36 @@ fn clients_learn_who_leads() {
     client.check("CLUSTER KEYSLOT foo\r\n", ":12182\r\n");
     client.check("CLUSTER REPLICAS x\r\n", "-ERR Unknown node x\r\n");
     client.check(&format!("CLUSTER REPLICAS {id}\r\n"), "*0\r\n");
+}
+
+/// Each connection stands for another primary of the same keyspace.
+#[test]
+fn every_primary_accepts_the_same_change_of_a_library() {
+    let server = Server::start(Config { redirects: true, ..Config::default() }, None);
+    let connect = || Connection::open(server.address, Protocol::Resp2);
+    let (mut first, mut second, mut plain) = (connect(), connect(), connect());
+    let function = |client: &mut Connection, name: &'static str, argument: &Bytes| {
+        client.send_request(&["FUNCTION".into(), name.into(), argument.clone()])
+    };
+    let code = |result| {
+        Bytes::from(format!("#!lua name=l\nredis.register_function('f', function() return {result} end)"))
+    };
+    let (name, exists) = (Bytes::from("l"), Reply::error("ERR Library 'l' already exists"));
+    assert_eq!(plain.send_request(&["ASKING".into()]), Reply::OK);
+    assert_eq!(function(&mut first, "LOAD", &code(1)), Reply::text("l"));
+    assert_eq!(function(&mut second, "LOAD", &code(1)), Reply::text("l"));
+    assert_eq!(function(&mut second, "LOAD", &code(2)), exists);
+    assert_eq!(function(&mut plain, "LOAD", &code(1)), exists);
+    let Reply::Bulk(dump) = first.send_request(&["FUNCTION".into(), "DUMP".into()]) else { panic!("a dump") };
+    assert_eq!(function(&mut first, "DELETE", &name), Reply::OK);
+    assert_eq!(function(&mut second, "DELETE", &name), Reply::OK);
+    assert_eq!(function(&mut plain, "DELETE", &name), Reply::error("ERR Library not found"));
+    assert_eq!(function(&mut first, "RESTORE", &dump), Reply::OK);
+    assert_eq!(function(&mut second, "RESTORE", &dump), Reply::OK);
+    assert!(function(&mut plain, "RESTORE", &dump).is_error());
+    assert_eq!(function(&mut first, "DELETE", &name), Reply::OK);
+    assert_eq!(function(&mut first, "LOAD", &code(2)), Reply::text("l"));
+    assert_eq!(function(&mut second, "RESTORE", &dump), Reply::error("ERR Library l already exists"));
+    let pipeline = "PING\r\nGET a\r\nFUNCTION DELETE x\r\nFUNCTION DELETE y\r\nGET a\r\n";
+    server.connect().check(pipeline, "+PONG\r\n$-1\r\n+OK\r\n+OK\r\n$-1\r\n");
 }

@@ -11,6 +11,7 @@ mod commands;
 mod in_memory;
 mod limits;
 mod order;
+mod outages;
 mod pubsub;
 mod redis;
 mod secure;

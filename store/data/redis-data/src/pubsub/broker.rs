@@ -189,6 +189,12 @@ impl Broker {
         subscribers.map_or(0, |subscribers| self.clients(subscribers))
     }
 
+    /// The number of subscribers of a topic on this node.
+    #[must_use]
+    pub fn local_subscribers(&self, topic: &Topic) -> usize {
+        self.topics[topic.kind as usize].get(&topic.name).map_or(0, |subscribers| subscribers.clients.len())
+    }
+
     /// Which changes of keys are published.
     #[must_use]
     pub fn notifications(&self) -> Notifications {
